@@ -7,7 +7,9 @@ export default ts.config(
   { ignores: ['dist', 'node_modules', 'e2e', 'bench', 'public', 'src/api/schema.d.ts', '*.js'] },
   ...ts.configs.strictTypeChecked,
   {
-    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
+    languageOptions: {
+      parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname },
+    },
     plugins: { 'react-hooks': hooks, 'jsx-a11y': a11y },
     rules: {
       ...a11y.flatConfigs.recommended.rules,

@@ -15,7 +15,13 @@ const report = (result) => console.log(JSON.stringify(result))
 async function measureScripts() {
   const { first, total } = await scriptSizes()
   const details = `Brotli; all scripts: ${total.toFixed(0)} KiB`
-  report({ title: 'scripts of the first page, compressed', measured: first, goal: FIRST_SCRIPTS_MAX_KIB, unit: 'KiB', details })
+  report({
+    title: 'scripts of the first page, compressed',
+    measured: first,
+    goal: FIRST_SCRIPTS_MAX_KIB,
+    unit: 'KiB',
+    details,
+  })
 }
 
 /** Measures the time from navigation, with an empty cache, until the `useful` selector matches. */
@@ -40,12 +46,22 @@ async function paint(server, cookies, name, path, useful) {
   }
   times.sort((a, b) => a - b)
   const details = `median of ${PAINTS}, worst ${times.at(-1).toFixed(0)} ms`
-  report({ title: `first useful paint, ${name}`, measured: times[PAINTS >> 1], goal: 500, unit: 'ms', details })
+  report({
+    title: `first useful paint, ${name}`,
+    measured: times[PAINTS >> 1],
+    goal: 500,
+    unit: 'ms',
+    details,
+  })
 }
 
 /** Changes labels at a steady rate. The returned function stops that and returns the changes per second. */
 function churn(server, cookies) {
-  const headers = { origin: server.base, cookie: cookies.map((each) => `${each.name}=${each.value}`).join('; '), 'content-type': 'application/merge-patch+json' }
+  const headers = {
+    origin: server.base,
+    cookie: cookies.map((each) => `${each.name}=${each.value}`).join('; '),
+    'content-type': 'application/merge-patch+json',
+  }
   const started = performance.now()
   let [sent, done, ended] = [0, 0, false]
   const worker = async () => {
@@ -54,7 +70,11 @@ function churn(server, cookies) {
       const n = sent++
       if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead))
       const body = JSON.stringify({ meta: { labels: { wave: String(n % 7) } } })
-      const response = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
+      const response = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, {
+        method: 'PATCH',
+        headers,
+        body,
+      })
       if (!response.ok) throw new Error(await response.text())
       await response.arrayBuffer()
       done += 1
@@ -81,7 +101,8 @@ function scroll(page) {
           if (last) frames.push(now - last)
           last = now
           box.scrollTop += step
-          if (box.scrollTop <= 0 || box.scrollTop + box.clientHeight >= box.scrollHeight - 1) step = -step
+          if (box.scrollTop <= 0 || box.scrollTop + box.clientHeight >= box.scrollHeight - 1)
+            step = -step
           if (now - started < duration) requestAnimationFrame(frame)
           else resolve(frames)
         }
@@ -100,7 +121,13 @@ async function measureScrolling(server, page, cookies) {
   const rate = await stop()
   const at = (share) => frames[Math.min(frames.length - 1, Math.floor(frames.length * share))]
   const details = `median ${at(0.5).toFixed(1)} ms, ${rate.toFixed(0)} changes/s`
-  report({ title: `frame while ${VMS} VMs are scrolled, p99`, measured: at(0.99), goal: 50, unit: 'ms', details })
+  report({
+    title: `frame while ${VMS} VMs are scrolled, p99`,
+    measured: at(0.99),
+    goal: 50,
+    unit: 'ms',
+    details,
+  })
 }
 
 await measureScripts()
@@ -113,7 +140,14 @@ try {
   const numbers = Array.from({ length: VMS }, (_, n) => n)
   const spec = { run: 'stopped', cpus: 1, memory: 1 << 24, disks: [], nics: [] }
   while (numbers.length > 0)
-    await Promise.all(numbers.splice(0, 50).map((n) => server.api(page, 'POST', '/v1/projects/default/vms', { meta: { name: `vm-${n}`, labels: { tier: n % 3 ? 'web' : 'data' } }, spec })))
+    await Promise.all(
+      numbers.splice(0, 50).map((n) =>
+        server.api(page, 'POST', '/v1/projects/default/vms', {
+          meta: { name: `vm-${n}`, labels: { tier: n % 3 ? 'web' : 'data' } },
+          spec,
+        }),
+      ),
+    )
   await until('all VMs have a node', async () => {
     const { items } = await server.api(page, 'GET', '/v1/projects/default/vms?limit=1000')
     return items.every((vm) => vm.status.state !== 'pending')

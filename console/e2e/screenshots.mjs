@@ -2,7 +2,8 @@
 // and NOVACRON_PICTURES the output directory (default: docs/pictures).
 import { until, TestServer } from './support/server.mjs'
 
-const PICTURES = process.env.NOVACRON_PICTURES ?? new URL('../../docs/pictures', import.meta.url).pathname
+const PICTURES =
+  process.env.NOVACRON_PICTURES ?? new URL('../../docs/pictures', import.meta.url).pathname
 const BOOT_MS = 180_000
 const GUESTS = [
   ['hello', ['--label', 'tier=demo']],
@@ -38,14 +39,20 @@ try {
   await page.goto(`${server.base}/p/default/vms/hello/serial`)
   await page.getByText('connected', { exact: true }).waitFor()
   await page.locator('.xterm-helper-textarea').focus()
-  await until('the guest has a shell', async () => {
-    await page.keyboard.type('uname -a\n')
-    return (await page.locator('.xterm-rows').innerText()).includes('GNU/Linux')
-  }, BOOT_MS)
+  await until(
+    'the guest has a shell',
+    async () => {
+      await page.keyboard.type('uname -a\n')
+      return (await page.locator('.xterm-rows').innerText()).includes('GNU/Linux')
+    },
+    BOOT_MS,
+  )
   await take('serial')
 } finally {
   for (const [name] of GUESTS) {
-    await server.cli('delete', name, '--force', '--yes').catch((error) => console.error(String(error)))
+    await server
+      .cli('delete', name, '--force', '--yes')
+      .catch((error) => console.error(String(error)))
   }
   await server.end()
 }

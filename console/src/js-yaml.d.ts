@@ -14,6 +14,12 @@ declare module 'js-yaml' {
     result: unknown
   }
   export const JSON_SCHEMA: Schema
-  export function load(text: string, options?: { schema?: Schema; listener?: (event: string, state: ParserState) => void }): unknown
-  export function dump(value: unknown, options?: { schema?: Schema; lineWidth?: number; noRefs?: boolean; quotingType?: '"' | "'" }): string
+  export function load(
+    text: string,
+    options?: { schema?: Schema; listener?: (event: string, state: ParserState) => void },
+  ): unknown
+  export function dump(
+    value: unknown,
+    options?: { schema?: Schema; lineWidth?: number; noRefs?: boolean; quotingType?: '"' | "'" },
+  ): string
 }

@@ -1,7 +1,11 @@
 // Types for the part of noVNC that the console uses; the package has none.
 declare module '@novnc/novnc' {
   export default class RFB extends EventTarget {
-    constructor(target: HTMLElement, urlOrChannel: string | WebSocket, options?: { shared?: boolean })
+    constructor(
+      target: HTMLElement,
+      urlOrChannel: string | WebSocket,
+      options?: { shared?: boolean },
+    )
     scaleViewport: boolean
     clipViewport: boolean
     dragViewport: boolean

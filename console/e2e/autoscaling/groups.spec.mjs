@@ -14,7 +14,8 @@ after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
 
 const dialog = () => page.getByRole('dialog')
-const click = (name, within = page) => within.getByRole('button', { name, exact: true }).first().click()
+const click = (name, within = page) =>
+  within.getByRole('button', { name, exact: true }).first().click()
 const field = (name) => dialog().getByLabel(name, { exact: true })
 const row = (name) => page.locator(`tr[data-name="${name}"]`)
 
@@ -47,7 +48,13 @@ test('a group is created from a template, edited, simulated and rolled out', asy
   await row('web').getByRole('link').click()
   await click('Edit')
   await click('Add a schedule', dialog())
-  for (const [label, value] of [['Days', ''], ['From', '00:00'], ['Until', '00:00'], ['At least', '3']]) await field(label).fill(value)
+  for (const [label, value] of [
+    ['Days', ''],
+    ['From', '00:00'],
+    ['Until', '00:00'],
+    ['At least', '3'],
+  ])
+    await field(label).fill(value)
   await submit('Save')
   await page.getByRole('table', { name: 'Decisions' }).getByText('1 → 3').waitFor()
   await page.getByText('3 of 3, between 1 and 4').waitFor()
@@ -55,7 +62,11 @@ test('a group is created from a template, edited, simulated and rolled out', asy
 
   await click('Simulate')
   await field('Start-up time').fill('5m')
-  await field('Load file').setInputFiles({ name: 'load.csv', mimeType: 'text/csv', buffer: Buffer.from(`cpu\n${'100\n'.repeat(30)}${'230\n'.repeat(30)}`) })
+  await field('Load file').setInputFiles({
+    name: 'load.csv',
+    mimeType: 'text/csv',
+    buffer: Buffer.from(`cpu\n${'100\n'.repeat(30)}${'230\n'.repeat(30)}`),
+  })
   await click('Simulate', dialog())
   await row('Kubernetes HPA').waitFor()
   assert.match(await row('This policy').innerText(), /10\.00 %/)
@@ -67,5 +78,9 @@ test('a group is created from a template, edited, simulated and rolled out', asy
   await field('Memory').fill('512MiB')
   await saveScreenshot(page, 'template')
   await submit('Add a version')
-  await until('the rollout', async () => (await server.list('vm')).filter(({ spec }) => spec.memory === 512 << 20).length === 3)
+  await until(
+    'the rollout',
+    async () =>
+      (await server.list('vm')).filter(({ spec }) => spec.memory === 512 << 20).length === 3,
+  )
 })

@@ -11,13 +11,15 @@ before(async () => {
   server = await TestServer.start({ hosts: 2 })
   page = await server.newPage()
   await server.image(page)
-  for (const name of ['db', 'web']) await server.cli('launch', 'tiny', name, '--disk', '2GiB', '--label', `tier=${name}`)
+  for (const name of ['db', 'web'])
+    await server.cli('launch', 'tiny', name, '--disk', '2GiB', '--label', `tier=${name}`)
 })
 after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
 
 const dialog = () => page.getByRole('dialog')
-const click = (name, within = page) => within.getByRole('button', { name, exact: true }).first().click()
+const click = (name, within = page) =>
+  within.getByRole('button', { name, exact: true }).first().click()
 const field = (name) => dialog().getByLabel(name, { exact: true })
 const row = (name) => page.locator(`tr[data-name="${name}"]`)
 const show = async (...words) => JSON.parse(await server.cli(...words, '-o', 'json'))
@@ -52,7 +54,12 @@ test('a VM is backed up, boot-tested and restored as a copy', async () => {
   await row('monday').getByRole('link').click()
   await click('Run a boot test')
   await page.locator('[data-state=passed]').waitFor()
-  await until('the screenshot is decoded', async () => (await page.getByRole('img', { name: /screen/ }).evaluate((image) => image.naturalWidth)) === 640)
+  await until(
+    'the screenshot is decoded',
+    async () =>
+      (await page.getByRole('img', { name: /screen/ }).evaluate((image) => image.naturalWidth)) ===
+      640,
+  )
   await saveScreenshot(page, 'backup')
   await click('Restore')
   await field('Name').fill('web-2')
@@ -67,9 +74,13 @@ test('a restore in place needs the name of the VM, and shows why it is refused',
   await click('Restore')
   await field('Restore').selectOption('in-place')
   assert.ok(await dialog().getByRole('button', { name: 'Restore', exact: true }).isDisabled())
-  await dialog().getByLabel(/to confirm/).fill('web')
+  await dialog()
+    .getByLabel(/to confirm/)
+    .fill('web')
   await click('Restore', dialog())
-  await dialog().getByText(/is not stopped/).waitFor()
+  await dialog()
+    .getByText(/is not stopped/)
+    .waitFor()
   await click('Cancel', dialog())
 })
 
@@ -89,9 +100,15 @@ test('a policy is created, run, shown on its timeline and edited', async () => {
   await row('nightly').getByRole('link').click()
   await click('Run now')
   await page.getByRole('heading', { name: 'Last run' }).waitFor()
-  await page.getByRole('link', { name: /passed its boot test/ }).first().waitFor()
+  await page
+    .getByRole('link', { name: /passed its boot test/ })
+    .first()
+    .waitFor()
   await page.getByText('db in offsite').waitFor()
-  await until('the run has ended', async () => (await show('backup', 'policy', 'show', 'nightly')).status.last_run)
+  await until(
+    'the run has ended',
+    async () => (await show('backup', 'policy', 'show', 'nightly')).status.last_run,
+  )
   await saveScreenshot(page, 'policy')
   await click('Edit')
   await field('VM labels').fill('')
@@ -107,7 +124,10 @@ test('the key is exported as a file, and backups are copied to a second reposito
   await row('default').getByText(/never/).waitFor()
   await saveScreenshot(page, 'keys')
   const [download] = await Promise.all([page.waitForEvent('download'), click('Export')])
-  assert.equal(await readFile(await download.path(), 'utf8'), await server.cli('backup', 'key', 'export'))
+  assert.equal(
+    await readFile(await download.path(), 'utf8'),
+    await server.cli('backup', 'key', 'export'),
+  )
   await navigate(page, 'Backups', 'Repositories')
   await click('More for vault')
   await page.getByRole('menuitem', { name: /Copy backups/ }).click()
@@ -128,13 +148,21 @@ test('a DR plan shows its RPO, measures its RTO in a test, and fails over', asyn
   await submit('Create')
   await row('shop').getByText('ready').waitFor()
   await row('shop').getByRole('link').click()
-  await page.getByRole('group', { name: 'Current RPO' }).getByText(/\d+ (s|min)$/).waitFor()
+  await page
+    .getByRole('group', { name: 'Current RPO' })
+    .getByText(/\d+ (s|min)$/)
+    .waitFor()
   await click('Test')
   await submit('Start the test')
-  await page.getByRole('group', { name: 'Measured RTO' }).getByText(/in a test/).waitFor()
+  await page
+    .getByRole('group', { name: 'Measured RTO' })
+    .getByText(/in a test/)
+    .waitFor()
   await server.cli('delete', 'db', 'web', '--force', '--yes')
   await click('Fail over')
-  await dialog().getByLabel(/to confirm/).fill('shop')
+  await dialog()
+    .getByLabel(/to confirm/)
+    .fill('shop')
   await submit('Fail over')
   await page.locator('[data-state=failed_over]').waitFor()
   await saveScreenshot(page, 'dr-plan')

@@ -9,7 +9,8 @@ let page
 before(async () => {
   server = await TestServer.start({ hosts: 1 })
   page = await server.newPage()
-  for (const name of ['vault', 'offsite']) await server.cli('repository', 'create', name, '--path', path.join(server.data, name))
+  for (const name of ['vault', 'offsite'])
+    await server.cli('repository', 'create', name, '--path', path.join(server.data, name))
   await server.cli('create', 'web', '--disk', '1GiB', '--label', 'tier=web')
   await server.cli('backup', 'create', 'web', '--name', 'monday', '--repository', 'vault')
 })
@@ -17,7 +18,8 @@ after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
 
 const dialog = () => page.getByRole('dialog')
-const click = (name, within = page) => within.getByRole('button', { name, exact: true }).first().click()
+const click = (name, within = page) =>
+  within.getByRole('button', { name, exact: true }).first().click()
 const show = async (...words) => JSON.parse(await server.cli(...words, '-o', 'json'))
 
 test('a backup is pinned and unpinned', async () => {
@@ -37,7 +39,9 @@ test('a restore in place proposes the renamed VM, and a copy can leave its label
   await dialog().getByLabel('Type “old” to confirm').waitFor()
   await dialog().getByLabel('Restore', { exact: true }).selectOption('vm')
   await dialog().getByLabel('Name', { exact: true }).fill('copy')
-  await dialog().getByLabel(/Without labels/).check()
+  await dialog()
+    .getByLabel(/Without labels/)
+    .check()
   await saveScreenshot(page, 'restore-options')
   await click('Restore', dialog())
   await dialog().waitFor({ state: 'hidden' })
@@ -45,7 +49,18 @@ test('a restore in place proposes the renamed VM, and a copy can leave its label
 })
 
 test('the preview of a prune names the backup that it then deletes', async () => {
-  await server.cli('backup', 'policy', 'create', 'nightly', '--repository', 'vault', '--label', 'tier=web', '--boot-test', 'false')
+  await server.cli(
+    'backup',
+    'policy',
+    'create',
+    'nightly',
+    '--repository',
+    'vault',
+    '--label',
+    'tier=web',
+    '--boot-test',
+    'false',
+  )
   for (let run = 0; run < 2; run++) await server.cli('backup', 'policy', 'run', 'nightly')
   await server.cli('backup', 'policy', 'set', 'nightly', '--keep-last', '1')
   await page.goto(`${server.base}/p/default/backup-policies/nightly`)
@@ -65,11 +80,17 @@ test('a repository is repaired from another one, and its path can be edited', as
   await page.locator('tr[data-name="vault"]').getByText('repair: repaired 0').waitFor()
   await click('More for vault')
   await page.getByRole('menuitem', { name: /Edit/ }).click()
-  assert.equal(await dialog().getByLabel('Path', { exact: true }).inputValue(), path.join(server.data, 'vault'))
+  assert.equal(
+    await dialog().getByLabel('Path', { exact: true }).inputValue(),
+    path.join(server.data, 'vault'),
+  )
   server.expectedErrors = [/422/]
   await dialog().getByLabel('Storage ID').fill('none')
   await click('Save', dialog())
-  await dialog().getByText(/hexadecimal/).first().waitFor()
+  await dialog()
+    .getByText(/hexadecimal/)
+    .first()
+    .waitFor()
   await saveScreenshot(page, 'repository-edit')
   await click('Cancel', dialog())
 })
@@ -77,8 +98,13 @@ test('a repository is repaired from another one, and its path can be edited', as
 test('a repository is pruned', async () => {
   await click('More for offsite')
   await page.getByRole('menuitem', { name: /Prune/ }).click()
-  await dialog().getByLabel(/lists no backups/).check()
+  await dialog()
+    .getByLabel(/lists no backups/)
+    .check()
   await saveScreenshot(page, 'repository-prune')
   await click('Prune', dialog())
-  await page.locator('tr[data-name="offsite"]').getByText(/prune: .* in use/).waitFor()
+  await page
+    .locator('tr[data-name="offsite"]')
+    .getByText(/prune: .* in use/)
+    .waitFor()
 })

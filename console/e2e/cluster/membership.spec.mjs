@@ -27,7 +27,8 @@ async function nodeArgs(name) {
 
 const main = () => page.getByRole('main')
 const waitForHeading = (text) => main().getByRole('heading', { name: text }).waitFor()
-const state = (member, word) => main().locator(`tr[data-member=${member}]`).getByText(word, { exact: true }).waitFor()
+const state = (member, word) =>
+  main().locator(`tr[data-member=${member}]`).getByText(word, { exact: true }).waitFor()
 
 test('a node is added with the join command from the page', async () => {
   nodes.a.expectedErrors = [/status of 409/]
@@ -35,7 +36,10 @@ test('a node is added with the join command from the page', async () => {
   await page.getByRole('button', { name: 'Add a node' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByRole('button', { name: 'Continue' }).click()
-  await dialog.getByRole('alert').filter({ hasText: 'Other machines cannot reach this node' }).waitFor()
+  await dialog
+    .getByRole('alert')
+    .filter({ hasText: 'Other machines cannot reach this node' })
+    .waitFor()
   await saveScreenshot(page, 'add-node-refused')
   await dialog.getByLabel('All nodes run on this machine').check()
   await dialog.getByRole('button', { name: 'Continue' }).click()
@@ -68,7 +72,9 @@ test('a member is demoted, promoted and removed', async () => {
     await main().getByRole('button', { name: 'More for c' }).click()
     await page.getByRole('menuitem', { name }).click()
   }
-  await main().getByText(/^Version \d+ is active\.$/).waitFor()
+  await main()
+    .getByText(/^Version \d+ is active\.$/)
+    .waitFor()
   await choose('Demote to worker')
   await state('c', 'no')
   await choose('Promote to voter')

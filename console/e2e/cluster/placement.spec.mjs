@@ -34,11 +34,17 @@ test('the quorum page summarizes the failure tolerance', async () => {
 
 test('a VM’s page explains its placement and why other nodes were rejected', async () => {
   await page.goto(`${server.base}/p/default/vms/bound`)
-  await page.getByRole('navigation', { name: 'VM' }).getByRole('link', { name: 'Placement' }).click()
+  await page
+    .getByRole('navigation', { name: 'VM' })
+    .getByRole('link', { name: 'Placement' })
+    .click()
   await heading('It is on node "n1", which suits it best.')
-  const row = (node) => main().getByRole('table', { name: 'Nodes for this VM' }).locator(`tr[data-node=${node}]`)
+  const row = (node) =>
+    main().getByRole('table', { name: 'Nodes for this VM' }).locator(`tr[data-node=${node}]`)
   await row('n1').getByText('current', { exact: true }).waitFor()
-  await row('n1').getByText(/room \d+ of 1000/).waitFor()
+  await row('n1')
+    .getByText(/room \d+ of 1000/)
+    .waitFor()
   await row('n2').getByText('volume "bound-root" is on node "n1"').waitFor()
   await row('n2').getByText('it is not in zone "east"').waitFor()
   await saveScreenshot(page, 'explained')
@@ -47,7 +53,10 @@ test('a VM’s page explains its placement and why other nodes were rejected', a
 test('the failure impact page shows which VMs would fit on other nodes', async () => {
   for (const name of ['one', 'two', 'three', 'pinned']) await server.cli('set', name, '--anywhere')
   await page.goto(`${server.base}/nodes/n1`)
-  await page.getByRole('navigation', { name: 'Node' }).getByRole('link', { name: 'Failure impact' }).click()
+  await page
+    .getByRole('navigation', { name: 'Node' })
+    .getByRole('link', { name: 'Failure impact' })
+    .click()
   await heading('1 of 5 VMs of node "n1" would fit on no other node.')
   const lines = main().getByRole('list', { name: 'VMs without this node' }).getByRole('listitem')
   await lines.filter({ hasText: /^one\s*moves to n[23]$/ }).waitFor()
@@ -60,10 +69,16 @@ test('a node’s NUMA cells show their resources, allocation and VMs', async () 
   const cells = main().locator('[data-cell]')
   await cells.nth(1).waitFor()
   assert.equal(await cells.count(), 2)
-  await cells.first().getByText('CPUs 0-7, 32 GiB; memory of cell 1 is 2.1 times as far away').waitFor()
+  await cells
+    .first()
+    .getByText('CPUs 0-7, 32 GiB; memory of cell 1 is 2.1 times as far away')
+    .waitFor()
   const { placement } = (await server.api(page, 'GET', '/v1/projects/default/vms/pinned')).status
   const [share] = placement.cells
-  const line = main().getByRole('list', { name: `VMs in cell ${share.cell}` }).getByRole('listitem').filter({ hasText: 'pinned' })
+  const line = main()
+    .getByRole('list', { name: `VMs in cell ${share.cell}` })
+    .getByRole('listitem')
+    .filter({ hasText: 'pinned' })
   await line.getByText(`2 CPUs (${share.pinned}), 4 GiB`).waitFor()
   await main().getByText(`CPUs ${share.pinned} are pinned to VMs.`).waitFor()
   await saveScreenshot(page, 'cells')
@@ -74,7 +89,10 @@ test('rebalancing migrations are proposed and then applied', async () => {
   await heading(/^\d moves bring the imbalance from \d+\.\d % to \d+\.\d %\.$/)
   const moves = main().getByRole('list', { name: 'Proposed migrations' }).getByRole('listitem')
   assert.ok((await moves.count()) >= 2)
-  await moves.filter({ hasText: /^(one|two|three)\s*n1 → n[23]/ }).first().waitFor()
+  await moves
+    .filter({ hasText: /^(one|two|three)\s*n1 → n[23]/ })
+    .first()
+    .waitFor()
   await saveScreenshot(page, 'balance')
   await main().getByRole('button', { name: 'Apply' }).click()
   await heading(/^The imbalance is \d+\.\d %; no move would help\.$/)

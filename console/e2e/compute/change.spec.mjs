@@ -54,7 +54,10 @@ test('a validation error is shown at its field', async () => {
   await page.getByRole('textbox', { name: 'Memory' }).fill('much')
   await page.keyboard.press('Enter')
   await section('CPU and memory').getByRole('alert').getByText('“much” is not a size').waitFor()
-  assert.equal(await page.getByRole('textbox', { name: 'Memory' }).getAttribute('aria-invalid'), 'true')
+  assert.equal(
+    await page.getByRole('textbox', { name: 'Memory' }).getAttribute('aria-invalid'),
+    'true',
+  )
 })
 
 test('NICs and their ports are changed, and another is added', async () => {
@@ -66,7 +69,9 @@ test('NICs and their ports are changed, and another is added', async () => {
   await form.getByLabel('Ports').nth(1).fill('18083:443/udp')
   await form.getByRole('button', { name: 'Save' }).click()
   await page.getByText('ports 18083:443/udp').waitFor()
-  const ports = (await read()).spec.nics.map((nic) => nic.ports.map((port) => `${port.host}:${port.guest}/${port.protocol}`))
+  const ports = (await read()).spec.nics.map((nic) =>
+    nic.ports.map((port) => `${port.host}:${port.guest}/${port.protocol}`),
+  )
   assert.deepEqual(ports, [['18081:80/tcp', '18082:22/tcp'], ['18083:443/udp']])
 })
 
@@ -95,7 +100,9 @@ test('a conflicting change is reported and can be reapplied', async () => {
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
   await page.getByLabel('CPUs').fill('2')
-  await server.api(page, 'PATCH', '/v1/projects/default/vms/web', { meta: { labels: { by: 'other' } } })
+  await server.api(page, 'PATCH', '/v1/projects/default/vms/web', {
+    meta: { labels: { by: 'other' } },
+  })
   await page.getByText('by=other').waitFor()
   await page.keyboard.press('Enter')
   await page.getByText('has changed').waitFor()
@@ -116,9 +123,19 @@ test('the spec is edited as YAML; the difference is shown before it is saved', a
   await text().fill(before.replace('tier: web', 'tier: front').replace('cpus: 2', 'cpus: 1'))
   await page.getByRole('button', { name: 'Review and save' }).click()
   const difference = page.getByRole('list', { name: 'Diff' })
-  const marked = (await difference.getByRole('listitem').allInnerTexts()).map((item) => item.replace(/\s+/g, ' ').trim())
-  for (const part of ['removed: tier: web', 'added: tier: front', 'removed: cpus: 2', 'added: cpus: 1'])
-    assert.ok(marked.some((item) => item.includes(part)), `${part} in ${marked.join(' | ')}`)
+  const marked = (await difference.getByRole('listitem').allInnerTexts()).map((item) =>
+    item.replace(/\s+/g, ' ').trim(),
+  )
+  for (const part of [
+    'removed: tier: web',
+    'added: tier: front',
+    'removed: cpus: 2',
+    'added: cpus: 1',
+  ])
+    assert.ok(
+      marked.some((item) => item.includes(part)),
+      `${part} in ${marked.join(' | ')}`,
+    )
   await saveScreenshot(page, 'spec-review')
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await until('it is saved', async () => (await read()).spec.cpus === 1)
@@ -182,7 +199,10 @@ test('a change that needs a restart is shown as pending and can be reverted', as
   await page.getByLabel('CPUs').fill(String(cpus + 1))
   await page.keyboard.press('Enter')
   const pending = page.getByRole('region', { name: 'Needs restart' })
-  await pending.getByText(`CPUs ${cpus} → ${cpus + 1}`).first().waitFor()
+  await pending
+    .getByText(`CPUs ${cpus} → ${cpus + 1}`)
+    .first()
+    .waitFor()
   await saveScreenshot(page, 'pending')
   await pending.getByRole('button', { name: 'Revert' }).click()
   await until('the change is reverted', async () => (await read()).spec.cpus === cpus)
@@ -200,7 +220,11 @@ test('a restart applies pending changes', async () => {
   await until('nothing is pending', async () => (await pending.count()) === 0)
   await until('the guest has restarted', async () => {
     const { spec, status } = await read()
-    return status.state === 'running' && status.runtime.started > before.status.runtime.started && spec.cpus === before.spec.cpus + 1
+    return (
+      status.state === 'running' &&
+      status.runtime.started > before.status.runtime.started &&
+      spec.cpus === before.spec.cpus + 1
+    )
   })
 })
 
@@ -220,7 +244,10 @@ test('firmware, a CD-ROM drive and the boot order are changed', async () => {
   await page.getByRole('button', { name: 'Save' }).click()
   await page.getByText('cd0, then root').waitFor()
   const { spec } = await read()
-  assert.deepEqual([spec.firmware, spec.cdroms, spec.boot], ['uefi', [{ name: 'cd0' }], ['cd0', 'root']])
+  assert.deepEqual(
+    [spec.firmware, spec.cdroms, spec.boot],
+    ['uefi', [{ name: 'cd0' }], ['cd0', 'root']],
+  )
 })
 
 test('notes are kept, and a protected VM is deleted only by its typed name', async () => {

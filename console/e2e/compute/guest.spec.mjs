@@ -23,7 +23,9 @@ test('the serial console sends input to the guest and shows its output', async (
   await page.getByText('connected', { exact: true }).waitFor()
   await page.locator('.xterm-helper-textarea').focus()
   await page.keyboard.type('uname -a\n')
-  await until('the guest answers', async () => (await terminal().innerText()).includes(UNAME_OUTPUT))
+  await until('the guest answers', async () =>
+    (await terminal().innerText()).includes(UNAME_OUTPUT),
+  )
   await saveScreenshot(page, 'serial')
 })
 
@@ -36,7 +38,9 @@ test('keyboard shortcuts are disabled while the guest has the focus', async () =
 
 test('a reopened serial console replays earlier output', async () => {
   await page.goto(`${server.base}/p/default/vms/hello/serial`)
-  await until('the replay is shown', async () => (await terminal().innerText()).includes(UNAME_OUTPUT))
+  await until('the replay is shown', async () =>
+    (await terminal().innerText()).includes(UNAME_OUTPUT),
+  )
 })
 
 test('the serial console reconnects after the VM is stopped and started', async () => {
@@ -68,8 +72,12 @@ function keysSent(page) {
     socket.on('framesent', ({ payload }) => {
       if (typeof payload === 'string') return
       // Each key event, plain (4) or extended with a scan code (255), is a separate message.
-      if (payload[0] === 4 && payload.length === 8) keys.push(`${payload.readUInt32BE(4).toString(16)} ${payload[1] ? 'down' : 'up'}`)
-      if (payload[0] === 255 && payload[1] === 0 && payload.length === 12) keys.push(`${payload.readUInt32BE(4).toString(16)} ${payload.readUInt16BE(2) ? 'down' : 'up'}`)
+      if (payload[0] === 4 && payload.length === 8)
+        keys.push(`${payload.readUInt32BE(4).toString(16)} ${payload[1] ? 'down' : 'up'}`)
+      if (payload[0] === 255 && payload[1] === 0 && payload.length === 12)
+        keys.push(
+          `${payload.readUInt32BE(4).toString(16)} ${payload.readUInt16BE(2) ? 'down' : 'up'}`,
+        )
     }),
   )
   return keys
@@ -91,7 +99,16 @@ test('text is typed into the guest with the chosen keyboard layout, which is rem
   await dialog.getByRole('button', { name: 'Type', exact: true }).click()
   await until('the dialog is closed', async () => (await page.getByRole('dialog').count()) === 0)
   assert.deepEqual(keys.slice(-10), [
-    'ffe1 down', '5a down', '5a up', 'ffe1 up', 'fe03 down', '40 down', '40 up', 'fe03 up', 'ff0d down', 'ff0d up',
+    'ffe1 down',
+    '5a down',
+    '5a up',
+    'ffe1 up',
+    'fe03 down',
+    '40 down',
+    '40 up',
+    'fe03 up',
+    'ff0d down',
+    'ff0d up',
   ])
   await page.reload()
   await page.getByText('connected', { exact: true }).waitFor()
@@ -104,7 +121,11 @@ test('the screen is scaled to fit or shown at its native size', async () => {
   await page.goto(`${server.base}/p/default/vms/hello/screen`)
   await page.getByText('connected', { exact: true }).waitFor()
   const canvas = page.getByRole('region', { name: 'Screen of hello' }).locator('canvas').first()
-  const shown = () => canvas.evaluate((element) => ({ wide: element.getBoundingClientRect().width, real: element.width }))
+  const shown = () =>
+    canvas.evaluate((element) => ({
+      wide: element.getBoundingClientRect().width,
+      real: element.width,
+    }))
   await page.getByLabel('Scale to fit').uncheck()
   await until('the canvas has its native size', async () => {
     const { wide, real } = await shown()
@@ -132,8 +153,13 @@ test('the log is read, searched and downloaded', async () => {
   await page.getByLabel('Search the log').fill('no such words')
   await page.getByText('No lines contain').waitFor()
   await page.getByLabel('Search the log').fill('')
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByText('Download').click(),
+  ])
   assert.equal(download.suggestedFilename(), 'hello-serial.log')
   await page.getByRole('radio', { name: 'Agent' }).click()
-  await until('the agent log shows the start', async () => (await log.innerText()).includes('running'))
+  await until('the agent log shows the start', async () =>
+    (await log.innerText()).includes('running'),
+  )
 })

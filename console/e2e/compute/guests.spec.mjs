@@ -18,7 +18,8 @@ after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
 
 const states = async () => {
-  const stateOf = async (project, name) => (await server.api(page, 'GET', `/v1/projects/${project}/vms/${name}`)).status.state
+  const stateOf = async (project, name) =>
+    (await server.api(page, 'GET', `/v1/projects/${project}/vms/${name}`)).status.state
   return [await stateOf('default', 'here'), await stateOf('lab', 'there')]
 }
 
@@ -30,7 +31,9 @@ test('a node shows the VMs of every project, and a pool counts the volumes of ev
   await page.goto(`${server.base}/pools`)
   await page.locator('tr[data-name=default]').waitFor()
   const titles = await page.getByRole('columnheader').allInnerTexts()
-  const cell = page.locator('tr[data-name=default] td').nth(titles.findIndex((item) => item.trim() === 'Volumes'))
+  const cell = page
+    .locator('tr[data-name=default] td')
+    .nth(titles.findIndex((item) => item.trim() === 'Volumes'))
   await cell.filter({ hasText: /^2$/ }).waitFor()
   // Changes in another project appear without a reload.
   await server.cli('--project', 'lab', 'volume', 'create', 'more', '--size', '1GiB')
@@ -47,7 +50,9 @@ test('all guests of a node are shut down after confirmation, held stopped, and s
   await saveScreenshot(page, 'stop-guests')
   await dialog.getByRole('button', { name: 'Shut down' }).click()
   await page.getByText(/^Guests are held stopped since/).waitFor()
-  await until('both are down', async () => (await states()).every((state) => !['running', 'stopping'].includes(state)))
+  await until('both are down', async () =>
+    (await states()).every((state) => !['running', 'stopping'].includes(state)),
+  )
   await page.goto(`${server.base}/nodes`)
   await page.locator('tr[data-name=n1]').getByText('guests held stopped').waitFor()
   await page.goto(`${server.base}/nodes/n1`)

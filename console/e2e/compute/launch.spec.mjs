@@ -39,13 +39,19 @@ test('a VM is launched from the catalogue by keyboard, and its image is imported
   await page.getByLabel('Firmware').selectOption('uefi')
   await page.getByLabel('OS preset').selectOption('windows')
   await page.getByLabel('TPM 2.0').check()
-  const command = (await page.getByLabel('Summary').locator('code').innerText()).replace(/\s+/g, ' ')
+  const command = (await page.getByLabel('Summary').locator('code').innerText()).replace(
+    /\s+/g,
+    ' ',
+  )
   await page.getByRole('button', { name: 'Launch web' }).focus()
   await page.keyboard.press('Enter')
   await page.waitForURL('**/vms/web')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()
   const { spec } = await vm('web')
-  assert.deepEqual([spec.image, spec.preset, spec.firmware, spec.tpm], ['tiny-1', 'windows', 'uefi', true])
+  assert.deepEqual(
+    [spec.image, spec.preset, spec.firmware, spec.tpm],
+    ['tiny-1', 'windows', 'uefi', true],
+  )
   // The CLI command next to the form creates the same VM.
   await server.cli(...command.replace('tiny/1 web', 'tiny/1 by-line').split(' ').slice(1))
   const named = JSON.stringify((await vm('by-line')).spec).replaceAll('by-line', 'web')
@@ -60,7 +66,10 @@ test('the page can be used while the catalogue is being read', async () => {
     await route.continue()
   })
   await page.goto(`${server.base}/p/default/launch`)
-  await page.getByRole('group', { name: 'Image' }).getByRole('status', { name: 'Loading' }).waitFor()
+  await page
+    .getByRole('group', { name: 'Image' })
+    .getByRole('status', { name: 'Loading' })
+    .waitFor()
   await page.getByText('Empty', { exact: true }).click()
   await page.getByLabel(/\bname\b/i).fill('soon')
   release()
@@ -83,7 +92,11 @@ test('a VM whose image cannot be fetched waits and says why', async () => {
   await page.getByLabel(/\bname\b/i).fill('waits')
   await page.getByRole('button', { name: 'Launch waits' }).click()
   await page.waitForURL('**/vms/waits')
-  await page.getByRole('main').getByText(/404 Not Found/).first().waitFor()
+  await page
+    .getByRole('main')
+    .getByText(/404 Not Found/)
+    .first()
+    .waitFor()
   assert.equal((await vm('waits')).status.state, 'pending')
 })
 
@@ -95,5 +108,8 @@ test('an image is imported from the catalogue', async () => {
   await page.getByRole('dialog').getByLabel('Image').selectOption('tiny/1')
   await page.getByRole('dialog').getByRole('button', { name: 'Import' }).click()
   await page.locator('tr[data-name="tiny-1"] [data-state=ready]').waitFor()
-  await page.locator('tr[data-name="tiny-1"]').getByRole('img', { name: 'Matches the publisher’s checksum' }).waitFor()
+  await page
+    .locator('tr[data-name="tiny-1"]')
+    .getByRole('img', { name: 'Matches the publisher’s checksum' })
+    .waitFor()
 })

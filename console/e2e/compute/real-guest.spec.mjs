@@ -40,10 +40,14 @@ test('a real guest is launched from the page and responds on its serial console'
   const terminal = page.locator('.xterm-rows')
   const shows = async (text) => (await terminal.innerText()).includes(text)
   await page.locator('.xterm-helper-textarea').focus()
-  await until('the guest has a shell', async () => {
-    await page.keyboard.type('echo sum=$((40+2))\n')
-    return shows('sum=42')
-  }, BOOT_MS)
+  await until(
+    'the guest has a shell',
+    async () => {
+      await page.keyboard.type('echo sum=$((40+2))\n')
+      return shows('sum=42')
+    },
+    BOOT_MS,
+  )
   await saveScreenshot(page, 'real-serial')
 })
 
@@ -51,6 +55,8 @@ test('its screen is shown', async () => {
   await page.getByRole('link', { name: 'Screen' }).first().click()
   await page.getByText('connected', { exact: true }).waitFor()
   const canvas = page.getByRole('region', { name: 'Screen of hello' }).locator('canvas').first()
-  await until('the display has a size', () => canvas.evaluate((element) => element.width >= 640 && element.height >= 400))
+  await until('the display has a size', () =>
+    canvas.evaluate((element) => element.width >= 640 && element.height >= 400),
+  )
   await saveScreenshot(page, 'real-screen')
 })

@@ -28,22 +28,35 @@ test('a VM is launched without an image, and the displayed CLI command does the 
   await page.getByLabel(/\bname\b/i).fill('blank')
   await page.getByText('S', { exact: true }).click()
   const line = await page.getByLabel('Summary').locator('code').innerText()
-  assert.equal(line.replace(/\s+/g, ' '), 'novacron vm create blank --cpus 1 --memory 1GiB --disk 10GiB && novacron start blank')
+  assert.equal(
+    line.replace(/\s+/g, ' '),
+    'novacron vm create blank --cpus 1 --memory 1GiB --disk 10GiB && novacron start blank',
+  )
   await page.getByRole('button', { name: 'Launch blank' }).click()
   await page.waitForURL('**/vms/blank')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()
-  for (const command of line.replaceAll('blank', 'by-line').split('&&')) await server.cli(...command.trim().split(/\s+/).slice(1))
-  const specs = await Promise.all(['blank', 'by-line'].map(async (name) => (await server.api(page, 'GET', `/v1/projects/default/vms/${name}`)).spec))
+  for (const command of line.replaceAll('blank', 'by-line').split('&&'))
+    await server.cli(...command.trim().split(/\s+/).slice(1))
+  const specs = await Promise.all(
+    ['blank', 'by-line'].map(
+      async (name) => (await server.api(page, 'GET', `/v1/projects/default/vms/${name}`)).spec,
+    ),
+  )
   const named = JSON.stringify(specs[1]).replaceAll('by-line', 'blank')
   assert.deepEqual(JSON.parse(named), specs[0])
   await page.goto(`${server.base}/p/default/vms`)
-  for (const name of ['blank', 'by-line']) await server.cli('vm', 'delete', name, '--force', '--yes')
+  for (const name of ['blank', 'by-line'])
+    await server.cli('vm', 'delete', name, '--force', '--yes')
 })
 
 test('an image is uploaded from this machine', async () => {
   await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
-  await page.getByLabel('File').setInputFiles({ name: 'Tiny_Disk.raw', mimeType: 'application/octet-stream', buffer: diskContent() })
+  await page.getByLabel('File').setInputFiles({
+    name: 'Tiny_Disk.raw',
+    mimeType: 'application/octet-stream',
+    buffer: diskContent(),
+  })
   // The first connection breaks; retrying automatically.
   server.expectedErrors = [/ERR_CONNECTION_RESET/]
   let broken = 0
@@ -59,11 +72,18 @@ test('an image is uploaded from this machine', async () => {
 
 test('a different file cannot resume a pending upload', async () => {
   const images = '/v1/projects/default/images'
-  await server.api(page, 'POST', images, { meta: { name: 'waiting' }, spec: { source: { upload: {} } } })
+  await server.api(page, 'POST', images, {
+    meta: { name: 'waiting' },
+    spec: { source: { upload: {} } },
+  })
   server.expectedErrors = [/409/]
   await page.getByRole('button', { name: 'Upload' }).click()
   const dialog = page.getByRole('dialog')
-  await page.getByLabel('File').setInputFiles({ name: 'waiting.raw', mimeType: 'application/octet-stream', buffer: diskContent() })
+  await page.getByLabel('File').setInputFiles({
+    name: 'waiting.raw',
+    mimeType: 'application/octet-stream',
+    buffer: diskContent(),
+  })
   await dialog.getByRole('button', { name: 'Upload' }).click()
   await dialog.getByText('Image "waiting" exists already.').waitFor()
   await page.keyboard.press('Escape')
@@ -121,7 +141,10 @@ test('a port that is in use is refused at its field, naming the VM that uses it'
 test('changes from the CLI appear in the open page', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await state('web').and(page.locator('[data-state=running]')).waitFor()
-  await page.locator('tr[data-name=web]').getByRole('button', { name: 'Copy 127.0.0.1:18080' }).waitFor()
+  await page
+    .locator('tr[data-name=web]')
+    .getByRole('button', { name: 'Copy 127.0.0.1:18080' })
+    .waitFor()
   await server.cli('launch', 'debian-12', 'from-cli', '--no-ssh-key')
   await state('from-cli').and(page.locator('[data-state=running]')).waitFor()
 })
@@ -140,7 +163,10 @@ test('a VM is stopped, started, paused and resumed from the list', async () => {
 })
 
 test('forced power actions ask for confirmation', async () => {
-  const resets = async () => (await server.api(page, 'GET', '/v1/projects/default/tasks')).items.filter((task) => task.spec.action === 'reset')
+  const resets = async () =>
+    (await server.api(page, 'GET', '/v1/projects/default/tasks')).items.filter(
+      (task) => task.spec.action === 'reset',
+    )
   const chooseAction = async (name) => {
     await page.getByRole('button', { name: 'More for web' }).click()
     await page.getByRole('menuitem', { name }).click()
@@ -158,7 +184,7 @@ test('forced power actions ask for confirmation', async () => {
   await page.goto(`${server.base}/p/default/vms/web`)
   await page.getByRole('button', { name: 'Power actions for web' }).click()
   await page.getByRole('menuitem', { name: 'Force off' }).click()
-  assert.equal(await page.getByRole('main').locator('[data-state=running]').count() > 0, true)
+  assert.equal((await page.getByRole('main').locator('[data-state=running]').count()) > 0, true)
   await page.getByRole('dialog').getByRole('button', { name: 'Force off' }).click()
   await page.getByRole('main').locator('[data-state=stopped]').first().waitFor()
   await server.cli('start', 'web')
@@ -166,9 +192,19 @@ test('forced power actions ask for confirmation', async () => {
 
 test('tasks and events record the actions', async () => {
   await page.goto(`${server.base}/p/default/tasks`)
-  await page.getByRole('row').filter({ hasText: 'stop' }).filter({ hasText: 'succeeded' }).first().waitFor()
+  await page
+    .getByRole('row')
+    .filter({ hasText: 'stop' })
+    .filter({ hasText: 'succeeded' })
+    .first()
+    .waitFor()
   await saveScreenshot(page, 'tasks')
-  await page.getByRole('row').filter({ hasText: 'create' }).first().getByRole('link', { name: 'create' }).click()
+  await page
+    .getByRole('row')
+    .filter({ hasText: 'create' })
+    .first()
+    .getByRole('link', { name: 'create' })
+    .click()
   await page.getByRole('heading', { name: /^create / }).waitFor()
   await page.getByRole('heading', { name: /Events for/ }).waitFor()
   await page.goto(`${server.base}/p/default/vms/web/events`)
@@ -180,7 +216,11 @@ test('tasks and events record the actions', async () => {
 
 test('a task is cancelled', async () => {
   // There is no capacity for the second VM, so its task waits.
-  const create = (name) => server.api(page, 'POST', '/v1/projects/default/vms', { meta: { name }, spec: { run: 'stopped', memory: 40 * 2 ** 30, disks: [], nics: [] } })
+  const create = (name) =>
+    server.api(page, 'POST', '/v1/projects/default/vms', {
+      meta: { name },
+      spec: { run: 'stopped', memory: 40 * 2 ** 30, disks: [], nics: [] },
+    })
   await create('large')
   await create('waits')
   await page.goto(`${server.base}/p/default/tasks`)
@@ -238,7 +278,10 @@ test('a stopped VM is cloned directly, and a running one through a temporary sna
     await openCloneDialog(from)
     await page.getByRole('textbox', { name: 'Name' }).fill('copy')
     await page.getByLabel('Start it').check()
-    await page.getByRole('dialog').getByText('web is not stopped').waitFor({ state: from === 'web' ? 'visible' : 'detached' })
+    await page
+      .getByRole('dialog')
+      .getByText('web is not stopped')
+      .waitFor({ state: from === 'web' ? 'visible' : 'detached' })
     await page.getByRole('dialog').getByRole('button', { name: 'Clone' }).click()
     await state('copy').and(page.locator('[data-state=running]')).waitFor()
     await server.cli('delete', 'copy', '--yes', '--force')
@@ -249,7 +292,9 @@ test('volumes and images show what uses them', async () => {
   await server.cli('snapshot', 'create', 'web', 'before')
   const cell = async (row, title) => {
     const titles = await page.getByRole('columnheader').allInnerTexts()
-    return page.locator(`tr[data-name="${row}"] td`).nth(titles.findIndex((item) => item.trim() === title))
+    return page
+      .locator(`tr[data-name="${row}"] td`)
+      .nth(titles.findIndex((item) => item.trim() === title))
   }
   await page.goto(`${server.base}/p/default/volumes`)
   await state('web-root').waitFor()
@@ -259,7 +304,10 @@ test('volumes and images show what uses them', async () => {
   await (await cell('debian-12', 'Used by')).filter({ hasText: '2 VMs, 2 volumes' }).waitFor()
 })
 
-for (const [kind, route, first] of [['network', '/p/default/networks', 'user'], ['pool', '/pools', 'default']])
+for (const [kind, route, first] of [
+  ['network', '/p/default/networks', 'user'],
+  ['pool', '/pools', 'default'],
+])
   test(`a ${kind} is created and deleted; the default one cannot be deleted`, async () => {
     await page.goto(server.base + route)
     await page.getByRole('button', { name: `Create a ${kind}` }).click()
@@ -270,7 +318,10 @@ for (const [kind, route, first] of [['network', '/p/default/networks', 'user'], 
     await page.getByRole('button', { name: 'Delete second' }).click()
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()
     await page.mouse.move(5, 5) // rows stay while the pointer is over them
-    await until('it is gone', async () => (await page.locator('tr[data-name=second]').count()) === 0)
+    await until(
+      'it is gone',
+      async () => (await page.locator('tr[data-name=second]').count()) === 0,
+    )
   })
 
 test('the delete dialog lists dependents, requires force for a running VM, and focuses Cancel', async () => {
@@ -280,7 +331,10 @@ test('the delete dialog lists dependents, requires force for a running VM, and f
   const dialog = page.getByRole('dialog')
   await dialog.getByText('web-root').waitFor()
   assert.equal(await page.evaluate(() => document.activeElement?.textContent), 'Cancel')
-  assert.ok(await dialog.getByRole('button', { name: 'Delete' }).isDisabled(), 'a running VM needs force')
+  assert.ok(
+    await dialog.getByRole('button', { name: 'Delete' }).isDisabled(),
+    'a running VM needs force',
+  )
   await dialog.getByRole('checkbox').check()
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await page.waitForURL('**/vms')

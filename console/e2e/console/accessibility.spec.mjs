@@ -6,17 +6,74 @@ import { FIRST_SCRIPTS_MAX_KIB, scriptSizes } from '../support/scripts.mjs'
 import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const VM = '/p/default/vms/hello'
-const TABS = ['serial', 'screen', 'hardware', 'snapshots', 'placement', 'logs', 'events', 'spec'].map((tab) => `${VM}/${tab}`)
+const TABS = [
+  'serial',
+  'screen',
+  'hardware',
+  'snapshots',
+  'placement',
+  'logs',
+  'events',
+  'spec',
+].map((tab) => `${VM}/${tab}`)
 const PAGES = [
-  '/p/default', '/p/default/vms', VM, ...TABS, '/p/default/vms/nobody', '/p/default/launch', '/p/default/volumes', '/p/default/images',
-  '/p/default/topology', '/p/default/security-groups', '/p/default/floating-ips', '/address-pools',
-  '/p/default/networks', '/p/default/groups', '/p/default/tasks', '/p/default/events', '/nodes', '/nodes/n1', '/nodes/n1/vms',
-  '/nodes/n1/hardware', '/nodes/n1/without', '/nodes/n1/logs', '/nodes/n1/spec', '/cluster', '/placement', '/pools', '/tiering',
-  ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map((list) => `/p/default/${list}`), `${VM}/backups`,
+  '/p/default',
+  '/p/default/vms',
+  VM,
+  ...TABS,
+  '/p/default/vms/nobody',
+  '/p/default/launch',
+  '/p/default/volumes',
+  '/p/default/images',
+  '/p/default/topology',
+  '/p/default/security-groups',
+  '/p/default/floating-ips',
+  '/address-pools',
+  '/p/default/networks',
+  '/p/default/groups',
+  '/p/default/tasks',
+  '/p/default/events',
+  '/nodes',
+  '/nodes/n1',
+  '/nodes/n1/vms',
+  '/nodes/n1/hardware',
+  '/nodes/n1/without',
+  '/nodes/n1/logs',
+  '/nodes/n1/spec',
+  '/cluster',
+  '/placement',
+  '/pools',
+  '/tiering',
+  ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map(
+    (list) => `/p/default/${list}`,
+  ),
+  `${VM}/backups`,
   '/p/default/load-balancers',
-  ...['dashboards/cluster', 'dashboards/vm', 'saved-dashboards', 'explore', 'alerts', 'alert-rules', 'alert-routes', 'silences'].map((list) => `/p/default/${list}`),
-  '/tokens', '/users', '/access', '/roles', '/organizations', '/quotas', '/history', '/history/events', '/history/tasks', '/settings', '/p/default/no-such-page', '/p/empty',
-  ...['vms', 'volumes', 'images', 'networks', 'groups', 'tasks', 'events', 'launch'].map((list) => `/p/empty/${list}`),
+  ...[
+    'dashboards/cluster',
+    'dashboards/vm',
+    'saved-dashboards',
+    'explore',
+    'alerts',
+    'alert-rules',
+    'alert-routes',
+    'silences',
+  ].map((list) => `/p/default/${list}`),
+  '/tokens',
+  '/users',
+  '/access',
+  '/roles',
+  '/organizations',
+  '/quotas',
+  '/history',
+  '/history/events',
+  '/history/tasks',
+  '/settings',
+  '/p/default/no-such-page',
+  '/p/empty',
+  ...['vms', 'volumes', 'images', 'networks', 'groups', 'tasks', 'events', 'launch'].map(
+    (list) => `/p/empty/${list}`,
+  ),
 ]
 const button = (name) => (page) => page.getByRole('button', { name }).first().click()
 const entry = (menu, name) => async (page) => {
@@ -28,7 +85,15 @@ const DIALOGS = [
   ['/p/default', 'keys', (page) => page.keyboard.press('?')],
   ['/p/default', 'palette', (page) => page.keyboard.press('Control+k')],
   ['/p/default', 'project', entry('Project default', /^Create a project/)],
-  ['/p/default', 'drawer', (page) => page.getByRole('region', { name: 'Tasks' }).getByRole('button', { name: /^Tasks/ }).click()],
+  [
+    '/p/default',
+    'drawer',
+    (page) =>
+      page
+        .getByRole('region', { name: 'Tasks' })
+        .getByRole('button', { name: /^Tasks/ })
+        .click(),
+  ],
   ['/p/default/volumes', 'volume', button('Create a volume')],
   ['/p/default/volumes', 'attach', button('Attach data')],
   ['/p/default/images', 'import', button('Import from a URL')],
@@ -78,11 +143,15 @@ const DIALOGS = [
   [`${VM}/hardware`, 'cells', button('Edit numa cells')],
   [VM, 'notes', button('Edit notes')],
   [`${VM}/hardware`, 'volume-of', button('Attach a volume')],
-  [`${VM}/spec`, 'review', async (page) => {
-    const text = page.getByLabel('Spec of hello')
-    await text.fill((await text.inputValue()).replace('tier: web', 'tier: other'))
-    await button('Review and save')(page)
-  }],
+  [
+    `${VM}/spec`,
+    'review',
+    async (page) => {
+      const text = page.getByLabel('Spec of hello')
+      await text.fill((await text.inputValue()).replace('tier: web', 'tier: other'))
+      await button('Review and save')(page)
+    },
+  ],
 ]
 
 let server
@@ -90,7 +159,16 @@ before(async () => {
   server = await TestServer.start()
   const page = await server.newPage()
   await server.image(page)
-  await server.cli('launch', 'tiny', 'hello', '--no-ssh-key', '--label', 'tier=web', '--port', '18090:80')
+  await server.cli(
+    'launch',
+    'tiny',
+    'hello',
+    '--no-ssh-key',
+    '--label',
+    'tier=web',
+    '--port',
+    '18090:80',
+  )
   await server.cli('snapshot', 'create', 'hello', 'before')
   await server.cli('volume', 'create', 'data', '--size', '1GiB')
   await server.cli('project', 'create', 'empty')
@@ -151,7 +229,12 @@ for (const [variant, options] of VARIANTS) {
 function waitUntilIdle(page) {
   return until('the page has settled', async () => {
     const busy = page.locator('[aria-label=Loading]')
-    return (await busy.count()) === 0 && (await page.evaluate(() => document.getAnimations().every((item) => item.playState !== 'running')))
+    return (
+      (await busy.count()) === 0 &&
+      (await page.evaluate(() =>
+        document.getAnimations().every((item) => item.playState !== 'running'),
+      ))
+    )
   })
 }
 
@@ -169,7 +252,10 @@ test('the reduced motion preference disables animations', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name=hello]').waitFor()
   const durations = await page.evaluate(() =>
-    document.getAnimations().map((item) => Number(item.effect?.getComputedTiming().duration)).filter((duration) => duration > 1),
+    document
+      .getAnimations()
+      .map((item) => Number(item.effect?.getComputedTiming().duration))
+      .filter((duration) => duration > 1),
   )
   assert.deepEqual(durations, [])
   await page.context().close()

@@ -17,7 +17,14 @@ afterEach(() => server.checkConsoleErrors())
 test('keyboard shortcuts navigate, and ? lists them', async () => {
   await page.goto(`${server.base}/p/default`)
   await page.getByRole('heading', { name: 'Overview' }).waitFor()
-  for (const [keys, heading] of [['gv', 'VMs'], ['gi', 'Images'], ['gn', 'Nodes'], ['gt', 'Tasks'], ['go', 'Overview'], ['c', 'Launch a VM']]) {
+  for (const [keys, heading] of [
+    ['gv', 'VMs'],
+    ['gi', 'Images'],
+    ['gn', 'Nodes'],
+    ['gt', 'Tasks'],
+    ['go', 'Overview'],
+    ['c', 'Launch a VM'],
+  ]) {
     for (const key of keys) await page.keyboard.press(key)
     await page.getByRole('heading', { level: 1, name: heading }).waitFor()
   }
@@ -29,7 +36,10 @@ test('keyboard shortcuts navigate, and ? lists them', async () => {
 
 test('Esc closes overlays first, then returns to the list with its filter', async () => {
   await page.goto(`${server.base}/p/default/vms?q=hel`)
-  await page.locator('tr[data-name=hello]').getByRole('link', { name: 'hello', exact: true }).click()
+  await page
+    .locator('tr[data-name=hello]')
+    .getByRole('link', { name: 'hello', exact: true })
+    .click()
   await page.waitForURL('**/vms/hello')
   const drawer = page.getByRole('region', { name: 'Tasks' }).getByRole('button', { name: /^Tasks/ })
   await drawer.click()
@@ -39,7 +49,10 @@ test('Esc closes overlays first, then returns to the list with its filter', asyn
   await until('the help is closed', async () => (await page.getByRole('dialog').count()) === 0)
   assert.equal(await drawer.getAttribute('aria-expanded'), 'true')
   await page.keyboard.press('Escape')
-  await until('the drawer is closed', async () => (await drawer.getAttribute('aria-expanded')) === 'false')
+  await until(
+    'the drawer is closed',
+    async () => (await drawer.getAttribute('aria-expanded')) === 'false',
+  )
   assert.ok(page.url().endsWith('/vms/hello'), page.url())
   await page.getByRole('button', { name: 'More for hello' }).click()
   await page.getByRole('menuitem').first().waitFor()
@@ -79,8 +92,30 @@ test('the palette reaches every page', async () => {
   await page.goto(`${server.base}/p/default`)
   await page.getByRole('heading', { name: 'Overview' }).waitFor()
   const destinations = [
-    'VMs', 'Images', 'Placement groups', 'Volumes', 'Pools', 'Networks', 'Tasks', 'Events', 'Audit log', 'Task history', 'Event history', 'Nodes', 'Quorum',
-    'Scheduler', 'Quotas', 'Usage', 'Organizations', 'Users', 'Role grants', 'Roles', 'Tokens', 'Identity providers', 'Settings', 'Overview',
+    'VMs',
+    'Images',
+    'Placement groups',
+    'Volumes',
+    'Pools',
+    'Networks',
+    'Tasks',
+    'Events',
+    'Audit log',
+    'Task history',
+    'Event history',
+    'Nodes',
+    'Quorum',
+    'Scheduler',
+    'Quotas',
+    'Usage',
+    'Organizations',
+    'Users',
+    'Role grants',
+    'Roles',
+    'Tokens',
+    'Identity providers',
+    'Settings',
+    'Overview',
   ]
   for (const destination of destinations) {
     await page.keyboard.press('Control+k')
@@ -94,18 +129,37 @@ test('the sidebar is grouped, fits the window, and shows related pages as tabs',
   await page.goto(`${server.base}/tokens`)
   const sidebar = page.getByRole('navigation', { name: 'Main' })
   await sidebar.getByRole('group', { name: 'Administration' }).waitFor()
-  assert.deepEqual(await sidebar.locator('[aria-current=page]').allInnerTexts(), ['Users and access'])
-  assert.ok(await sidebar.evaluate((nav) => nav.scrollHeight <= nav.clientHeight && nav.scrollWidth <= nav.clientWidth), 'the sidebar scrolls')
+  assert.deepEqual(await sidebar.locator('[aria-current=page]').allInnerTexts(), [
+    'Users and access',
+  ])
+  assert.ok(
+    await sidebar.evaluate(
+      (nav) => nav.scrollHeight <= nav.clientHeight && nav.scrollWidth <= nav.clientWidth,
+    ),
+    'the sidebar scrolls',
+  )
   await navigate(page, 'Activity', 'Task history')
   await page.getByRole('heading', { level: 1, name: 'Task history' }).waitFor()
-  assert.deepEqual(await page.getByRole('navigation', { name: 'Activity' }).locator('[aria-current=page]').allInnerTexts(), ['Task history'])
+  assert.deepEqual(
+    await page
+      .getByRole('navigation', { name: 'Activity' })
+      .locator('[aria-current=page]')
+      .allInnerTexts(),
+    ['Task history'],
+  )
 })
 
 test('search finds pages by standard terms, and administrative actions', async () => {
   await page.goto(`${server.base}/p/default`)
   await page.getByRole('heading', { name: 'Overview' }).waitFor()
   await page.keyboard.press('Control+k')
-  const terms = [['rbac', /Roles/], ['2fa', /Settings/], ['high availability', /Quorum/], ['migrate hello', /Migrate hello/], ['add node', /Add a node/]]
+  const terms = [
+    ['rbac', /Roles/],
+    ['2fa', /Settings/],
+    ['high availability', /Quorum/],
+    ['migrate hello', /Migrate hello/],
+    ['add node', /Add a node/],
+  ]
   for (const [text, name] of terms) {
     await page.getByRole('combobox', { name: 'Search' }).fill(text)
     await page.getByRole('option', { name }).waitFor()
@@ -165,10 +219,22 @@ test('the palette offers the actions for VMs, nodes and the cluster state', asyn
   await assertOpensDialog('export hello', /Export hello/, 'Export VM hello')
   await assertOpensDialog('reset hello', /Reset hello/, 'Reset hello?')
   await assertOpensDialog('force off hello', /Force off hello/, 'Force off hello?')
-  await assertOpensDialog('restore hello to kept', /Restore hello to kept/, 'Restore hello to kept?')
-  await assertOpensDialog('image from the catalogue', /Import an image from the catalogue/, 'Import from the catalogue')
+  await assertOpensDialog(
+    'restore hello to kept',
+    /Restore hello to kept/,
+    'Restore hello to kept?',
+  )
+  await assertOpensDialog(
+    'image from the catalogue',
+    /Import an image from the catalogue/,
+    'Import from the catalogue',
+  )
   await assertOpensDialog('import a vm', /Import a VM/, 'Import a VM')
-  await assertOpensDialog('stop all guests on n2', /Stop all guests on n2/, 'Stop all guests on n2?')
+  await assertOpensDialog(
+    'stop all guests on n2',
+    /Stop all guests on n2/,
+    'Stop all guests on n2?',
+  )
   await runCommand('protect hello', /Protect hello/)
   await until('it is protected', async () => (await vm()).spec.protected)
   await assertOpensDialog('delete hello', /Delete hello/, 'Delete VM hello?')
@@ -178,14 +244,19 @@ test('the palette offers the actions for VMs, nodes and the cluster state', asyn
     await runCommand(`n1 ${tab}`, new RegExp(`n1 ${tab}`))
     await page.waitForURL(`**/nodes/n1/${tab.toLowerCase()}`)
   }
-  const [download] = await Promise.all([page.waitForEvent('download'), runCommand('back up cluster state', /Back up cluster state/)])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    runCommand('back up cluster state', /Back up cluster state/),
+  ])
   assert.equal(download.suggestedFilename(), 'novacron-state.backup')
 })
 
 test('the theme is chosen, and kept over a reload', async () => {
   await page.goto(`${server.base}/settings`)
   await page.getByRole('combobox', { name: 'Theme' }).selectOption('dark')
-  await until('the page is dark', () => page.evaluate(() => document.documentElement.dataset.theme === 'dark'))
+  await until('the page is dark', () =>
+    page.evaluate(() => document.documentElement.dataset.theme === 'dark'),
+  )
   await page.reload()
   assert.equal(await page.evaluate(() => document.documentElement.dataset.theme), 'dark')
   await page.getByRole('combobox', { name: 'Theme' }).selectOption('light')
@@ -198,14 +269,23 @@ test('the drawer shows recent tasks', async () => {
   await page.getByRole('tab', { name: 'Recent' }).click()
   await page.getByRole('tabpanel').getByText('hello').first().waitFor()
   await page.keyboard.press('Escape')
-  await until('the drawer is closed', async () => (await drawer.getAttribute('aria-expanded')) === 'false')
+  await until(
+    'the drawer is closed',
+    async () => (await drawer.getAttribute('aria-expanded')) === 'false',
+  )
 })
 
 test('clicking a task in the drawer shows its details', async () => {
   await page.goto(`${server.base}/p/default`)
-  await page.getByRole('region', { name: 'Tasks' }).getByRole('button', { name: /^Tasks/ }).click()
+  await page
+    .getByRole('region', { name: 'Tasks' })
+    .getByRole('button', { name: /^Tasks/ })
+    .click()
   await page.getByRole('tab', { name: 'Recent' }).click()
-  const row = page.getByRole('tabpanel').getByRole('listitem').filter({ has: page.getByRole('button', { name: 'Details of create hello' }) })
+  const row = page
+    .getByRole('tabpanel')
+    .getByRole('listitem')
+    .filter({ has: page.getByRole('button', { name: 'Details of create hello' }) })
   await row.getByText('succeeded').click({ force: true }) // the whole row is the button
   await row.getByText('Requested by').waitFor()
   await row.getByText('Duration', { exact: true }).waitFor()
@@ -220,15 +300,27 @@ test('clicking a task in the drawer shows its details', async () => {
 async function mockFailedTasks(tasks, names) {
   await page.route(tasks, async (route) => {
     const list = await (await route.fetch()).json()
-    const error = { code: 'storage_full', message: 'pool "default" is full', hint: 'delete what is not needed' }
+    const error = {
+      code: 'storage_full',
+      message: 'pool "default" is full',
+      hint: 'delete what is not needed',
+    }
     const matching = list.items.filter(({ spec }) => !names || names.includes(spec.target.name))
-    for (const { meta, status } of matching) Object.assign(status, { state: 'failed', outcome: { state: 'failed', finished: meta.created, error } })
+    for (const { meta, status } of matching)
+      Object.assign(status, {
+        state: 'failed',
+        outcome: { state: 'failed', finished: meta.created, error },
+      })
     await route.fulfill({ json: list })
   })
 }
 
 const TASKS = '**/v1/projects/default/tasks?*'
-const openDrawer = () => page.getByRole('region', { name: 'Tasks' }).getByRole('button', { name: /^Tasks/ }).click()
+const openDrawer = () =>
+  page
+    .getByRole('region', { name: 'Tasks' })
+    .getByRole('button', { name: /^Tasks/ })
+    .click()
 
 test('a failed task shows its error and hint', async () => {
   await mockFailedTasks(TASKS)
@@ -248,7 +340,8 @@ test('a failure is shown until it is dismissed, also across reloads', async () =
   await server.cli('stop', 'hello', '--force')
   await server.cli('start', 'hello')
   await mockFailedTasks(TASKS, ['hello'])
-  const failed = async () => Number(/\d+/.exec(await page.getByRole('tab', { name: /^Failed/ }).innerText())?.[0])
+  const failed = async () =>
+    Number(/\d+/.exec(await page.getByRole('tab', { name: /^Failed/ }).innerText())?.[0])
   await page.goto(`${server.base}/p/default`)
   await openDrawer()
   await page.getByRole('tab', { name: /^Failed/ }).click()
@@ -274,8 +367,15 @@ test('a failure is shown until it is dismissed, also across reloads', async () =
 test('Retry repeats a failed request', async () => {
   server.expectedErrors = [/status of 500/]
   const volumes = '**/v1/projects/default/volumes?*'
-  const problem = { code: 'internal', title: 'Internal error', detail: 'the store could not be read', hint: 'try again' }
-  await page.route(volumes, (route) => route.fulfill({ status: 500, contentType: 'application/problem+json', json: problem }))
+  const problem = {
+    code: 'internal',
+    title: 'Internal error',
+    detail: 'the store could not be read',
+    hint: 'try again',
+  }
+  await page.route(volumes, (route) =>
+    route.fulfill({ status: 500, contentType: 'application/problem+json', json: problem }),
+  )
   await page.goto(`${server.base}/p/default/volumes`)
   const alert = page.getByRole('main').getByRole('alert')
   await alert.getByText('The store could not be read.').waitFor()
@@ -312,7 +412,11 @@ test('the event list follows new events and can be paused', async () => {
 test('a project is created, entered, and deleted once it is empty', async () => {
   await page.goto(`${server.base}/p/default`)
   await page.getByRole('button', { name: 'Project default' }).click()
-  assert.equal(await page.getByRole('menuitem', { name: /^Delete/ }).count(), 0, 'the default project cannot be deleted')
+  assert.equal(
+    await page.getByRole('menuitem', { name: /^Delete/ }).count(),
+    0,
+    'the default project cannot be deleted',
+  )
   await page.getByRole('menuitem', { name: /^Create a project/ }).click()
   await page.getByLabel(/\bname\b/i).fill('lab')
   await page.getByLabel(/^Description/).fill('for trying things')
@@ -336,7 +440,10 @@ test('a project is created, entered, and deleted once it is empty', async () => 
   await remove()
   await page.waitForURL('**/p/default')
   await page.getByRole('button', { name: 'Project default' }).click()
-  await until('it is gone from the switch', async () => (await page.getByRole('menuitemcheckbox', { name: 'lab' }).count()) === 0)
+  await until(
+    'it is gone from the switch',
+    async () => (await page.getByRole('menuitemcheckbox', { name: 'lab' }).count()) === 0,
+  )
   await page.keyboard.press('Escape')
 })
 
@@ -371,7 +478,10 @@ test('a server outage is reported, and the page recovers afterwards', async () =
   await page.getByText(/Disconnected since \d\d:\d\d, reconnecting/).waitFor()
   await saveScreenshot(page, 'reconnecting')
   await server.startServer()
-  await until('the banner is gone', async () => (await page.getByText('Disconnected').count()) === 0)
+  await until(
+    'the banner is gone',
+    async () => (await page.getByText('Disconnected').count()) === 0,
+  )
   await server.cli('vm', 'create', 'later')
   await page.locator('tr[data-name=later]').waitFor()
 })
@@ -388,10 +498,16 @@ test('form input survives a daemon restart and can then be submitted', async () 
   await server.stopServer('SIGKILL')
   await page.getByText(/Disconnected since/).waitFor()
   await page.getByRole('button', { name: 'Launch patient' }).click()
-  await page.getByRole('complementary', { name: 'Summary' }).getByText('Cannot reach NovaCron').waitFor()
+  await page
+    .getByRole('complementary', { name: 'Summary' })
+    .getByText('Cannot reach NovaCron')
+    .waitFor()
   await page.getByLabel('Password').fill('typed while it was away')
   await server.startServer()
-  await until('the banner is gone', async () => (await page.getByText('Disconnected').count()) === 0)
+  await until(
+    'the banner is gone',
+    async () => (await page.getByText('Disconnected').count()) === 0,
+  )
   assert.equal(await page.getByLabel('Ports').inputValue(), '18099:80')
   assert.equal(await page.getByLabel('Password').inputValue(), 'typed while it was away')
   await page.getByRole('button', { name: 'Launch patient' }).click()
@@ -416,8 +532,16 @@ test('the launch form restores its draft after a reload', async () => {
 
 test('one stream serves the whole tab', async () => {
   const streams = []
-  page.on('request', (request) => request.url().includes('/v1/watch') && streams.push(request.url()))
+  page.on(
+    'request',
+    (request) => request.url().includes('/v1/watch') && streams.push(request.url()),
+  )
   await page.goto(`${server.base}/p/default`)
-  for (const destination of ['VMs', 'Images', 'Nodes', 'Activity']) await page.getByRole('navigation', { name: 'Main' }).first().getByRole('link', { name: destination }).click()
+  for (const destination of ['VMs', 'Images', 'Nodes', 'Activity'])
+    await page
+      .getByRole('navigation', { name: 'Main' })
+      .first()
+      .getByRole('link', { name: destination })
+      .click()
   assert.equal(streams.length, 1, streams.join('\n'))
 })

@@ -1,7 +1,13 @@
 // Keyboard-only operation. No test in this file uses the pointer.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { diskContent, focusedName, pressUntilFocused, until, TestServer } from '../support/server.mjs'
+import {
+  diskContent,
+  focusedName,
+  pressUntilFocused,
+  until,
+  TestServer,
+} from '../support/server.mjs'
 
 let server
 let page
@@ -23,11 +29,15 @@ const open = async (route, row) => {
 const focused = () => focusedName(page)
 const tabTo = (name) => pressUntilFocused(page, 'Tab', name)
 const downTo = (name) => pressUntilFocused(page, 'ArrowDown', name)
-const closed = () => until('the dialog is closed', async () => (await page.getByRole('dialog').count()) === 0)
+const closed = () =>
+  until('the dialog is closed', async () => (await page.getByRole('dialog').count()) === 0)
 
 test('shortcuts open networks and pools, and search and help list them', async () => {
   await open('vms', 'web')
-  for (const [key, route] of [['w', '/p/default/networks'], ['p', '/pools']]) {
+  for (const [key, route] of [
+    ['w', '/p/default/networks'],
+    ['p', '/pools'],
+  ]) {
     await page.keyboard.press('g')
     await page.keyboard.press(key)
     await page.waitForURL(`**${route}`)
@@ -40,7 +50,10 @@ test('shortcuts open networks and pools, and search and help list them', async (
   await page.getByRole('combobox', { name: 'Search' }).waitFor()
   await page.keyboard.type('networks')
   const option = page.getByRole('option').filter({ hasText: 'Networks' })
-  await until('the shortcut is shown', async () => (await option.locator('kbd').allTextContents()).join(' ') === 'g w')
+  await until(
+    'the shortcut is shown',
+    async () => (await option.locator('kbd').allTextContents()).join(' ') === 'g w',
+  )
   await page.keyboard.press('Escape')
 })
 
@@ -75,7 +88,11 @@ test('a VM is cloned', async () => {
   await page.keyboard.type('copy')
   await page.keyboard.press('Enter')
   await closed()
-  await until('it is a copy', async () => (await server.api(page, 'GET', `${PROJECT}/volumes/copy-root`)).status.state === 'ready')
+  await until(
+    'it is a copy',
+    async () =>
+      (await server.api(page, 'GET', `${PROJECT}/volumes/copy-root`)).status.state === 'ready',
+  )
 })
 
 test('an image is uploaded', async () => {
@@ -88,7 +105,11 @@ test('an image is uploaded', async () => {
   await page.locator('input[type=file]:focus').waitFor({ state: 'attached' })
   await page.keyboard.press('Space')
   const chooser = await choosing
-  await chooser.setFiles({ name: 'by-key.raw', mimeType: 'application/octet-stream', buffer: diskContent() })
+  await chooser.setFiles({
+    name: 'by-key.raw',
+    mimeType: 'application/octet-stream',
+    buffer: diskContent(),
+  })
   await tabTo('Upload')
   await page.keyboard.press('Enter')
   await page.locator('tr[data-name="by-key"] [data-state=ready]').waitFor()
@@ -112,5 +133,8 @@ test('VMs are selected and deleted after a typed confirmation', async () => {
   await page.keyboard.type('delete 2')
   await tabTo('Delete')
   await page.keyboard.press('Enter')
-  await until('both are gone', async () => (await server.api(page, 'GET', `${PROJECT}/vms`)).items.length === 0)
+  await until(
+    'both are gone',
+    async () => (await server.api(page, 'GET', `${PROJECT}/vms`)).items.length === 0,
+  )
 })

@@ -10,12 +10,19 @@ before(async () => {
   server = await TestServer.start()
   page = await server.newPage()
   const draft = (n) => ({
-    meta: { name: `vm-${n}`, labels: { tier: n % 3 === 0 ? 'web' : 'data', ...(n < 5 && { stage: 'test' }) } },
+    meta: {
+      name: `vm-${n}`,
+      labels: { tier: n % 3 === 0 ? 'web' : 'data', ...(n < 5 && { stage: 'test' }) },
+    },
     spec: { run: 'stopped', cpus: 1, memory: 1 << 24, disks: [], nics: [] },
   })
   const numbers = Array.from({ length: COUNT }, (_, n) => n)
   while (numbers.length > 0)
-    await Promise.all(numbers.splice(0, 20).map((n) => server.api(page, 'POST', '/v1/projects/default/vms', draft(n))))
+    await Promise.all(
+      numbers
+        .splice(0, 20)
+        .map((n) => server.api(page, 'POST', '/v1/projects/default/vms', draft(n))),
+    )
 })
 after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
@@ -25,7 +32,10 @@ const names = () => rows().evaluateAll((all) => all.map((row) => row.dataset.nam
 
 test('all rows are counted, one screenful is rendered, and the last is reachable', async () => {
   await page.goto(`${server.base}/p/default/vms`)
-  await page.getByRole('status').filter({ hasText: String(COUNT) }).waitFor()
+  await page
+    .getByRole('status')
+    .filter({ hasText: String(COUNT) })
+    .waitFor()
   assert.ok((await rows().count()) < 80, 'more rows than a screen needs')
   await page.locator('[data-table]').evaluate((box) => box.scrollTo(0, box.scrollHeight))
   await page.locator(`tr[data-name="vm-${COUNT - 1}"]`).waitFor()
@@ -34,20 +44,32 @@ test('all rows are counted, one screenful is rendered, and the last is reachable
 test('the filter and sort order are in the URL and survive a reload', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await page.getByLabel('Filter by text').fill('vm-29')
-  await page.getByRole('status').filter({ hasText: `11 of ${COUNT}` }).waitFor()
+  await page
+    .getByRole('status')
+    .filter({ hasText: `11 of ${COUNT}` })
+    .waitFor()
   await page.getByRole('button', { name: 'Name' }).click()
   await page.waitForURL(/q=vm-29.*sort=-name|sort=-name.*q=vm-29/)
   await page.reload()
-  await page.getByRole('status').filter({ hasText: `11 of ${COUNT}` }).waitFor()
+  await page
+    .getByRole('status')
+    .filter({ hasText: `11 of ${COUNT}` })
+    .waitFor()
   assert.equal((await names())[0], 'vm-299')
 })
 
 test('a label chip narrows the list', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await page.getByRole('button', { name: 'stage=test' }).click()
-  await page.getByRole('status').filter({ hasText: `5 of ${COUNT}` }).waitFor()
+  await page
+    .getByRole('status')
+    .filter({ hasText: `5 of ${COUNT}` })
+    .waitFor()
   await page.getByRole('button', { name: 'Remove label filter stage=test' }).click()
-  await page.getByRole('status').filter({ hasText: new RegExp(`^${COUNT}$`) }).waitFor()
+  await page
+    .getByRole('status')
+    .filter({ hasText: new RegExp(`^${COUNT}$`) })
+    .waitFor()
 })
 
 test('a hidden column stays hidden after a reload', async () => {
@@ -55,7 +77,10 @@ test('a hidden column stays hidden after a reload', async () => {
   await page.getByRole('button', { name: 'Columns' }).click()
   await page.getByRole('menuitemcheckbox', { name: 'Memory' }).click()
   await page.keyboard.press('Escape')
-  await until('the column is gone', async () => (await page.getByRole('columnheader', { name: 'Memory' }).count()) === 0)
+  await until(
+    'the column is gone',
+    async () => (await page.getByRole('columnheader', { name: 'Memory' }).count()) === 0,
+  )
   await page.reload()
   await page.getByRole('columnheader', { name: 'Image' }).waitFor()
   assert.equal(await page.getByRole('columnheader', { name: 'Memory' }).count(), 0)
@@ -79,7 +104,10 @@ test('rows keep their position under the pointer while the list changes', async 
   await page.goto(`${server.base}/p/default/vms?q=vm-29`)
   await page.locator('tr[data-name="vm-292"]').hover()
   const before = await names()
-  await server.api(page, 'POST', '/v1/projects/default/vms', { meta: { name: 'a-vm-29' }, spec: { run: 'stopped', cpus: 1, memory: 1 << 24, disks: [], nics: [] } })
+  await server.api(page, 'POST', '/v1/projects/default/vms', {
+    meta: { name: 'a-vm-29' },
+    spec: { run: 'stopped', cpus: 1, memory: 1 << 24, disks: [], nics: [] },
+  })
   await page.locator('tr[data-name="a-vm-29"]').waitFor()
   assert.deepEqual(await names(), [...before, 'a-vm-29'])
   await page.mouse.move(5, 5)
@@ -89,7 +117,11 @@ test('rows keep their position under the pointer while the list changes', async 
 test('exactly the rows that match a label are selected in one step, visible or not', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await rows().first().waitFor()
-  assert.equal(await page.getByRole('button', { name: /that match/ }).count(), 0, 'nothing is filtered')
+  assert.equal(
+    await page.getByRole('button', { name: /that match/ }).count(),
+    0,
+    'nothing is filtered',
+  )
   await page.getByRole('button', { name: 'tier=web' }).click()
   const web = COUNT / 3
   await page.getByRole('button', { name: `Select all ${web} that match` }).click()
@@ -101,13 +133,19 @@ test('exactly the rows that match a label are selected in one step, visible or n
   await page.getByLabel('Labels').fill('sort=web')
   await page.getByRole('button', { name: 'Save' }).click()
   await until('all of them have the label, and no other', async () => {
-    const [labelled, tier] = await Promise.all(['sort', 'tier'].map((key) => server.api(page, 'GET', `/v1/projects/default/vms?limit=1000&label=${key}%3Dweb`)))
+    const [labelled, tier] = await Promise.all(
+      ['sort', 'tier'].map((key) =>
+        server.api(page, 'GET', `/v1/projects/default/vms?limit=1000&label=${key}%3Dweb`),
+      ),
+    )
     return labelled.items.length === web && tier.items.length === web
   })
 })
 
 for (const [title, route, create, verb] of [
-  ['Networks', '/p/default/networks', ['network', 'create'], 'Delete'], ['Pools', '/pools', ['pool', 'create'], 'Delete'], ['Tokens', '/tokens', ['token', 'create'], 'Revoke'],
+  ['Networks', '/p/default/networks', ['network', 'create'], 'Delete'],
+  ['Pools', '/pools', ['pool', 'create'], 'Delete'],
+  ['Tokens', '/tokens', ['token', 'create'], 'Revoke'],
 ])
   test(`${title.toLowerCase()} are deleted in bulk, except for the defaults`, async () => {
     for (const name of ['odd-1', 'odd-2']) await server.cli(...create, name)
@@ -119,7 +157,10 @@ for (const [title, route, create, verb] of [
     await dialog.getByLabel(/^Type/).fill(`${verb.toLowerCase()} 2`)
     await dialog.getByRole('button', { name: verb }).click()
     await page.mouse.move(5, 5)
-    await until('they are gone', async () => (await page.locator('tr[data-name^=odd]').count()) === 0)
+    await until(
+      'they are gone',
+      async () => (await page.locator('tr[data-name^=odd]').count()) === 0,
+    )
     if (title === 'Tokens') return
     await page.goto(server.base + route)
     await rows().first().waitFor()
@@ -150,7 +191,10 @@ test('VMs are labelled and deleted in bulk; deletion needs a typed confirmation'
 })
 
 test('bulk deletion lists every VM and its dependents', async () => {
-  await server.api(page, 'POST', '/v1/projects/default/vms', { meta: { name: 'z-disk' }, spec: { disks: [{ name: 'root', size: 1 << 24 }] } })
+  await server.api(page, 'POST', '/v1/projects/default/vms', {
+    meta: { name: 'z-disk' },
+    spec: { disks: [{ name: 'root', size: 1 << 24 }] },
+  })
   await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name]').first().waitFor()
   await page.getByLabel('Select all VMs').check()

@@ -7,7 +7,11 @@ let server
 let page
 before(async () => {
   server = await TestServer.start({ hosts: 1 })
-  page = await server.newPage({ viewport: { width: 390, height: 844 }, hasTouch: true, isMobile: true })
+  page = await server.newPage({
+    viewport: { width: 390, height: 844 },
+    hasTouch: true,
+    isMobile: true,
+  })
   await server.image(page)
 })
 after(() => server?.end())
@@ -28,7 +32,11 @@ test('a VM is launched', async () => {
 })
 
 test('it is stopped and started from the list, and its menu opens inside the window', async () => {
-  await page.getByRole('navigation', { name: 'Main' }).last().getByRole('link', { name: 'VMs' }).tap()
+  await page
+    .getByRole('navigation', { name: 'Main' })
+    .last()
+    .getByRole('link', { name: 'VMs' })
+    .tap()
   await mark('running').waitFor()
   await tap('Stop pocket')
   await mark('stopped').waitFor()
@@ -38,7 +46,10 @@ test('it is stopped and started from the list, and its menu opens inside the win
   const menu = page.getByRole('menu', { name: 'More for pocket' })
   await menu.getByRole('menuitem', { name: 'Pause' }).waitFor()
   const box = await menu.boundingBox()
-  assert.ok(box && box.x >= 0 && box.y >= 0 && box.x + box.width <= 390 && box.y + box.height <= 844, JSON.stringify(box))
+  assert.ok(
+    box && box.x >= 0 && box.y >= 0 && box.x + box.width <= 390 && box.y + box.height <= 844,
+    JSON.stringify(box),
+  )
   await menu.getByRole('menuitem', { name: 'Pause' }).tap()
   await mark('paused').waitFor()
   await tap('Resume pocket')

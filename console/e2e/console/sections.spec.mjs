@@ -22,7 +22,8 @@ afterEach(() => server.checkConsoleErrors())
 const main = () => page.getByRole('main')
 const dialog = () => page.getByRole('dialog')
 const row = (name) => page.locator(`tr[data-name="${name}"]`)
-const click = (name, within = main()) => within.getByRole('button', { name, exact: true }).first().click()
+const click = (name, within = main()) =>
+  within.getByRole('button', { name, exact: true }).first().click()
 const specOf = async (url) => (await server.api(page, 'GET', url)).spec
 
 /** Declares a test that starts on a section's tab, or on its first page. */
@@ -49,7 +50,9 @@ async function submit(opener, fields, verb = 'Create') {
 }
 
 sectionTest(['Overview'], 'the allocated CPUs are shown', async () => {
-  await main().getByText(/^[\d.]+ allocated \/ 64 allocatable \/ 16 physical$/).waitFor()
+  await main()
+    .getByText(/^[\d.]+ allocated \/ 64 allocatable \/ 16 physical$/)
+    .waitFor()
 })
 
 sectionTest(['Auto-scaling', 'Templates'], 'a group starts a member from a template', async () => {
@@ -88,22 +91,38 @@ sectionTest(['Backups', 'Repositories'], 'a VM is backed up to a new repository'
 sectionTest(['Load balancers'], 'a new load balancer says that it has no target', async () => {
   await submit('Create a load balancer', { Name: 'shop', 'Target labels': 'tier=shop' })
   await main().getByRole('link', { name: 'shop' }).click()
-  await main().getByText(/backend "default" has no healthy target/i).waitFor()
+  await main()
+    .getByText(/backend "default" has no healthy target/i)
+    .waitFor()
 })
 
 sectionTest(['Dashboards', 'Query explorer'], 'a query becomes a saved panel', async () => {
   const query = 'novacron_vm_memory_bytes'
-  await until('the metric has a sample', async () => (await server.api(page, 'GET', `/api/v1/query?query=${query}`)).data.result.length > 0)
+  await until(
+    'the metric has a sample',
+    async () =>
+      (await server.api(page, 'GET', `/api/v1/query?query=${query}`)).data.result.length > 0,
+  )
   await main().getByLabel('PromQL query').fill(query)
   await main().getByLabel('PromQL query').press('Enter')
-  await main().getByRole('cell', { name: /vm=web/ }).waitFor()
+  await main()
+    .getByRole('cell', { name: /vm=web/ })
+    .waitFor()
   await submit('Add to a dashboard', { Dashboard: 'mine', Title: 'Memory' }, 'Add')
   await page.waitForURL('**/saved-dashboards/mine')
-  await main().getByRole('img', { name: /^Memory: / }).locator('canvas').waitFor()
+  await main()
+    .getByRole('img', { name: /^Memory: / })
+    .locator('canvas')
+    .waitFor()
 })
 
 sectionTest(['Alerts', 'Alert rules'], 'a rule is created, and its label is replaced', async () => {
-  await submit('Create a rule', { Name: 'large', Query: 'novacron_vm_cpus > 8', 'Fires after': '1h30m', 'Labels to add': 'team=db' })
+  await submit('Create a rule', {
+    Name: 'large',
+    Query: 'novacron_vm_cpus > 8',
+    'Fires after': '1h30m',
+    'Labels to add': 'team=db',
+  })
   await submit('Change large', { 'Labels to add': 'site=a' }, 'Save')
   const spec = await specOf('/v1/projects/default/alert-rules/large')
   assert.equal(spec.for, 5400)
@@ -113,7 +132,11 @@ sectionTest(['Alerts', 'Alert rules'], 'a rule is created, and its label is repl
 sectionTest(['Forecasts', 'Capacity planning'], 'the cluster’s memory is listed', async () => {
   // The section opens on a forecast, which the server refuses without history.
   server.expectedErrors.push(/status of 422/)
-  await until('the leader has published the plan', async () => (await server.api(page, 'GET', '/v1/cluster/capacity-plan')).items.some(({ name }) => name === 'cluster memory'))
+  await until('the leader has published the plan', async () =>
+    (await server.api(page, 'GET', '/v1/cluster/capacity-plan')).items.some(
+      ({ name }) => name === 'cluster memory',
+    ),
+  )
   await page.reload()
   await row('cluster memory').getByText('needs 12 hours of history').waitFor()
 })
@@ -139,6 +162,9 @@ sectionTest(['Settings'], 'the data key is shown, and the theme is changed', asy
 })
 
 test('every section of the sidebar has a test', async () => {
-  const links = await page.getByRole('navigation', { name: 'Main' }).getByRole('link').allInnerTexts()
+  const links = await page
+    .getByRole('navigation', { name: 'Main' })
+    .getByRole('link')
+    .allInnerTexts()
   assert.deepEqual(links.map((text) => text.trim()).sort(), covered.toSorted())
 })

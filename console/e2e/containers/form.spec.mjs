@@ -6,7 +6,11 @@ import { saveScreenshot, TestServer, until } from '../support/server.mjs'
 let server
 let page
 before(async () => {
-  server = await TestServer.start({ hosts: 0, settings: '[qemu]\nenabled = false\n[containers]\ncontainerd = "/nonexistent/containerd.sock"\n' })
+  server = await TestServer.start({
+    hosts: 0,
+    settings:
+      '[qemu]\nenabled = false\n[containers]\ncontainerd = "/nonexistent/containerd.sock"\n',
+  })
   page = await server.newPage()
 })
 after(() => server?.end())
@@ -20,24 +24,43 @@ test('the form creates a container and shows the same command line', async () =>
   const dialog = page.getByRole('dialog')
   // The test's own server, which is no registry.
   const image = `${new URL(server.base).host}/web`
-  const fields = { Image: image, Name: 'web', Environment: 'GREETING=hello world', Volumes: 'data:/srv:64MiB', Command: 'serve\n--verbose' }
-  for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label, { exact: true }).fill(value)
-  assert.match((await dialog.innerText()).replace(/[\s\\]+/g, ' '), /--env 'GREETING=hello world' --mount data:\/srv:64MiB -- serve --verbose/)
+  const fields = {
+    Image: image,
+    Name: 'web',
+    Environment: 'GREETING=hello world',
+    Volumes: 'data:/srv:64MiB',
+    Command: 'serve\n--verbose',
+  }
+  for (const [label, value] of Object.entries(fields))
+    await dialog.getByLabel(label, { exact: true }).fill(value)
+  assert.match(
+    (await dialog.innerText()).replace(/[\s\\]+/g, ' '),
+    /--env 'GREETING=hello world' --mount data:\/srv:64MiB -- serve --verbose/,
+  )
   await saveScreenshot(page, 'container-form')
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
   await page.getByRole('navigation', { name: 'VM' }).waitFor()
   assert.deepEqual((await read()).spec.container, {
-    image: `${image}:latest`, command: ['serve', '--verbose'], env: ['GREETING=hello world'], mounts: [{ disk: 'data', path: '/srv' }],
+    image: `${image}:latest`,
+    command: ['serve', '--verbose'],
+    env: ['GREETING=hello world'],
+    mounts: [{ disk: 'data', path: '/srv' }],
   })
 })
 
 test('what the driver lacks is hidden', async () => {
   await page.goto(`${server.base}/p/default/vms/web/hardware`)
   await page.getByText('data at /srv').waitFor()
-  assert.deepEqual(await page.getByRole('navigation', { name: 'VM' }).getByRole('link').allInnerTexts(), ['Overview', 'Hardware', 'Placement', 'Logs', 'Events', 'Spec'])
+  assert.deepEqual(
+    await page.getByRole('navigation', { name: 'VM' }).getByRole('link').allInnerTexts(),
+    ['Overview', 'Hardware', 'Placement', 'Logs', 'Events', 'Spec'],
+  )
   await page.getByRole('button', { name: 'More for web' }).click()
   await page.getByRole('menuitem', { name: 'Rename' }).waitFor()
-  assert.equal(await page.getByRole('menuitem', { name: /snapshot|Clone|Migrate|Export/ }).count(), 0)
+  assert.equal(
+    await page.getByRole('menuitem', { name: /snapshot|Clone|Migrate|Export/ }).count(),
+    0,
+  )
   await saveScreenshot(page, 'container-hardware')
   await page.keyboard.press('Escape')
 })

@@ -35,7 +35,10 @@ test('the hash chain is verified, and its head is shown as a command for later c
   await main().getByRole('button', { name: 'Verify' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText(/Verified \d+ entries/).waitFor()
-  await dialog.getByText(/novacron audit verify --head/).first().waitFor()
+  await dialog
+    .getByText(/novacron audit verify --head/)
+    .first()
+    .waitFor()
 })
 
 test('finished tasks can be searched', async () => {

@@ -23,10 +23,17 @@ async function provider(name, ...scopeArgs) {
   return started
 }
 
-const role = (verb, name, group, providerName, ...scopeArgs) => server.cli('role', verb, name, '--group', group, '--provider', providerName, ...scopeArgs)
-const rolesOf = async (user) => (await server.list('grant')).filter(({ spec }) => spec.user.name === user).map(({ spec }) => spec.role).sort()
+const role = (verb, name, group, providerName, ...scopeArgs) =>
+  server.cli('role', verb, name, '--group', group, '--provider', providerName, ...scopeArgs)
+const rolesOf = async (user) =>
+  (await server.list('grant'))
+    .filter(({ spec }) => spec.user.name === user)
+    .map(({ spec }) => spec.role)
+    .sort()
 const responseFor = async (login, name = 'staff') => consent(await begin(server, name), login)
-const statusOf = async ({ tokens }, path) => (await fetch(server.base + path, { headers: { authorization: `Bearer ${tokens.access}` } })).status
+const statusOf = async ({ tokens }, path) =>
+  (await fetch(server.base + path, { headers: { authorization: `Bearer ${tokens.access}` } }))
+    .status
 
 function assertRefused(response, pattern, status = 401) {
   assert.match(response.detail ?? 'the sign-in succeeded', pattern)
@@ -35,7 +42,11 @@ function assertRefused(response, pattern, status = 401) {
 
 test('a response with a wrong or missing state is refused', async () => {
   const response = await responseFor('ana')
-  for (const state of ['other', undefined]) assertRefused(await finish(server, { ...response, state }), /response belongs to another sign-in/)
+  for (const state of ['other', undefined])
+    assertRefused(
+      await finish(server, { ...response, state }),
+      /response belongs to another sign-in/,
+    )
   assert.equal((await finish(server, response)).user, 'ana')
 })
 
@@ -43,21 +54,33 @@ test('an ID token with another nonce, or none, is refused', async () => {
   for (const tamper of [(query) => query.set('nonce', 'other'), (query) => query.delete('nonce')]) {
     const started = await begin(server, 'staff')
     tamper(started.url.searchParams)
-    assertRefused(await finish(server, await consent(started, 'ana')), /its nonce belongs to another sign-in/)
+    assertRefused(
+      await finish(server, await consent(started, 'ana')),
+      /its nonce belongs to another sign-in/,
+    )
   }
 })
 
 test('a stolen code is useless in the thief’s sign-in attempt', async () => {
   const { code } = await responseFor('ana')
-  assertRefused(await finish(server, { ...(await responseFor('thief')), code }), /the provider reported invalid_grant/)
+  assertRefused(
+    await finish(server, { ...(await responseFor('thief')), code }),
+    /the provider reported invalid_grant/,
+  )
 })
 
 test('a code for a swapped challenge serves neither the victim nor the thief', async () => {
   const [victim, thief] = [await begin(server, 'staff'), await begin(server, 'staff')]
   victim.url.searchParams.set('code_challenge', thief.url.searchParams.get('code_challenge'))
-  assertRefused(await finish(server, await consent(victim, 'ana')), /the provider reported invalid_grant/)
+  assertRefused(
+    await finish(server, await consent(victim, 'ana')),
+    /the provider reported invalid_grant/,
+  )
   const { code } = await consent(victim, 'ana')
-  assertRefused(await finish(server, { ...(await consent(thief, 'thief')), code }), /its nonce belongs to another sign-in/)
+  assertRefused(
+    await finish(server, { ...(await consent(thief, 'thief')), code }),
+    /its nonce belongs to another sign-in/,
+  )
 })
 
 test('a code is single-use', async () => {
@@ -68,21 +91,31 @@ test('a code is single-use', async () => {
 
 test('a response from one provider is not accepted for another', async () => {
   const response = await responseFor('ana')
-  const mixed = { ...(await responseFor('ana', 'other')), attempt: response.attempt, state: response.state }
+  const mixed = {
+    ...(await responseFor('ana', 'other')),
+    attempt: response.attempt,
+    state: response.state,
+  }
   assertRefused(await finish(server, mixed), /was started with another provider/)
-  for (const iss of [other.issuer, undefined]) assertRefused(await finish(server, { ...response, iss }), /not from the expected provider/)
+  for (const iss of [other.issuer, undefined])
+    assertRefused(await finish(server, { ...response, iss }), /not from the expected provider/)
 })
 
 test('a sign-in attempt cannot be forged or altered', async () => {
   const response = await responseFor('ana')
   const altered = [...response.attempt].with(60, response.attempt[60] === 'a' ? 'b' : 'a').join('')
-  for (const attempt of ['', btoa('{"flow":{"Device":"x"}}'), altered]) assertRefused(await finish(server, { ...response, attempt }), /was not started on this cluster/)
+  for (const attempt of ['', btoa('{"flow":{"Device":"x"}}'), altered])
+    assertRefused(await finish(server, { ...response, attempt }), /was not started on this cluster/)
 })
 
 test('a login whose groups have no role is refused, and no user is created', async () => {
   staff.groups.guest = ['visitors']
   const before = await server.list('user')
-  assertRefused(await signIn(server, 'staff', 'guest'), /none of your groups is mapped to a role/, 403)
+  assertRefused(
+    await signIn(server, 'staff', 'guest'),
+    /none of your groups is mapped to a role/,
+    403,
+  )
   assert.deepEqual(await server.list('user'), before)
 })
 
@@ -98,15 +131,25 @@ test('revoking a role from a group takes effect immediately', async () => {
   staff.groups.cy = ['dev', 'ops']
   await role('grant', 'operator', 'ops', 'staff', '--system')
   const session = await signIn(server, 'staff', 'cy')
-  assert.deepEqual([await rolesOf('cy'), await statusOf(session, '/v1/cluster/key')], [['member', 'operator'], 200])
+  assert.deepEqual(
+    [await rolesOf('cy'), await statusOf(session, '/v1/cluster/key')],
+    [['member', 'operator'], 200],
+  )
   await role('revoke', 'operator', 'ops', 'staff', '--system')
-  assert.deepEqual([await rolesOf('cy'), await statusOf(session, '/v1/cluster/key')], [['member'], 403])
+  assert.deepEqual(
+    [await rolesOf('cy'), await statusOf(session, '/v1/cluster/key')],
+    [['member'], 403],
+  )
 })
 
 test('a matching login name does not take over a local user or another provider’s user', async () => {
   await server.cli('user', 'create', 'boss')
   await server.cli('role', 'grant', 'admin', '--user', 'boss', '--system')
-  for (const [name, user] of [['staff', 'boss-2'], ['other', 'boss-3'], ['staff', 'boss-2']]) {
+  for (const [name, user] of [
+    ['staff', 'boss-2'],
+    ['other', 'boss-3'],
+    ['staff', 'boss-2'],
+  ]) {
     const session = await signIn(server, name, 'boss')
     assert.deepEqual([session.user, session.system], [user, false])
   }
@@ -122,7 +165,9 @@ test('a disabled user cannot sign in', async () => {
 test('an organization’s provider signs users in but is not listed', async () => {
   await server.cli('organization', 'create', 'acme')
   await provider('acme', '--organization', 'acme')
-  assert.deepEqual(await (await fetch(`${server.base}/v1/session/providers`)).json(), { providers: ['other', 'staff'] })
+  assert.deepEqual(await (await fetch(`${server.base}/v1/session/providers`)).json(), {
+    providers: ['other', 'staff'],
+  })
   assert.equal((await signIn(server, 'acme', 'ana')).user, 'acme-ana')
 })
 
@@ -131,7 +176,11 @@ test('an unreachable provider is reported at the start and the end of a sign-in'
   const response = await responseFor('ana', 'away')
   offline.end()
   assertRefused(await finish(server, response), /the identity provider cannot be used/, 503)
-  assertRefused(await post(server, '/v1/session/attempts', { provider: 'away' }), /the identity provider cannot be used/, 503)
+  assertRefused(
+    await post(server, '/v1/session/attempts', { provider: 'away' }),
+    /the identity provider cannot be used/,
+    503,
+  )
 })
 
 test('the client secret survives a data key rotation, and sessions do not', async () => {

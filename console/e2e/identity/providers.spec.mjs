@@ -10,7 +10,10 @@ let server, staff, page, dialog
 before(async () => {
   server = await TestServer.start({ hosts: 1 })
   staff = await startOidc(server, 'staff')
-  page = await server.newPage({ bypassCSP: true, permissions: ['clipboard-read', 'clipboard-write'] })
+  page = await server.newPage({
+    bypassCSP: true,
+    permissions: ['clipboard-read', 'clipboard-write'],
+  })
   dialog = page.getByRole('dialog')
 })
 after(() => Promise.all([server, staff].map((item) => item?.end())))
@@ -30,12 +33,21 @@ async function submit(name) {
 
 test('a new provider shows its redirect URI, and its groups are granted roles', async () => {
   await navigate(page, 'Users and access', 'Identity providers')
-  await fill('Create an identity provider', { Name: 'staff', Issuer: staff.issuer, 'Client ID': CLIENT, 'Client secret': 'wrong', 'Groups claim': 'teams' })
+  await fill('Create an identity provider', {
+    Name: 'staff',
+    Issuer: staff.issuer,
+    'Client ID': CLIENT,
+    'Client secret': 'wrong',
+    'Groups claim': 'teams',
+  })
   assert.deepEqual(await auditVariants(page, 'provider-form'), [])
   await submit('Create')
   await button(`Copy ${server.base}/signin/staff`).click()
   await button('Copied').waitFor()
-  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), `${server.base}/signin/staff`)
+  assert.equal(
+    await page.evaluate(() => navigator.clipboard.readText()),
+    `${server.base}/signin/staff`,
+  )
   await fill('Grant a role', { Group: 'dev' })
   await submit('Grant')
   await page.getByText('dev: member in project default').waitFor()

@@ -18,22 +18,33 @@ test('requests, users and grants are limited by the form', async () => {
   await page.getByRole('button', { name: 'Set a quota' }).first().click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('For').selectOption('system')
-  for (const label of ['users', 'grants', 'requests per second']) await dialog.getByLabel(label).fill('50')
+  for (const label of ['users', 'grants', 'requests per second'])
+    await dialog.getByLabel(label).fill('50')
   await dialog.getByRole('button', { name: 'Set', exact: true }).click()
-  for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests per second']) await page.getByText(text).waitFor()
+  for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests per second'])
+    await page.getByText(text).waitFor()
   assert.deepEqual(await auditVariants(page, 'quotas'), [])
 })
 
 test('a rate-limited page retries automatically', async () => {
   server.expectedErrors = [/status of 429/]
-  await server.api(page, 'POST', '/v1/quotas', { meta: { name: 'project.default' }, spec: { requests: 1 } })
+  await server.api(page, 'POST', '/v1/quotas', {
+    meta: { name: 'project.default' },
+    spec: { requests: 1 },
+  })
   // Repeat the page's first request until the server refuses it.
   const exhaust = async (route) => {
     let response
-    await until('the rate is used up', async () => (response = await route.fetch()).status() === 429)
+    await until(
+      'the rate is used up',
+      async () => (response = await route.fetch()).status() === 429,
+    )
     await route.fulfill({ response })
   }
   await page.route(/\/v1\/projects\/default\/networks/, exhaust, { times: 1 })
-  await Promise.all([page.waitForResponse((response) => response.status() === 429), page.getByRole('link', { name: 'Networks' }).click()])
+  await Promise.all([
+    page.waitForResponse((response) => response.status() === 429),
+    page.getByRole('link', { name: 'Networks' }).click(),
+  ])
   await page.locator('tr[data-name]').first().waitFor()
 })

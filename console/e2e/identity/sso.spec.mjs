@@ -17,9 +17,22 @@ before(async () => {
   await server.cli('organization', 'create', 'acme')
   await register(server, staff, '--scope', 'groups')
   await register(server, acme, '--scope', 'groups', '--organization', 'acme')
-  for (const [provider, project] of [['staff', 'team'], ['acme', 'acme:web']]) {
+  for (const [provider, project] of [
+    ['staff', 'team'],
+    ['acme', 'acme:web'],
+  ]) {
     await server.cli('project', 'create', project)
-    await server.cli('role', 'grant', 'member', '--group', 'dev', '--provider', provider, '--project', project)
+    await server.cli(
+      'role',
+      'grant',
+      'member',
+      '--group',
+      'dev',
+      '--provider',
+      provider,
+      '--project',
+      project,
+    )
   }
 })
 after(() => Promise.all([server, staff, acme].map((item) => item?.end())))
@@ -32,14 +45,24 @@ const alert = (page, hasText) => page.getByRole('alert').filter({ hasText }).wai
 test('a group grants its role, and the sign-in returns to the requested page', async () => {
   const page = await server.newPage({ signedIn: false })
   let sessionRequests = 0
-  page.on('request', (request) => (sessionRequests += request.method() === 'POST' && request.url().endsWith('/v1/session')))
+  page.on(
+    'request',
+    (request) =>
+      (sessionRequests += request.method() === 'POST' && request.url().endsWith('/v1/session')),
+  )
   await page.goto(`${server.base}/p/team/usage?by=hour`)
   await press(page, 'Sign in with staff')
   await agree(page, 'ana')
   await page.getByText('No usage in this period').waitFor()
   assert.equal(page.url(), `${server.base}/p/team/usage?by=hour`)
   assert.equal(sessionRequests, 1)
-  assert.equal(await page.getByLabel('Scope', { exact: true }).or(page.getByRole('link', { name: 'Quotas', exact: true })).count(), 0)
+  assert.equal(
+    await page
+      .getByLabel('Scope', { exact: true })
+      .or(page.getByRole('link', { name: 'Quotas', exact: true }))
+      .count(),
+    0,
+  )
 
   await navigate(page, 'Users and access', 'Role grants')
   await page.getByRole('row', { name: /ana member project team/ }).waitFor()
@@ -58,7 +81,8 @@ test('the provider of an organization is found at its own page, and then remembe
   await page.waitForURL('**/p/acme:web')
   await press(page, /^User/)
   await page.getByRole('menuitem', { name: 'Sign out' }).click()
-  for (const name of ['acme', 'staff']) await page.getByRole('button', { name: `Sign in with ${name}` }).waitFor()
+  for (const name of ['acme', 'staff'])
+    await page.getByRole('button', { name: `Sign in with ${name}` }).waitFor()
   assert.deepEqual(await auditVariants(page, 'signin'), [])
   await page.context().close()
 })
@@ -81,7 +105,10 @@ test('a refused user sees the reason, and the response is removed from the URL',
 })
 
 test('the CLI signs in only if the user consents in a browser', async () => {
-  const [agreed, denied] = await Promise.all([login('yes', (page) => agree(page, 'cy')), login('no', (page) => press(page, 'Deny'))])
+  const [agreed, denied] = await Promise.all([
+    login('yes', (page) => agree(page, 'cy')),
+    login('no', (page) => press(page, 'Deny')),
+  ])
   assert.match(agreed.stdout, /signed in as cy/)
   assert.match((await remote('yes', 'whoami')).stdout, /Provider\W+staff/)
   assert.match(denied.stderr, /the provider reported access_denied/)
@@ -90,7 +117,10 @@ test('the CLI signs in only if the user consents in a browser', async () => {
 
 /** Runs the CLI as if on another machine, with its own contexts. */
 function remote(home, ...args) {
-  return promisify(execFile)(server.bin, args, { env: { XDG_CONFIG_HOME: path.join(server.data, home) }, timeout: 60_000 })
+  return promisify(execFile)(server.bin, args, {
+    env: { XDG_CONFIG_HOME: path.join(server.data, home) },
+    timeout: 60_000,
+  })
 }
 
 async function login(home, decide) {

@@ -47,7 +47,8 @@ test('a quota is set and shown next to the usage', async () => {
   await dialog.getByRole('button', { name: 'Set', exact: true }).click()
   await page.getByText('networks 1 of 1').waitFor()
   const refused = await page.request.post(`${server.base}/v1/projects/default/networks`, {
-    headers: { origin: server.base }, data: { meta: { name: 'lan' }, spec: {} },
+    headers: { origin: server.base },
+    data: { meta: { name: 'lan' }, spec: {} },
   })
   assert.equal(refused.status(), 409, await refused.text())
   await page.context().close()

@@ -23,13 +23,20 @@ ethernet0.virtualDev = "vmxnet3"
 ethernet0.addressType = "static"
 ethernet0.address = "00:50:56:01:02:03"
 `
-const file = (name, content) => ({ name, mimeType: 'application/octet-stream', buffer: Buffer.from(content) })
+const file = (name, content) => ({
+  name,
+  mimeType: 'application/octet-stream',
+  buffer: Buffer.from(content),
+})
 
 test('the plan is shown before any disk is chosen, and the VM keeps its MAC address', async () => {
   await navigate(page, 'VMs')
   await page.getByRole('button', { name: 'Import a VM' }).click()
   await page.getByRole('link', { name: 'review its hardware first' }).click()
-  const [files, button] = [page.getByLabel('Files', { exact: true }), page.getByRole('button', { name: 'Import', exact: true })]
+  const [files, button] = [
+    page.getByLabel('Files', { exact: true }),
+    page.getByRole('button', { name: 'Import', exact: true }),
+  ]
   await files.setInputFiles(file('db.vmx', VMX))
   await page.getByRole('table', { name: 'Changes' }).getByText('vmxnet3 → e1000e').waitFor()
   assert.ok(await button.isDisabled())
@@ -43,6 +50,11 @@ test('the plan is shown before any disk is chosen, and the VM keeps its MAC addr
   await button.click()
   await page.waitForURL(/\/vms\/old-db$/)
   const [{ spec }] = await server.list('vm')
-  const volume = (await server.list('volume')).find(({ meta }) => meta.name === spec.disks[0].volume)
-  assert.deepEqual([spec.disks[0].bus, volume.spec.image, spec.nics[0].mac], ['sata', 'old-db-root', '00:50:56:01:02:03'])
+  const volume = (await server.list('volume')).find(
+    ({ meta }) => meta.name === spec.disks[0].volume,
+  )
+  assert.deepEqual(
+    [spec.disks[0].bus, volume.spec.image, spec.nics[0].mac],
+    ['sata', 'old-db-root', '00:50:56:01:02:03'],
+  )
 })

@@ -1,7 +1,14 @@
 // Live migration and node drain in the console.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { focusedName, navigate, saveScreenshot, pressUntilFocused, until, TestServer } from '../support/server.mjs'
+import {
+  focusedName,
+  navigate,
+  saveScreenshot,
+  pressUntilFocused,
+  until,
+  TestServer,
+} from '../support/server.mjs'
 
 const PROJECT = '/v1/projects/default'
 /** Large enough for the memory copy to take several seconds. */
@@ -13,7 +20,19 @@ before(async () => {
   server = await TestServer.start({ hosts: 3 })
   page = await server.newPage()
   await server.cli('node', 'set', 'n1', '--zone', 'east')
-  await server.cli('vm', 'create', 'stays', '--cpus', '1', '--memory', '1GiB', '--disk', '1GiB', '--zone', 'east')
+  await server.cli(
+    'vm',
+    'create',
+    'stays',
+    '--cpus',
+    '1',
+    '--memory',
+    '1GiB',
+    '--disk',
+    '1GiB',
+    '--zone',
+    'east',
+  )
   await server.cli('vm', 'create', 'goes', '--cpus', '1', '--memory', LARGE)
   for (const name of ['stays', 'goes']) await server.cli('start', name)
   if ((await nodeOf('goes')) !== 'n1') await server.cli('migrate', 'goes', '--to', 'n1')
@@ -93,7 +112,9 @@ test('a node is drained after a preview, and its VMs return after maintenance', 
   const lines = dialog().getByRole('list', { name: 'VMs of n1' }).getByRole('listitem')
   await lines.filter({ hasText: /^goes\s*moves to n[23]$/ }).waitFor()
   await lines.filter({ hasText: 'it is not in zone "east"' }).waitFor()
-  await dialog().getByLabel(/^Stop VMs that cannot migrate/).check()
+  await dialog()
+    .getByLabel(/^Stop VMs that cannot migrate/)
+    .check()
   await dialog().getByText('novacron node drain n1 --stop').waitFor()
   await saveScreenshot(page, 'drain')
   await dialog().getByRole('button', { name: 'Drain' }).click()
@@ -102,13 +123,19 @@ test('a node is drained after a preview, and its VMs return after maintenance', 
   await page.getByText(/^In maintenance since/).waitFor()
   // The closed drawer shows only the newest task, which is the migration that the drain started.
   await page.getByRole('button', { name: /^Tasks/ }).click()
-  await drawer().getByRole('progressbar', { name: /VMs? ha(ve|s) yet to leave/ }).waitFor()
+  await drawer()
+    .getByRole('progressbar', { name: /VMs? ha(ve|s) yet to leave/ })
+    .waitFor()
   await saveScreenshot(page, 'draining')
   await drawer().getByText('No running tasks.').waitFor()
   await drawer().getByRole('tab', { name: 'Recent' }).click()
   await drawer().getByRole('button', { name: 'Details of drain n1' }).click()
-  await drawer().getByText(/^VM "goes" is on node "n[23]"$/).waitFor()
-  await drawer().getByText(/^VM "stays" stays: .*it is not in zone "east"/).waitFor()
+  await drawer()
+    .getByText(/^VM "goes" is on node "n[23]"$/)
+    .waitFor()
+  await drawer()
+    .getByText(/^VM "stays" stays: .*it is not in zone "east"/)
+    .waitFor()
   await saveScreenshot(page, 'drained')
   await page.getByRole('button', { name: /^Tasks/ }).click()
   assert.notEqual(await nodeOf('goes'), 'n1')

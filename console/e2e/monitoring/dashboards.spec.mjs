@@ -14,24 +14,36 @@ before(async () => {
   server = await TestServer.start({ settings: '[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n' })
   page = await server.newPage()
   await server.image(page)
-  for (const name of ['db', 'web']) await server.cli('launch', 'tiny', name, '--no-ssh-key', '--cpus', '2', '--memory', '1GiB')
+  for (const name of ['db', 'web'])
+    await server.cli('launch', 'tiny', name, '--no-ssh-key', '--cpus', '2', '--memory', '1GiB')
   await server.cli('migrate', 'db')
-  await until('the VMs have rates', async () => (await query('rate(novacron_vm_cpu_seconds_total[1m])')).length === 2)
+  await until(
+    'the VMs have rates',
+    async () => (await query('rate(novacron_vm_cpu_seconds_total[1m])')).length === 2,
+  )
 })
 after(() => server?.end())
 afterEach(() => server.checkConsoleErrors())
 
-const query = async (expr) => (await server.api(page, 'GET', `/api/v1/query?${new URLSearchParams({ query: expr })}`)).data.result
-const chart = (title) => page.getByRole('img', { name: new RegExp(`^${title}: .*at most`) }).locator('canvas')
+const query = async (expr) =>
+  (await server.api(page, 'GET', `/api/v1/query?${new URLSearchParams({ query: expr })}`)).data
+    .result
+const chart = (title) =>
+  page.getByRole('img', { name: new RegExp(`^${title}: .*at most`) }).locator('canvas')
 const button = (name) => page.getByRole('button', { name, exact: true }).first()
 const submit = (name) => page.getByRole('dialog').getByRole('button', { name, exact: true }).click()
 
 test('the Grafana dashboard is up to date and all its queries run', async () => {
   const text = await readFile(`${GRAFANA}novacron.json`, 'utf8')
-  assert.equal(text, execFileSync(process.execPath, [`${GRAFANA}generate.mjs`], { encoding: 'utf8' }))
+  assert.equal(
+    text,
+    execFileSync(process.execPath, [`${GRAFANA}generate.mjs`], { encoding: 'utf8' }),
+  )
   const variables = { __rate_interval: '1m', node: 'n1', project: 'default', vm: 'db' }
   const queries = JSON.parse(text).panels.flatMap((panel) => panel.targets ?? [])
-  const results = await Promise.all(queries.map(({ expr }) => query(expr.replace(/\$(\w+)/g, (_, name) => variables[name]))))
+  const results = await Promise.all(
+    queries.map(({ expr }) => query(expr.replace(/\$(\w+)/g, (_, name) => variables[name]))),
+  )
   // Simulated hosts lack some series, such as pressure and latency.
   assert.ok(results.filter((series) => series.length > 0).length > queries.length / 2)
 })
@@ -39,14 +51,24 @@ test('the Grafana dashboard is up to date and all its queries run', async () => 
 test('every dashboard has charts, and a VM’s marks its migration', async () => {
   await page.goto(`${server.base}/p/default`)
   await chart('Memory').waitFor()
-  const charts = [['Cluster', 'CPU by node'], ['Node', 'Memory'], ['Storage', 'Pool usage'], ['Project', 'CPUs'], ['VM', 'CPU']]
+  const charts = [
+    ['Cluster', 'CPU by node'],
+    ['Node', 'Memory'],
+    ['Storage', 'Pool usage'],
+    ['Project', 'CPUs'],
+    ['VM', 'CPU'],
+  ]
   for (const [name, title] of charts) {
     await navigate(page, 'Dashboards', `${name} charts`)
     await page.getByRole('heading', { name: `${name} dashboard` }).waitFor()
     await chart(title).waitFor()
     await saveScreenshot(page, `dashboard-${name}`)
   }
-  await page.getByRole('listitem').filter({ hasText: /db.*(migrated|moved)/ }).first().waitFor()
+  await page
+    .getByRole('listitem')
+    .filter({ hasText: /db.*(migrated|moved)/ })
+    .first()
+    .waitFor()
   await button('1y').click()
   await page.waitForURL(/range=1y/)
   await chart('Memory').waitFor()
@@ -129,7 +151,10 @@ test('a task’s page shows its trace', async () => {
   await page.goto(`${server.base}/p/default/tasks/${task.meta.name}`)
   const spans = page.getByRole('table', { name: 'Spans' })
   await spans.getByRole('cell', { name: /^POST .*migrate/ }).waitFor()
-  await spans.getByRole('cell', { name: /^agent: / }).first().waitFor()
+  await spans
+    .getByRole('cell', { name: /^agent: / })
+    .first()
+    .waitFor()
   await spans.scrollIntoViewIfNeeded()
   await saveScreenshot(page, 'trace')
 })

@@ -38,36 +38,85 @@ async function launch(name, address) {
 }
 
 test('a two-tier application is built with the forms and shown in the topology', async () => {
-  await submit('/p/default/networks', 'Create a network', { Name: 'app', Kind: 'managed', 'IPv4 subnet': '10.10.0.0/24' })
-  await submit('/p/default/security-groups', 'Create a security group', { Name: 'web', 'Allowed traffic': 'tcp:80' })
-  await submit('/p/default/security-groups', 'Create a security group', { Name: 'db', 'Allowed traffic': 'tcp:5432:from=group:web' })
+  await submit('/p/default/networks', 'Create a network', {
+    Name: 'app',
+    Kind: 'managed',
+    'IPv4 subnet': '10.10.0.0/24',
+  })
+  await submit('/p/default/security-groups', 'Create a security group', {
+    Name: 'web',
+    'Allowed traffic': 'tcp:80',
+  })
+  await submit('/p/default/security-groups', 'Create a security group', {
+    Name: 'db',
+    'Allowed traffic': 'tcp:5432:from=group:web',
+  })
   await launch('web', '10.10.0.5')
   await launch('db', '10.10.0.6')
   await submit('/address-pools', 'Create an address pool', { Name: 'lan', Ranges: '192.0.2.10' })
-  await submit('/p/default/floating-ips', 'Reserve a floating IP', { Name: 'shop', VM: 'web' }, 'Reserve')
+  await submit(
+    '/p/default/floating-ips',
+    'Reserve a floating IP',
+    { Name: 'shop', VM: 'web' },
+    'Reserve',
+  )
   await page.goto(`${server.base}/p/default/topology`)
-  await page.getByRole('listitem').filter({ hasText: '10.10.0.5' }).getByText('192.0.2.10').waitFor()
+  await page
+    .getByRole('listitem')
+    .filter({ hasText: '10.10.0.5' })
+    .getByText('192.0.2.10')
+    .waitFor()
 })
 
 test('the check names the deciding rule, and follows an edit', async () => {
   const check = async (port) => {
     await page.goto(`${server.base}/p/default/topology`)
-    for (const [label, value] of [['From', 'web'], ['To', 'db'], ['Port', port]]) await page.getByLabel(label, { exact: true }).fill(value)
+    for (const [label, value] of [
+      ['From', 'web'],
+      ['To', 'db'],
+      ['Port', port],
+    ])
+      await page.getByLabel(label, { exact: true }).fill(value)
     await page.getByRole('button', { name: 'Check', exact: true }).click()
   }
   await check('22')
   await page.getByText('no ingress rule in the security groups of VM "db"').waitFor()
-  await submit('/p/default/security-groups', 'Edit db', { 'Allowed traffic': 'tcp:22:from=10.10.0.0/24' }, 'Save')
+  await submit(
+    '/p/default/security-groups',
+    'Edit db',
+    { 'Allowed traffic': 'tcp:22:from=10.10.0.0/24' },
+    'Save',
+  )
   await check('22')
   await page.getByText('rule tcp:22:from=10.10.0.0/24 of security group "db" allows it').waitFor()
 })
 
 test('a network is changed and routed, and a floating IP leads to a virtual address', async () => {
-  await submit('/p/default/networks', 'Create a network', { Name: 'back', Kind: 'managed', 'IPv4 subnet': '10.11.0.0/24', Router: 'main' })
-  await submit('/p/default/networks', 'Edit app', { 'IPv4 subnet': '10.10.0.0/23', Router: 'main', 'DNS servers': '10.10.0.1 192.0.2.53' }, 'Save')
+  await submit('/p/default/networks', 'Create a network', {
+    Name: 'back',
+    Kind: 'managed',
+    'IPv4 subnet': '10.11.0.0/24',
+    Router: 'main',
+  })
+  await submit(
+    '/p/default/networks',
+    'Edit app',
+    { 'IPv4 subnet': '10.10.0.0/23', Router: 'main', 'DNS servers': '10.10.0.1 192.0.2.53' },
+    'Save',
+  )
   await page.getByRole('row').filter({ hasText: '10.10.0.0/23' }).getByText('main').waitFor()
-  await submit('/p/default/security-groups', 'Edit web', { 'Allowed traffic': 'tcp:80,443\nvrrp' }, 'Save')
+  await submit(
+    '/p/default/security-groups',
+    'Edit web',
+    { 'Allowed traffic': 'tcp:80,443\nvrrp' },
+    'Save',
+  )
   await page.getByText(/tcp:80\s+tcp:443\s+vrrp/).waitFor()
-  await submit('/p/default/floating-ips', 'Edit shop', { VM: '', 'Virtual address': 'app:10.10.0.9' }, 'Save')
+  await submit(
+    '/p/default/floating-ips',
+    'Edit shop',
+    { VM: '', 'Virtual address': 'app:10.10.0.9' },
+    'Save',
+  )
   await page.getByText('10.10.0.9 (not in effect)').waitFor()
 })

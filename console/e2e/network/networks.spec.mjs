@@ -15,7 +15,9 @@ afterEach(() => server.checkConsoleErrors())
 const cell = async (row, title) => {
   await page.locator(`tr[data-name="${row}"]`).waitFor()
   const titles = await page.getByRole('columnheader').allInnerTexts()
-  return page.locator(`tr[data-name="${row}"] td`).nth(titles.findIndex((item) => item.trim() === title))
+  return page
+    .locator(`tr[data-name="${row}"] td`)
+    .nth(titles.findIndex((item) => item.trim() === title))
 }
 
 async function createNetwork(name, bridge) {
@@ -35,14 +37,25 @@ test('a bridged network shows on how many nodes it is ready, and why not on the 
   await (await cell('lan', 'Nodes ready')).filter({ hasText: /^2 of 2$/ }).waitFor()
   await (await cell('user', 'Nodes ready')).filter({ hasText: /^all$/ }).waitFor()
   await createNetwork('lab', 'br9')
-  await (await cell('lab', 'Nodes ready')).filter({ hasText: '0 of 2 · bridge "br9" does not exist on node "n1"' }).waitFor()
-  assert.equal(await page.getByRole('list', { name: 'Problems and warnings' }).innerText(), 'lab: bridge "br9" does not exist on node "n1"')
+  await (
+    await cell('lab', 'Nodes ready')
+  )
+    .filter({ hasText: '0 of 2 · bridge "br9" does not exist on node "n1"' })
+    .waitFor()
+  assert.equal(
+    await page.getByRole('list', { name: 'Problems and warnings' }).innerText(),
+    'lab: bridge "br9" does not exist on node "n1"',
+  )
 })
 
 test('an invalid bridge name is reported at its field', async () => {
   server.expectedErrors = [/400|422/]
   await createNetwork('odd', 'a/b')
-  await page.getByRole('dialog').getByText(/a bridge.s name has 1 to 15/).first().waitFor()
+  await page
+    .getByRole('dialog')
+    .getByText(/a bridge.s name has 1 to 15/)
+    .first()
+    .waitFor()
   await page.getByRole('dialog').getByRole('button', { name: 'Cancel' }).click()
 })
 
@@ -51,7 +64,9 @@ test('a VM is launched on a bridge, without ports, and shows MAC and address', a
   await page.getByText('Empty', { exact: true }).click()
   await page.getByLabel(/\bname\b/i).fill('web')
   await page.getByLabel('Ports').fill('8080:80')
-  await page.getByRole('combobox', { name: 'Network', exact: true }).selectOption({ label: 'lan (bridge br0)' })
+  await page
+    .getByRole('combobox', { name: 'Network', exact: true })
+    .selectOption({ label: 'lan (bridge br0)' })
   await page.getByText('On bridge br0: the guest gets a LAN address by DHCP').waitFor()
   assert.ok(await page.getByLabel('Ports').isDisabled())
   assert.equal(await page.getByLabel('Ports').inputValue(), '')
@@ -61,7 +76,10 @@ test('a VM is launched on a bridge, without ports, and shows MAC and address', a
   await page.getByRole('button', { name: 'Launch web' }).click()
   await page.waitForURL('**/vms/web')
   await page.getByRole('button', { name: /^Copy 52:[0-9a-f:]{14}$/ }).waitFor()
-  await page.getByText(/^192\.0\.2\.\d+$/).first().waitFor()
+  await page
+    .getByText(/^192\.0\.2\.\d+$/)
+    .first()
+    .waitFor()
   await page.goto(`${server.base}/p/default/networks`)
   await (await cell('lan', 'NICs')).filter({ hasText: /^1$/ }).waitFor()
 })

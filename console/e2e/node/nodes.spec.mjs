@@ -23,7 +23,10 @@ test('every tab of a node has its URL', async () => {
   for (const tab of ['VMs', 'Hardware', 'Logs', 'Spec']) {
     await tabs().getByRole('link', { name: tab, exact: true }).click()
     await page.waitForURL(`**/nodes/n1/${tab.toLowerCase()}`)
-    assert.equal(await tabs().getByRole('link', { name: tab, exact: true }).getAttribute('aria-current'), 'page')
+    assert.equal(
+      await tabs().getByRole('link', { name: tab, exact: true }).getAttribute('aria-current'),
+      'page',
+    )
   }
   await tabs().getByRole('link', { name: 'Overview' }).click()
   await page.waitForURL('**/nodes/n1')
@@ -32,9 +35,16 @@ test('every tab of a node has its URL', async () => {
 test('a node’s log has only its own lines, and can be searched and downloaded', async () => {
   await page.goto(`${server.base}/nodes/n1/logs`)
   await log().filter({ hasText: 'INFO ready url=' }).waitFor()
-  assert.equal((await log().innerText()).match(STARTED).length, 1, 'each of two nodes has started an agent')
+  assert.equal(
+    (await log().innerText()).match(STARTED).length,
+    1,
+    'each of two nodes has started an agent',
+  )
   await saveScreenshot(page, 'node-logs')
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'Download' }).click()])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByRole('link', { name: 'Download' }).click(),
+  ])
   assert.equal(download.suggestedFilename(), 'n1.log')
   assert.match(await readFile(await download.path(), 'utf8'), STARTED)
   await page.getByLabel('Search the log').fill('READY')
@@ -64,18 +74,30 @@ test('a followed log continues after the daemon restarts', async () => {
 test('a node’s overcommit is changed as YAML, with a diff before saving', async () => {
   await page.goto(`${server.base}/nodes/n1/spec`)
   const text = page.getByLabel('Spec of n1')
-  await until('the spec is shown', async () => (await text.inputValue()).includes('cpu_overcommit: 4\n'))
+  await until('the spec is shown', async () =>
+    (await text.inputValue()).includes('cpu_overcommit: 4\n'),
+  )
   const read = () => server.api(page, 'GET', '/v1/nodes/n1')
-  await text.fill((await text.inputValue()).replace('cpu_overcommit: 4', 'cpu_overcommit: -1').replace('labels: {}', 'labels:\n    room: east'))
+  await text.fill(
+    (await text.inputValue())
+      .replace('cpu_overcommit: 4', 'cpu_overcommit: -1')
+      .replace('labels: {}', 'labels:\n    room: east'),
+  )
   await page.getByRole('button', { name: 'Review and save' }).click()
   await page.getByRole('list', { name: 'Diff' }).getByText('room: east').waitFor()
   server.expectedErrors = [/422/]
   await page.getByRole('button', { name: 'Save', exact: true }).click()
-  await page.getByRole('alert').filter({ hasText: /overcommit/ }).waitFor()
+  await page
+    .getByRole('alert')
+    .filter({ hasText: /overcommit/ })
+    .waitFor()
   assert.equal((await read()).spec.cpu_overcommit, 4)
   await text.fill((await text.inputValue()).replace('cpu_overcommit: -1', 'cpu_overcommit: 2'))
   await page.getByRole('button', { name: 'Review and save' }).click()
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await page.getByText('Saved n1').waitFor()
-  assert.deepEqual([(await read()).spec.cpu_overcommit, (await read()).meta.labels], [2, { room: 'east' }])
+  assert.deepEqual(
+    [(await read()).spec.cpu_overcommit, (await read()).meta.labels],
+    [2, { room: 'east' }],
+  )
 })

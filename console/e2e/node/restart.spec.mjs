@@ -19,7 +19,10 @@ async function restart() {
   await server.stopServer('SIGKILL')
   await page.getByText(/Disconnected since/).waitFor()
   await server.startServer()
-  await until('the banner is gone', async () => (await page.getByText('Disconnected').count()) === 0)
+  await until(
+    'the banner is gone',
+    async () => (await page.getByText('Disconnected').count()) === 0,
+  )
 }
 
 test('a hardware form keeps its input', async () => {
@@ -41,7 +44,12 @@ test('a dialog keeps its input', async () => {
   await restart()
   assert.equal(await dialog.getByLabel(/\bname\b/i).inputValue(), 'patient')
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
-  await until('it is there', async () => (await server.api(page, 'GET', '/v1/projects/default/volumes/patient')).spec.size === 3 * 2 ** 30)
+  await until(
+    'it is there',
+    async () =>
+      (await server.api(page, 'GET', '/v1/projects/default/volumes/patient')).spec.size ===
+      3 * 2 ** 30,
+  )
 })
 
 test('the spec editor keeps its text', async () => {
@@ -54,7 +62,10 @@ test('the spec editor keeps its text', async () => {
   // The restarted node may update the VM, so the edit may have to be reapplied.
   const rebase = page.getByRole('button', { name: 'Reapply my changes' })
   const review = page.getByRole('button', { name: 'Review and save' })
-  await rebase.or(review.and(page.locator(':enabled'))).first().waitFor()
+  await rebase
+    .or(review.and(page.locator(':enabled')))
+    .first()
+    .waitFor()
   if (await rebase.isVisible()) await rebase.click()
   await review.click()
   await page.getByRole('button', { name: 'Save', exact: true }).click()

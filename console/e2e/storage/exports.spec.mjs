@@ -23,7 +23,10 @@ afterEach(() => server.checkConsoleErrors())
 
 /** Clicks Download in the dialog and returns the file's name and content. */
 async function downloaded() {
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'Download' }).click()])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByRole('link', { name: 'Download' }).click(),
+  ])
   const file = path.join(server.data, download.suggestedFilename())
   await download.saveAs(file)
   return { name: download.suggestedFilename(), content: await readFile(file) }
@@ -50,7 +53,9 @@ test('exporting a running VM requires a snapshot', async () => {
 test('the exported image launches a VM with the same settings', async () => {
   await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
-  await page.getByLabel('File').setInputFiles({ name: 'web-copy.tar', mimeType: 'application/x-tar', buffer: tar.content })
+  await page
+    .getByLabel('File')
+    .setInputFiles({ name: 'web-copy.tar', mimeType: 'application/x-tar', buffer: tar.content })
   await page.getByRole('dialog').getByRole('button', { name: 'Upload' }).click()
   await page.locator('tr[data-name="web-copy"] [data-state=ready]').waitFor()
   await page.goto(`${server.base}/p/default/launch`)
@@ -86,7 +91,10 @@ test('an image of a whole VM is marked as such and can create a VM', async () =>
   await dialog.getByRole('button', { name: 'Create' }).click()
   await page.waitForURL('**/vms/web3')
   const { spec } = await vm('web3')
-  assert.deepEqual([spec.cpus, spec.memory, spec.disks.length, spec.run], [3, 768 << 20, 1, 'stopped'])
+  assert.deepEqual(
+    [spec.cpus, spec.memory, spec.disks.length, spec.run],
+    [3, 768 << 20, 1, 'stopped'],
+  )
 })
 
 test('a VM is imported from a file by keyboard and started', async () => {
@@ -97,7 +105,10 @@ test('a VM is imported from a file by keyboard and started', async () => {
   await dialog.getByLabel('File').setInputFiles(file('web.tar', tar.content))
   await dialog.getByLabel(/\bname\b/i).fill('web')
   await dialog.getByText('VM web already exists').waitFor()
-  assert.ok(await dialog.getByRole('button', { name: 'Import' }).isDisabled(), 'checked before the upload')
+  assert.ok(
+    await dialog.getByRole('button', { name: 'Import' }).isDisabled(),
+    'checked before the upload',
+  )
   await dialog.getByLabel(/\bname\b/i).fill('brought')
   await dialog.getByLabel('Start it').focus()
   await page.keyboard.press('Space')
@@ -120,13 +131,19 @@ test('a failed VM import from a URL is reported and frees its name', async () =>
   await dialog.getByLabel(/\bname\b/i).fill('fetched')
   await dialog.getByRole('button', { name: 'Import' }).click()
   await dialog.getByRole('alert').getByText('the server returned 404 Not Found').waitFor()
-  const images = async () => (await server.api(page, 'GET', '/v1/projects/default/images')).items.map((image) => image.meta.name)
+  const images = async () =>
+    (await server.api(page, 'GET', '/v1/projects/default/images')).items.map(
+      (image) => image.meta.name,
+    )
   await until('the image is gone', async () => !(await images()).includes('fetched'))
   // A simulated download contains no VM.
   await dialog.getByLabel('or URL').fill('https://images.example/web.tar')
   await dialog.getByText('novacron import https://images.example/web.tar fetched').waitFor()
   await dialog.getByRole('button', { name: 'Import' }).click()
-  await dialog.getByRole('alert').getByText(/web.tar contains no VM; it was imported as image "fetched"/).waitFor()
+  await dialog
+    .getByRole('alert')
+    .getByText(/web.tar contains no VM; it was imported as image "fetched"/)
+    .waitFor()
   assert.ok((await images()).includes('fetched'))
 })
 
@@ -134,9 +151,14 @@ test('a file without a VM is reported and kept as an image', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await page.getByRole('button', { name: 'Import a VM' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByLabel('File').setInputFiles({ name: 'plain.tar', mimeType: 'application/x-tar', buffer: diskContent() })
+  await dialog
+    .getByLabel('File')
+    .setInputFiles({ name: 'plain.tar', mimeType: 'application/x-tar', buffer: diskContent() })
   await dialog.getByRole('button', { name: 'Import' }).click()
-  await dialog.getByRole('alert').getByText(/contains no VM; it was imported as image "plain"/).waitFor()
+  await dialog
+    .getByRole('alert')
+    .getByText(/contains no VM; it was imported as image "plain"/)
+    .waitFor()
 })
 
 test('a volume is exported in the chosen format', async () => {
@@ -151,7 +173,10 @@ test('a volume is exported in the chosen format', async () => {
 
 test('the whole state is downloaded from the settings', async () => {
   await page.goto(`${server.base}/settings`)
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'Back up cluster state' }).click()])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByRole('link', { name: 'Back up cluster state' }).click(),
+  ])
   assert.equal(download.suggestedFilename(), 'novacron-state.backup')
   const file = path.join(server.data, 'state.backup')
   await download.saveAs(file)

@@ -29,9 +29,15 @@ test('an RBD pool is created with a key that is never shown, and its tier is cha
   await dialog.getByLabel('Tier').selectOption('cold')
   await dialog.getByLabel('Cost').fill('0.02')
   await dialog.getByRole('button', { name: 'Save' }).click()
-  await page.locator('tr[data-name=ceph]').filter({ hasText: 'cold' }).filter({ hasText: /ready/i }).waitFor()
+  await page
+    .locator('tr[data-name=ceph]')
+    .filter({ hasText: 'cold' })
+    .filter({ hasText: /ready/i })
+    .waitFor()
   await saveScreenshot(page, 'pools')
-  const overflow = await page.getByRole('table').evaluate((table) => table.offsetWidth - table.parentElement.clientWidth)
+  const overflow = await page
+    .getByRole('table')
+    .evaluate((table) => table.offsetWidth - table.parentElement.clientWidth)
   assert.ok(overflow <= 0, `the table is ${overflow} px too wide`)
   const { spec } = await server.api(page, 'GET', '/v1/pools/ceph')
   assert.deepEqual([spec.cost, spec.shared, spec.rbd.key], [0.02, true, { set: true }])
@@ -43,6 +49,12 @@ test('a volume is moved to another pool', async () => {
   await page.getByRole('dialog').getByText('novacron volume move data --pool ceph').waitFor()
   await saveScreenshot(page, 'volume-move')
   await page.getByRole('dialog').getByRole('button', { name: 'Move', exact: true }).click()
-  await page.locator('tr[data-name=data]').getByRole('cell', { name: 'ceph', exact: true }).waitFor()
-  assert.equal((await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.format, 'raw')
+  await page
+    .locator('tr[data-name=data]')
+    .getByRole('cell', { name: 'ceph', exact: true })
+    .waitFor()
+  assert.equal(
+    (await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.format,
+    'raw',
+  )
 })

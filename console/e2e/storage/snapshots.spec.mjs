@@ -17,7 +17,10 @@ afterEach(() => server.checkConsoleErrors())
 const PROJECT = '/v1/projects/default'
 const row = (name) => page.locator(`li[data-name="${name}"]`)
 const ready = (name) => row(name).locator('[data-state=ready]')
-const tasks = async (action) => (await server.api(page, 'GET', `${PROJECT}/tasks`)).items.filter((task) => task.spec.action === action)
+const tasks = async (action) =>
+  (await server.api(page, 'GET', `${PROJECT}/tasks`)).items.filter(
+    (task) => task.spec.action === action,
+  )
 
 test('a VM without snapshots explains how to create the first one', async () => {
   await page.goto(`${server.base}/p/default/vms/web/snapshots`)
@@ -44,7 +47,12 @@ test('a name that is taken is refused at its field', async () => {
   await page.getByRole('button', { name: 'Take a snapshot' }).click()
   await page.getByLabel(/\bname\b/i).fill('before')
   await page.getByRole('button', { name: 'Take', exact: true }).click()
-  await page.getByRole('dialog').getByRole('alert').getByText(/exists|taken/).first().waitFor()
+  await page
+    .getByRole('dialog')
+    .getByRole('alert')
+    .getByText(/exists|taken/)
+    .first()
+    .waitFor()
 })
 
 test('a schedule is set, shown with its next run, and removed', async () => {
@@ -79,8 +87,15 @@ test('restoring a running VM says what is lost, stops it first, and starts it ag
   await saveScreenshot(page, 'restore')
   await dialog.getByRole('checkbox', { name: /stop it first/ }).check()
   await confirm.click()
-  await until('it was restored', async () => (await tasks('restore'))[0]?.status.state === 'succeeded')
-  await page.getByRole('heading', { level: 1 }).locator('..').locator('[data-state=running]').waitFor()
+  await until(
+    'it was restored',
+    async () => (await tasks('restore'))[0]?.status.state === 'succeeded',
+  )
+  await page
+    .getByRole('heading', { level: 1 })
+    .locator('..')
+    .locator('[data-state=running]')
+    .waitFor()
   assert.equal(await page.getByRole('dialog').count(), 0)
 })
 
@@ -90,7 +105,11 @@ test('a stopped VM is restored at once', async () => {
   await row('web.before').getByRole('button', { name: 'Restore before' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByRole('button', { name: 'Restore', exact: true }).click()
-  await until('it was restored again', async () => (await tasks('restore')).filter((task) => task.status.state === 'succeeded').length === 2)
+  await until(
+    'it was restored again',
+    async () =>
+      (await tasks('restore')).filter((task) => task.status.state === 'succeeded').length === 2,
+  )
   const vm = await server.api(page, 'GET', `${PROJECT}/vms/web`)
   assert.equal(vm.spec.run, 'stopped')
 })
@@ -114,10 +133,17 @@ test('snapshots are nested under their parents', async () => {
   await page.goto(`${server.base}/p/default/vms/web/snapshots`)
   await ready('web.other').waitFor()
   const all = page.getByRole('list', { name: 'Snapshots' }).getByRole('listitem')
-  const lines = await all.evaluateAll((items) => items.map((item) => `${item.dataset.name} ${item.ariaLevel}`))
+  const lines = await all.evaluateAll((items) =>
+    items.map((item) => `${item.dataset.name} ${item.ariaLevel}`),
+  )
   assert.deepEqual(lines, ['web.before 1', 'web.both 2', 'web.other 2'])
   await row('web.other').getByText('current').waitFor()
-  const left = (name) => row(name).getByRole('button', { name: /^Restore/ }).locator('../..').locator('[data-state]').evaluate((mark) => mark.getBoundingClientRect().x)
+  const left = (name) =>
+    row(name)
+      .getByRole('button', { name: /^Restore/ })
+      .locator('../..')
+      .locator('[data-state]')
+      .evaluate((mark) => mark.getBoundingClientRect().x)
   assert.ok((await left('web.other')) > (await left('web.before')), 'a child is indented')
   await page.getByRole('button', { name: 'Delete web.other' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()

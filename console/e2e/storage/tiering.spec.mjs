@@ -23,20 +23,36 @@ test('a new policy is a dry run, and moves volumes once it is applied', async ()
   await page.getByLabel('Name').fill('auto')
   await page.getByLabel('Pins').fill('db')
   await page.getByRole('button', { name: 'Create', exact: true }).click()
-  await page.getByText(/values such as hot:app=db/).first().waitFor()
+  await page
+    .getByText(/values such as hot:app=db/)
+    .first()
+    .waitFor()
   await page.getByLabel('Pins').fill('hot:app=db')
   await page.getByLabel('Low watermark').fill('100')
   await page.getByLabel('High watermark').fill('100')
   await saveScreenshot(page, 'tiering-policy')
   await page.getByRole('button', { name: 'Create', exact: true }).click()
-  await main().getByRole('table', { name: 'Planned moves' }).getByText('pinned to this tier').waitFor()
-  assert.equal((await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.pool, 'default')
+  await main()
+    .getByRole('table', { name: 'Planned moves' })
+    .getByText('pinned to this tier')
+    .waitFor()
+  assert.equal(
+    (await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.pool,
+    'default',
+  )
 
   await main().getByRole('button', { name: 'Edit' }).click()
   await page.getByLabel('Run the moves').check()
   await page.getByRole('button', { name: 'Save' }).click()
-  await until('the volume has moved', async () => (await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.pool === 'fast')
-  await main().getByRole('table', { name: 'Recorded moves' }).getByText(/succeeded/i).waitFor()
+  await until(
+    'the volume has moved',
+    async () =>
+      (await server.api(page, 'GET', '/v1/projects/default/volumes/data')).spec.pool === 'fast',
+  )
+  await main()
+    .getByRole('table', { name: 'Recorded moves' })
+    .getByText(/succeeded/i)
+    .waitFor()
   await saveScreenshot(page, 'tiering')
 })
 
@@ -51,9 +67,15 @@ test('a volume shows its heat', async () => {
 test('the heat map shows the I/O of a running VM', async () => {
   await server.image(page)
   await server.cli('launch', 'tiny', 'web', '--no-ssh-key')
-  const busiest = async () => (await server.api(page, 'GET', '/v1/cluster/tiering-plan')).plans[0].heat[0]
-  await until('three steps have I/O', async () => (await busiest()).operations.filter(Boolean).length >= 3)
+  const busiest = async () =>
+    (await server.api(page, 'GET', '/v1/cluster/tiering-plan')).plans[0].heat[0]
+  await until(
+    'three steps have I/O',
+    async () => (await busiest()).operations.filter(Boolean).length >= 3,
+  )
   await page.goto(`${server.base}/tiering`)
-  await main().getByRole('img', { name: /^default\/web-root: [1-9]\d* operations/ }).waitFor()
+  await main()
+    .getByRole('img', { name: /^default\/web-root: [1-9]\d* operations/ })
+    .waitFor()
   await saveScreenshot(page, 'heat-map')
 })

@@ -26,18 +26,25 @@ afterEach(() => server.checkConsoleErrors())
 async function throttle(bytesPerSecond) {
   const session = await page.context().newCDPSession(page)
   await session.send('Network.enable')
-  await session.send('Network.emulateNetworkConditions', { offline: false, latency: 0, downloadThroughput: -1, uploadThroughput: bytesPerSecond })
+  await session.send('Network.emulateNetworkConditions', {
+    offline: false,
+    latency: 0,
+    downloadThroughput: -1,
+    uploadThroughput: bytesPerSecond,
+  })
 }
 
 const content = (name) => `/v1/projects/default/images/${name}/content`
 const uploadedBytes = async (name) => (await server.api(page, 'GET', content(name))).offset
-const waitForPartialUpload = (name) => until('a part has arrived', async () => (await uploadedBytes(name)) > 1 << 20)
+const waitForPartialUpload = (name) =>
+  until('a part has arrived', async () => (await uploadedBytes(name)) > 1 << 20)
 
 /** Records the start offset of each upload request. */
 function offsets(name) {
   const seen = []
   page.on('request', (request) => {
-    if (request.method() === 'PUT' && request.url().endsWith(content(name))) seen.push(Number(request.headers()['upload-offset']))
+    if (request.method() === 'PUT' && request.url().endsWith(content(name)))
+      seen.push(Number(request.headers()['upload-offset']))
   })
   return seen
 }
@@ -64,7 +71,10 @@ test('an upload resumes after the server is killed and restarted', async () => {
   await send('over-restart')
   await waitForPartialUpload('over-restart')
   await server.stopServer('SIGKILL')
-  await page.getByRole('dialog').getByText(/retrying automatically/).waitFor()
+  await page
+    .getByRole('dialog')
+    .getByText(/retrying automatically/)
+    .waitFor()
   await server.startServer()
   await throttle(-1)
   await assertComplete('over-restart')

@@ -11,7 +11,8 @@ export async function scriptSizes() {
   const html = await readFile(new URL('index.html', DIST), 'utf8')
   const first = [...html.matchAll(/(?:src|href)="\/([^"]+\.js)"/g)].map((match) => match[1])
   const all = (await readdir(DIST, { recursive: true })).filter((file) => file.endsWith('.js'))
-  if (!first.some((file) => file.startsWith('assets/'))) throw new Error('dist/index.html names no entry script')
+  if (!first.some((file) => file.startsWith('assets/')))
+    throw new Error('dist/index.html names no entry script')
   return { first: await compressedKib(first), total: await compressedKib(all) }
 }
 

@@ -13,8 +13,14 @@ export const TIMEOUT_MS = 60_000
 
 const BROWSER = process.env.CHROMIUM ?? '/usr/bin/chromium'
 const BROWSER_FLAGS = [
-  '--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking',
-  '--disable-component-update', '--disable-sync',
+  '--headless',
+  '--no-sandbox',
+  '--disable-gpu',
+  '--disable-quic',
+  '--no-first-run',
+  '--disable-background-networking',
+  '--disable-component-update',
+  '--disable-sync',
 ]
 
 export class TestServer {
@@ -91,7 +97,11 @@ export class TestServer {
   /** Opens a page in a new browser context, signed in by default. */
   async newPage({ signedIn = true, ...options } = {}) {
     this.browser ??= await chromium.launch({ executablePath: BROWSER, args: BROWSER_FLAGS })
-    const context = await this.browser.newContext({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options })
+    const context = await this.browser.newContext({
+      viewport: { width: 1280, height: 800 },
+      reducedMotion: 'reduce',
+      ...options,
+    })
     context.setDefaultTimeout(TIMEOUT_MS)
     const page = await context.newPage()
     page.on('console', (message) => {
@@ -108,7 +118,11 @@ export class TestServer {
   /** Calls the API with a page's session. */
   async api(page, method, url, body) {
     const headers = { origin: this.base }
-    const response = await page.request.fetch(this.base + url, { method, headers, ...(body !== undefined && { data: body }) })
+    const response = await page.request.fetch(this.base + url, {
+      method,
+      headers,
+      ...(body !== undefined && { data: body }),
+    })
     assert.ok(response.ok(), `${method} ${url}: ${response.status()} ${await response.text()}`)
     const text = await response.text()
     return text ? JSON.parse(text) : undefined
@@ -117,8 +131,14 @@ export class TestServer {
   /** Creates an image through the API and waits until it is ready. */
   async image(page, name = 'tiny') {
     const project = '/v1/projects/default'
-    await this.api(page, 'POST', `${project}/images`, { meta: { name }, spec: { source: { upload: {} }, os: 'Tiny 1' } })
-    await until('the image has a node', async () => (await this.api(page, 'GET', `${project}/images/${name}`)).status.location)
+    await this.api(page, 'POST', `${project}/images`, {
+      meta: { name },
+      spec: { source: { upload: {} }, os: 'Tiny 1' },
+    })
+    await until(
+      'the image has a node',
+      async () => (await this.api(page, 'GET', `${project}/images/${name}`)).status.location,
+    )
     await this.api(page, 'PUT', `${project}/images/${name}/content`, diskContent())
     await until('the image is ready', async () => {
       const { status } = await this.api(page, 'GET', `${project}/images/${name}`)
@@ -129,7 +149,9 @@ export class TestServer {
 
   /** Fails if a page logged an unexpected error or warning. */
   checkConsoleErrors() {
-    const unexpected = this.consoleErrors.filter((text) => !this.expectedErrors.some((pattern) => pattern.test(text)))
+    const unexpected = this.consoleErrors.filter(
+      (text) => !this.expectedErrors.some((pattern) => pattern.test(text)),
+    )
     this.consoleErrors = []
     this.expectedErrors = []
     assert.deepEqual(unexpected, [])
@@ -139,7 +161,10 @@ export class TestServer {
     await this.browser?.close()
     if (this.process && this.process.exitCode === null) {
       this.process.kill('SIGTERM')
-      await Promise.race([this.ended, new Promise((resolve) => setTimeout(resolve, 10_000).unref())])
+      await Promise.race([
+        this.ended,
+        new Promise((resolve) => setTimeout(resolve, 10_000).unref()),
+      ])
       if (this.process.exitCode === null) this.process.kill('SIGKILL')
     }
     await rm(this.data, { recursive: true, force: true })
@@ -172,7 +197,9 @@ export async function until(what, condition, timeout = TIMEOUT_MS) {
 
 /** The accessible name of the focused element. */
 export async function focusedName(page) {
-  const name = await page.evaluate(() => document.activeElement?.getAttribute('aria-label') ?? document.activeElement?.textContent)
+  const name = await page.evaluate(
+    () => document.activeElement?.getAttribute('aria-label') ?? document.activeElement?.textContent,
+  )
   return name?.trim()
 }
 
@@ -195,6 +222,13 @@ export async function saveScreenshot(page, name) {
 
 /** Clicks a sidebar entry and then, if given, one of its tabs. */
 export async function navigate(page, entry, tab) {
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: entry, exact: true }).click()
-  if (tab) await page.getByRole('navigation', { name: entry }).getByRole('link', { name: tab, exact: true }).click()
+  await page
+    .getByRole('navigation', { name: 'Main' })
+    .getByRole('link', { name: entry, exact: true })
+    .click()
+  if (tab)
+    await page
+      .getByRole('navigation', { name: entry })
+      .getByRole('link', { name: tab, exact: true })
+      .click()
 }

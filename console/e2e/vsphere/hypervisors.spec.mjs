@@ -8,9 +8,14 @@ import { navigate, saveScreenshot, TestServer, until } from '../support/server.m
 
 let server, page, simulator, url, fingerprint
 before(async () => {
-  const program = execFileSync(fileURLToPath(new URL('../../../setup/vsphere-simulator/build', import.meta.url)), { encoding: 'utf8' }).trim()
+  const program = execFileSync(
+    fileURLToPath(new URL('../../../setup/vsphere-simulator/build', import.meta.url)),
+    { encoding: 'utf8' },
+  ).trim()
   simulator = spawn(program, ['-vms', '6'])
-  ;[url, fingerprint] = String(await once(simulator.stdout, 'data')).trim().split(' ')
+  ;[url, fingerprint] = String(await once(simulator.stdout, 'data'))
+    .trim()
+    .split(' ')
   server = await TestServer.start({ hosts: 1 })
   page = await server.newPage()
 })
@@ -23,7 +28,13 @@ after(async () => {
 test('a hypervisor is added, and a VM is adopted, migrated and released', async () => {
   await navigate(page, 'Nodes', 'Hypervisors')
   await page.getByRole('button', { name: 'Add a hypervisor' }).click()
-  for (const [label, value] of Object.entries({ Name: 'vc1', URL: url, User: 'admin', Password: 'secret', 'Certificate fingerprint': fingerprint }))
+  for (const [label, value] of Object.entries({
+    Name: 'vc1',
+    URL: url,
+    User: 'admin',
+    Password: 'secret',
+    'Certificate fingerprint': fingerprint,
+  }))
     await page.getByLabel(label, { exact: true }).fill(value)
   await saveScreenshot(page, 'hypervisor-add')
   await page.getByRole('button', { name: 'Add', exact: true }).click()

@@ -3,7 +3,34 @@ import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { objectPath } from './kinds'
 import { createFromDraft, createObject, patchLatestSpec } from './objects'
-import type { DeletePreview, DiskBus, DrainRequest, GrantSpec, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, ObjectRef, Quota, RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, StopRequest, Task, Ticket, TicketRequest, User, Vm, VmDraft, Volume, VolumeDraft } from './types'
+import type {
+  DeletePreview,
+  DiskBus,
+  DrainRequest,
+  GrantSpec,
+  ImageDraft,
+  JoinTokenSpec,
+  KindName,
+  NewJoinToken,
+  NewToken,
+  Node,
+  ObjectRef,
+  Quota,
+  RecoveryCodes,
+  SecondFactorChoice,
+  SecondFactorOffer,
+  SignIn,
+  SignInLink,
+  StopRequest,
+  Task,
+  Ticket,
+  TicketRequest,
+  User,
+  Vm,
+  VmDraft,
+  Volume,
+  VolumeDraft,
+} from './types'
 
 export type VmVerb = 'start' | 'stop' | 'restart' | 'reset' | 'pause' | 'resume'
 
@@ -17,12 +44,33 @@ export function restoreVm(vm: Vm, snapshot: string, stop: boolean): Promise<Task
 }
 
 /** Clones the VM as `name`, from its current disks or from `snapshot` (named without the VM prefix). */
-export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, start: boolean, noLabels: boolean): Promise<Task> {
-  return startTask(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped', no_labels: noLabels })
+export function cloneVm(
+  vm: Vm,
+  name: string,
+  snapshot: string | undefined,
+  start: boolean,
+  noLabels: boolean,
+): Promise<Task> {
+  return startTask(vm, 'clone', {
+    name,
+    snapshot,
+    run: start ? 'running' : 'stopped',
+    no_labels: noLabels,
+  })
 }
 
 /** Without `to`, the scheduler chooses the node. Without `pool`, disks move to pools of the same name. */
-export function migrateVm(vm: Vm, options: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
+export function migrateVm(
+  vm: Vm,
+  options: {
+    to?: string
+    pool?: string
+    max_downtime_ms?: number
+    deadline?: number
+    mode?: string
+    bandwidth?: number
+  },
+): Promise<Task> {
   return startTask(vm, 'migrate', options)
 }
 
@@ -34,23 +82,39 @@ async function startTask(vm: Vm, verb: string, body: object): Promise<Task> {
 }
 
 /** `key` is the idempotency key: repeating it creates no second VM. */
-export const createVm = (project: string, draft: VmDraft, key: string) => createFromDraft('vm', project, draft, key)
+export const createVm = (project: string, draft: VmDraft, key: string) =>
+  createFromDraft('vm', project, draft, key)
 
 /** `name` is the snapshot's name without the VM prefix. */
 export const createSnapshot = (vm: Vm, name: string) =>
-  createFromDraft('snapshot', vm.meta.project ?? '', { meta: { name: `${vm.meta.name}.${name}` }, spec: { vm: vm.meta.name } })
+  createFromDraft('snapshot', vm.meta.project ?? '', {
+    meta: { name: `${vm.meta.name}.${name}` },
+    spec: { vm: vm.meta.name },
+  })
 
-export const createVolume = (project: string, draft: VolumeDraft) => createFromDraft('volume', project, draft)
+export const createVolume = (project: string, draft: VolumeDraft) =>
+  createFromDraft('volume', project, draft)
 
-export const createImage = (project: string, draft: ImageDraft) => createFromDraft('image', project, draft)
+export const createImage = (project: string, draft: ImageDraft) =>
+  createFromDraft('image', project, draft)
 
-export async function moveVolume({ meta }: Volume, body: { pool: string; bandwidth?: number; reset_change_tracking: boolean }): Promise<void> {
-  cacheTask(await request<Task>('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/move`, { body }))
+export async function moveVolume(
+  { meta }: Volume,
+  body: { pool: string; bandwidth?: number; reset_change_tracking: boolean },
+): Promise<void> {
+  cacheTask(
+    await request<Task>('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/move`, {
+      body,
+    }),
+  )
 }
 
 /** `role` limits the token's permissions. */
 export const createToken = (name: string, description: string, expires?: string, role?: string) =>
-  createFromDraft<'token', NewToken>('token', '', { meta: { name }, spec: { purpose: 'api', description, expires, role } })
+  createFromDraft<'token', NewToken>('token', '', {
+    meta: { name },
+    spec: { purpose: 'api', description, expires, role },
+  })
 
 /** Sets the given limits and keeps the others. `known` means that the quota already exists. */
 export async function setQuota(holder: string, spec: Quota['spec'], known: boolean): Promise<void> {
@@ -68,11 +132,16 @@ export async function disableUser(user: User, disabled: boolean): Promise<void> 
 
 /** Returns a link to set a new password. Revokes the current password and all sessions. */
 export const resetPassword = (name: string, second_factor = false) =>
-  request<SignInLink>('POST', `${objectPath('user', '', name)}/reset-password`, { body: { second_factor } })
+  request<SignInLink>('POST', `${objectPath('user', '', name)}/reset-password`, {
+    body: { second_factor },
+  })
 
 /** Clears the failed sign-in attempts. */
 export async function unlockUser(user: User): Promise<void> {
-  cacheObject('user', await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }))
+  cacheObject(
+    'user',
+    await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }),
+  )
 }
 
 /** Creates a join token with a random name. Its secret is passed to `novacron cluster join`. */
@@ -82,12 +151,23 @@ export function createJoinToken(spec: JoinTokenSpec): Promise<NewJoinToken> {
 }
 
 /** Hot-plugs the volume if the VM is running. Without `bus`, the VM's preset selects it. */
-export async function attach(project: string, vm: string, volume: string, bus?: DiskBus): Promise<void> {
-  cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, { body: { volume, bus } }))
+export async function attach(
+  project: string,
+  vm: string,
+  volume: string,
+  bus?: DiskBus,
+): Promise<void> {
+  cacheTask(
+    await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, {
+      body: { volume, bus },
+    }),
+  )
 }
 
 export async function detach(project: string, vm: string, volume: string): Promise<void> {
-  cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }))
+  cacheTask(
+    await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }),
+  )
 }
 
 /** Stops all guests until the host reboots or `startGuests` is called. */
@@ -99,7 +179,10 @@ export const startGuests = (node: Node) => nodeAction(node, 'start-guests', {})
 export const fenceNode = (node: Node) => nodeAction(node, 'fence', {})
 
 async function nodeAction(node: Node, verb: string, body: object): Promise<void> {
-  cacheObject('node', await request<Node>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
+  cacheObject(
+    'node',
+    await request<Node>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }),
+  )
 }
 
 /** Migrates all VMs off the node and blocks new placements. Repeating the call updates the options. */
@@ -108,10 +191,12 @@ export const drainNode = (node: Node, how: DrainRequest) => nodeTask(node, 'drai
 /** Ends maintenance: allows placements again and migrates the drained VMs back. */
 export const restoreNode = (node: Node) => nodeTask(node, 'restore', {})
 
-export const changeVote = (member: string, verb: 'promote' | 'demote') => request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })
+export const changeVote = (member: string, verb: 'promote' | 'demote') =>
+  request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })
 
 /** `force` removes the member even if its node still holds VMs or files. */
-export const removeMember = (member: string, force: boolean) => request<unknown>('DELETE', `/v1/members/${member}?force=${force}`)
+export const removeMember = (member: string, force: boolean) =>
+  request<unknown>('DELETE', `/v1/members/${member}?force=${force}`)
 
 export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activate')
 
@@ -124,17 +209,24 @@ export async function applyBalance(load: string): Promise<void> {
 }
 
 async function nodeTask(node: Node, verb: string, body: object): Promise<void> {
-  cacheTask(await request<Task>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
+  cacheTask(
+    await request<Task>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }),
+  )
 }
 
 /** Discards pending changes by resetting the spec to the running configuration. */
 export function revertVm(vm: Vm): Promise<Vm> {
-  return request<Vm>('POST', `${objectPath('vm', vm.meta.project ?? '', vm.meta.name)}/revert`, { body: {} })
+  return request<Vm>('POST', `${objectPath('vm', vm.meta.project ?? '', vm.meta.name)}/revert`, {
+    body: {},
+  })
 }
 
 /** Sets labels; `null` removes one. */
 export async function setLabels(
-  kind: KindName, project: string, name: string, labels: Record<string, string | null>,
+  kind: KindName,
+  project: string,
+  name: string,
+  labels: Record<string, string | null>,
 ): Promise<void> {
   await request('PATCH', objectPath(kind, project, name), { body: { meta: { labels } } })
 }
@@ -148,8 +240,14 @@ export function previewDelete(ref: ObjectRef, signal?: AbortSignal): Promise<Del
   return request<DeletePreview>('DELETE', `${refPath(ref)}?dry_run=true`, { signal })
 }
 
-export async function remove(ref: ObjectRef, options: { force: boolean; unprotect: boolean }): Promise<void> {
-  const task = await request<Task | undefined>('DELETE', `${refPath(ref)}?force=${options.force}&unprotect=${options.unprotect}`)
+export async function remove(
+  ref: ObjectRef,
+  options: { force: boolean; unprotect: boolean },
+): Promise<void> {
+  const task = await request<Task | undefined>(
+    'DELETE',
+    `${refPath(ref)}?force=${options.force}&unprotect=${options.unprotect}`,
+  )
   if (task?.meta) cacheTask(task)
 }
 
@@ -161,12 +259,21 @@ export async function cancelTask(task: Task): Promise<void> {
   await request('POST', `${objectPath('task', task.meta.project ?? '', task.meta.name)}/cancel`)
 }
 
-export function openTicket(project: string, vm: string, stream: TicketRequest['stream']): Promise<Ticket> {
+export function openTicket(
+  project: string,
+  vm: string,
+  stream: TicketRequest['stream'],
+): Promise<Ticket> {
   return request<Ticket>('POST', `${objectPath('vm', project, vm)}/tickets`, { body: { stream } })
 }
 
 /** `object` is the API path of the VM or node. */
-export function logPath(object: string, source: string | undefined, tail: number, follow: boolean): string {
+export function logPath(
+  object: string,
+  source: string | undefined,
+  tail: number,
+  follow: boolean,
+): string {
   const query = new URLSearchParams({ ...(source && { source }), tail: String(tail) })
   if (follow) query.set('follow', 'true')
   return `${object}/logs?${query}`
@@ -174,7 +281,10 @@ export function logPath(object: string, source: string | undefined, tail: number
 
 /** The download URL of an object's export. */
 export function exportPath(object: string, choice: { format?: string; snapshot?: string }): string {
-  const query = new URLSearchParams({ ...(choice.format && { format: choice.format }), ...(choice.snapshot && { snapshot: choice.snapshot }) }).toString()
+  const query = new URLSearchParams({
+    ...(choice.format && { format: choice.format }),
+    ...(choice.snapshot && { snapshot: choice.snapshot }),
+  }).toString()
   return `${object}/export${query && `?${query}`}`
 }
 
@@ -188,7 +298,8 @@ export async function changePassword(password: string, new_password: string): Pr
   await send('POST', '/v1/session/password', { body: { password, new_password } })
 }
 
-export const offerSecondFactor = () => request<SecondFactorOffer>('GET', '/v1/session/second-factor')
+export const offerSecondFactor = () =>
+  request<SecondFactorOffer>('GET', '/v1/session/second-factor')
 
 /** Enables two-factor authentication, or disables it if there is no secret. Returns the recovery codes. */
 export async function chooseSecondFactor(choice: SecondFactorChoice): Promise<string[]> {

@@ -16,7 +16,10 @@ export interface AllProjects<T> {
 }
 
 /** `project` is the current project. */
-export function useAllProjects<K extends KindName>(kind: K, project: string): AllProjects<Kinds[K]> {
+export function useAllProjects<K extends KindName>(
+  kind: K,
+  project: string,
+): AllProjects<Kinds[K]> {
   const projects = useList('project', '')
   const names = projects.data?.items.map((item) => item.meta.name) ?? []
   const lists = useQueries({
@@ -28,13 +31,17 @@ export function useAllProjects<K extends KindName>(kind: K, project: string): Al
     })),
     combine: (results: UseQueryResult<Listing<Kinds[K]>>[]) => together(results),
   })
-  return projects.data ? lists : { data: undefined, error: projects.error, refetch: () => projects.refetch() }
+  return projects.data
+    ? lists
+    : { data: undefined, error: projects.error, refetch: () => projects.refetch() }
 }
 
 function together<T>(results: UseQueryResult<Listing<T>>[]): AllProjects<T> {
   const failed = results.find((item) => item.error)
   return {
-    data: results.every((item) => item.data) ? results.flatMap((item) => item.data?.items ?? []) : undefined,
+    data: results.every((item) => item.data)
+      ? results.flatMap((item) => item.data?.items ?? [])
+      : undefined,
     error: failed?.error ?? null,
     refetch: () => Promise.all(results.map((item) => item.refetch())),
   }

@@ -3,11 +3,15 @@
 const AT_ONCE = 8
 
 /** Runs `act` for each item, a few at a time; returns the failures. */
-export async function forEachOf<T>(items: readonly T[], act: (item: T) => Promise<unknown>): Promise<{ item: T; error: unknown }[]> {
+export async function forEachOf<T>(
+  items: readonly T[],
+  act: (item: T) => Promise<unknown>,
+): Promise<{ item: T; error: unknown }[]> {
   const failures: { item: T; error: unknown }[] = []
   const rest = items.values()
   const worker = async () => {
-    for (const item of rest) await act(item).catch((error: unknown) => failures.push({ item, error }))
+    for (const item of rest)
+      await act(item).catch((error: unknown) => failures.push({ item, error }))
   }
   await Promise.all(Array.from({ length: Math.min(AT_ONCE, items.length) }, worker))
   return failures

@@ -1,11 +1,28 @@
 // The query cache and its live updates. The watch stream keeps lists current, so entries never expire; after a gap in the
 // stream everything is refetched.
 import { QueryClient } from '@tanstack/react-query'
-import { applyEvent, applyLive, applyToList, ChangeLog, withLive, type Change, type Listing } from './changes'
+import {
+  applyEvent,
+  applyLive,
+  applyToList,
+  ChangeLog,
+  withLive,
+  type Change,
+  type Listing,
+} from './changes'
 import { Problem, request } from './client'
 import { listPath, objectPath, scopeOf } from './kinds'
 import { projectOf } from './refs'
-import type { AnyObject, ClusterEvent, KindName, Kinds, Page, Session, Task, Unreadable } from './types'
+import type {
+  AnyObject,
+  ClusterEvent,
+  KindName,
+  Kinds,
+  Page,
+  Session,
+  Task,
+  Unreadable,
+} from './types'
 
 /** Retries by HTTP status. The delay doubles from 1 s; an exhausted rate limit refills in 10 s. */
 const RETRIES: Partial<Record<number, number>> = { 0: 2, 429: 5 }
@@ -25,7 +42,8 @@ const log = new ChangeLog()
 
 export const keys = {
   list: (kind: KindName, project: string) => ['list', kind, scopeOf(kind, project)] as const,
-  object: (kind: KindName, project: string, name: string) => ['object', kind, scopeOf(kind, project), name] as const,
+  object: (kind: KindName, project: string, name: string) =>
+    ['object', kind, scopeOf(kind, project), name] as const,
   events: (project: string, object = '') => ['events', project, object] as const,
 }
 
@@ -34,10 +52,13 @@ const NEWEST_TASKS = 500
 
 /** Fetches all pages of a list, then applies the changes received meanwhile. For tasks, fetches only the newest. */
 export async function fetchList<K extends KindName>(
-  kind: K, project: string, signal?: AbortSignal,
+  kind: K,
+  project: string,
+  signal?: AbortSignal,
 ): Promise<Listing<Kinds[K]>> {
   // Listing nodes requires a system-wide role; avoid a request that would be denied.
-  if (kind === 'node' && queryClient.getQueryData<Session>(['session'])?.system === false) return { items: [] }
+  if (kind === 'node' && queryClient.getQueryData<Session>(['session'])?.system === false)
+    return { items: [] }
   const mark = log.mark
   const items: Kinds[K][] = []
   const unreadable: Unreadable[] = []
@@ -46,16 +67,24 @@ export async function fetchList<K extends KindName>(
     const query = new URLSearchParams({ limit: String(kind === 'task' ? NEWEST_TASKS : PAGE) })
     if (kind === 'task') query.set('sort', '-created')
     if (token) query.set('page_token', token)
-    const page = await request<Page<Kinds[K]>>('GET', `${listPath(kind, project)}?${query}`, { signal })
+    const page = await request<Page<Kinds[K]>>('GET', `${listPath(kind, project)}?${query}`, {
+      signal,
+    })
     items.push(...page.items)
     unreadable.push(...(page.unreadable ?? []))
     token = kind === 'task' ? undefined : page.next_page_token
   } while (token)
-  return applyToList<Kinds[K] & AnyObject>({ items, unreadable }, changesForList(log.since(mark), kind, scopeOf(kind, project)))
+  return applyToList<Kinds[K] & AnyObject>(
+    { items, unreadable },
+    changesForList(log.since(mark), kind, scopeOf(kind, project)),
+  )
 }
 
 export async function fetchObject<K extends KindName>(
-  kind: K, project: string, name: string, signal?: AbortSignal,
+  kind: K,
+  project: string,
+  name: string,
+  signal?: AbortSignal,
 ): Promise<Kinds[K]> {
   const mark = log.mark
   const object = await request<Kinds[K]>('GET', objectPath(kind, project, name), { signal })
@@ -65,7 +94,11 @@ export async function fetchObject<K extends KindName>(
   return newer?.type === 'object' ? (newer.object as Kinds[K]) : object
 }
 
-export async function fetchEvents(project: string, object: string, signal?: AbortSignal): Promise<ClusterEvent[]> {
+export async function fetchEvents(
+  project: string,
+  object: string,
+  signal?: AbortSignal,
+): Promise<ClusterEvent[]> {
   const query = new URLSearchParams({ limit: '500' })
   if (object) query.set('object', object)
   const path = `/v1/projects/${encodeURIComponent(project)}/events?${query}`
@@ -77,11 +110,16 @@ export function applyChanges(changes: Change[]): void {
   log.add(changes)
   if (changes.some((change) => change.type === 'reset')) void queryClient.invalidateQueries()
   // A pool's provisioned size depends on its volumes, and changes without an event for the pool.
-  if (changes.some((change) => (change.type === 'object' || change.type === 'gone') && change.kind === 'volume'))
+  if (
+    changes.some(
+      (change) => (change.type === 'object' || change.type === 'gone') && change.kind === 'volume',
+    )
+  )
     void queryClient.invalidateQueries({ queryKey: keys.list('pool', '') })
   for (const group of byList(changes)) {
-    queryClient.setQueriesData<Listing<AnyObject>>({ queryKey: group.key, exact: true }, (list) =>
-      list && applyToList(list, group.changes),
+    queryClient.setQueriesData<Listing<AnyObject>>(
+      { queryKey: group.key, exact: true },
+      (list) => list && applyToList(list, group.changes),
     )
   }
   for (const change of changes) applyChange(change)
@@ -92,14 +130,23 @@ function applyChange(change: Change): void {
     const key = ['object', change.kind, change.scope, change.object.meta.name]
     if (queryClient.getQueryData(key)) queryClient.setQueryData(key, change.object)
   } else if (change.type === 'gone') {
-    void queryClient.resetQueries({ queryKey: ['object', change.kind, change.scope, change.name], exact: true })
+    void queryClient.resetQueries({
+      queryKey: ['object', change.kind, change.scope, change.name],
+      exact: true,
+    })
   } else if (change.type === 'live') {
-    queryClient.setQueriesData<Listing<Task>>({ queryKey: ['list', 'task'] }, (list) =>
-      list && applyLive(list, change.task, change.live),
+    queryClient.setQueriesData<Listing<Task>>(
+      { queryKey: ['list', 'task'] },
+      (list) => list && applyLive(list, change.task, change.live),
     )
-    queryClient.setQueriesData<Task>({ queryKey: ['object', 'task'] }, (task) => task && withLive(task, change.task, change.live))
+    queryClient.setQueriesData<Task>(
+      { queryKey: ['object', 'task'] },
+      (task) => task && withLive(task, change.task, change.live),
+    )
   } else if (change.type === 'event') {
-    for (const [key, events] of queryClient.getQueriesData<ClusterEvent[]>({ queryKey: ['events'] })) {
+    for (const [key, events] of queryClient.getQueriesData<ClusterEvent[]>({
+      queryKey: ['events'],
+    })) {
       if (events && eventBelongsTo(change.event, String(key[1]), String(key[2])))
         queryClient.setQueryData(key, applyEvent(events, change.event))
     }
@@ -112,7 +159,9 @@ function eventBelongsTo(event: ClusterEvent, project: string, object: string): b
 }
 
 function changesForList(changes: readonly Change[], kind: KindName, scope: string): Change[] {
-  return changes.filter((c) => (c.type === 'object' || c.type === 'gone') && c.kind === kind && c.scope === scope)
+  return changes.filter(
+    (c) => (c.type === 'object' || c.type === 'gone') && c.kind === kind && c.scope === scope,
+  )
 }
 
 function byList(changes: readonly Change[]): { key: string[]; changes: Change[] }[] {
@@ -131,7 +180,8 @@ function byList(changes: readonly Change[]): { key: string[]; changes: Change[] 
 export function cacheObject(kind: KindName, object: AnyObject): void {
   const scope = scopeOf(kind, object.meta.project)
   const known = queryClient.getQueryData<AnyObject>(['object', kind, scope, object.meta.name])
-  if (!known || known.meta.revision < object.meta.revision) applyChanges([{ type: 'object', kind, scope, object }])
+  if (!known || known.meta.revision < object.meta.revision)
+    applyChanges([{ type: 'object', kind, scope, object }])
 }
 
 /** Caches a new object, unless the stream has already delivered it, possibly with a newer status. */
@@ -143,7 +193,12 @@ export function cacheCreated(kind: KindName, object: AnyObject): void {
 /** Caches a task from an API response before the stream delivers it. */
 export function cacheTask(task: Task | undefined): void {
   if (!task?.meta.project) return
-  queryClient.setQueryData<Listing<Task>>(keys.list('task', task.meta.project), (list) =>
-    list && (list.items.some((known) => known.meta.uid === task.meta.uid) ? list : { ...list, items: [task, ...list.items] }),
+  queryClient.setQueryData<Listing<Task>>(
+    keys.list('task', task.meta.project),
+    (list) =>
+      list &&
+      (list.items.some((known) => known.meta.uid === task.meta.uid)
+        ? list
+        : { ...list, items: [task, ...list.items] }),
   )
 }

@@ -3,7 +3,15 @@ import { applyEvent, applyLive, applyToList, ChangeLog, readChange, type Change 
 import type { AnyObject, ClusterEvent, Task } from './types'
 
 function object(name: string, spec: unknown = {}): AnyObject {
-  const meta = { name, project: 'default', uid: `uid-${name}`, owner: '', revision: 1, generation: 1, created: '2026-01-01T00:00:00Z' }
+  const meta = {
+    name,
+    project: 'default',
+    uid: `uid-${name}`,
+    owner: '',
+    revision: 1,
+    generation: 1,
+    created: '2026-01-01T00:00:00Z',
+  }
   return { meta, spec, status: {} }
 }
 
@@ -26,9 +34,18 @@ test('an unchanged list keeps its identity, so nothing re-renders', () => {
 
 test('stream messages may use singular or plural kind names', () => {
   const data = JSON.stringify({ kind: 'vms', object: object('a') })
-  expect(readChange({ event: 'object', data })).toMatchObject({ type: 'object', kind: 'vm', scope: 'default' })
+  expect(readChange({ event: 'object', data })).toMatchObject({
+    type: 'object',
+    kind: 'vm',
+    scope: 'default',
+  })
   const gone = JSON.stringify({ kind: 'node', project: 'default', name: 'n1' })
-  expect(readChange({ event: 'gone', data: gone })).toEqual({ type: 'gone', kind: 'node', scope: '-', name: 'n1' })
+  expect(readChange({ event: 'gone', data: gone })).toEqual({
+    type: 'gone',
+    kind: 'node',
+    scope: '-',
+    name: 'n1',
+  })
 })
 
 test('unknown messages and kinds are ignored', () => {

@@ -20,8 +20,10 @@ export interface Listing<T> {
 export function readChange(message: SseMessage): Change | undefined {
   if (message.event === 'reset') return { type: 'reset' }
   const data = JSON.parse(message.data) as Record<string, unknown>
-  if (message.event === 'live') return { type: 'live', task: String(data.task), live: data.live as Live }
-  if (message.event === 'event') return { type: 'event', event: (data.event ?? data) as ClusterEvent }
+  if (message.event === 'live')
+    return { type: 'live', task: String(data.task), live: data.live as Live }
+  if (message.event === 'event')
+    return { type: 'event', event: (data.event ?? data) as ClusterEvent }
   const kind = readKind(String(data.kind))
   if (!kind) return undefined
   if (message.event === 'object') {
@@ -39,7 +41,10 @@ export function readChange(message: SseMessage): Change | undefined {
  * Applies changes of one kind and scope. The stream is ordered and complete, so a list that is ahead of a change is
  * briefly outdated and then corrected by the following changes.
  */
-export function applyToList<T extends AnyObject>(list: Listing<T>, changes: readonly Change[]): Listing<T> {
+export function applyToList<T extends AnyObject>(
+  list: Listing<T>,
+  changes: readonly Change[],
+): Listing<T> {
   const byName = new Map(list.items.map((item) => [item.meta.name, item]))
   let changed = false
   for (const change of changes) {
@@ -50,13 +55,27 @@ export function applyToList<T extends AnyObject>(list: Listing<T>, changes: read
   }
   if (!changed) return list
   // An object that was updated or deleted is no longer unreadable.
-  const changedNames = new Set(changes.map((change) => (change.type === 'gone' ? change.name : change.type === 'object' ? change.object.meta.name : '')))
-  return { ...list, items: [...byName.values()], unreadable: list.unreadable?.filter(({ name }) => !changedNames.has(name)) }
+  const changedNames = new Set(
+    changes.map((change) =>
+      change.type === 'gone'
+        ? change.name
+        : change.type === 'object'
+          ? change.object.meta.name
+          : '',
+    ),
+  )
+  return {
+    ...list,
+    items: [...byName.values()],
+    unreadable: list.unreadable?.filter(({ name }) => !changedNames.has(name)),
+  }
 }
 
 /** Updates the task's progress if the name matches and the task is still running. */
 export function withLive(task: Task, name: string, live: Live): Task {
-  return task.meta.name === name && task.status.state === 'running' ? { ...task, status: { ...task.status, live } } : task
+  return task.meta.name === name && task.status.state === 'running'
+    ? { ...task, status: { ...task.status, live } }
+    : task
 }
 
 export function applyLive(list: Listing<Task>, name: string, live: Live): Listing<Task> {

@@ -8,7 +8,13 @@ export class Problem extends Error {
   readonly field?: string
   readonly hint?: string
 
-  constructor(parts: { status: number; code: string; message: string; field?: string; hint?: string }) {
+  constructor(parts: {
+    status: number
+    code: string
+    message: string
+    field?: string
+    hint?: string
+  }) {
     super(parts.message)
     this.status = parts.status
     this.code = parts.code
@@ -42,7 +48,8 @@ export async function send(method: string, path: string, options: Options = {}):
     headers['content-type'] ??= 'application/octet-stream'
   } else if (options.body !== undefined) {
     body = JSON.stringify(options.body)
-    headers['content-type'] ??= method === 'PATCH' ? 'application/merge-patch+json' : 'application/json'
+    headers['content-type'] ??=
+      method === 'PATCH' ? 'application/merge-patch+json' : 'application/json'
   }
   const response = await fetchAuthenticated(path, { method, headers, body, signal: options.signal })
   if (response.ok) return response
@@ -67,7 +74,9 @@ let renewing: Promise<boolean> | undefined
 export async function fetchAuthenticated(path: string, init: RequestInit): Promise<Response> {
   const response = await fetchOrThrow(path, init)
   const signingIn = path === SIGN_IN && init.method === 'POST'
-  return response.status === 401 && !signingIn && (await renewSession()) ? fetchOrThrow(path, init) : response
+  return response.status === 401 && !signingIn && (await renewSession())
+    ? fetchOrThrow(path, init)
+    : response
 }
 
 /** Returns whether the session is still valid. Concurrent callers share one request. */
@@ -76,7 +85,8 @@ function renewSession(): Promise<boolean> {
     .then(async (response) => {
       if (response.ok) noteRenewal()
       // Only a 401 means that the session has ended.
-      else if (response.status !== 401) throw readProblemText(response.status, await response.text())
+      else if (response.status !== 401)
+        throw readProblemText(response.status, await response.text())
       return response.ok
     })
     .finally(() => (renewing = undefined))
@@ -90,7 +100,8 @@ export function noteRenewal(): void {
 
 /** Refreshes the token before it expires, because downloads cannot retry. */
 export function keepSession(): void {
-  if (Date.now() - Number(localStorage.getItem(RENEWED)) > RENEW_AFTER_MS) renewSession().catch(() => undefined)
+  if (Date.now() - Number(localStorage.getItem(RENEWED)) > RENEW_AFTER_MS)
+    renewSession().catch(() => undefined)
 }
 
 async function fetchOrThrow(path: string, init: RequestInit): Promise<Response> {

@@ -8,10 +8,7 @@ import { ALL_KINDS, plural } from './kinds'
 import { SseParser } from './sse'
 
 export type LiveState =
-  | { state: 'connecting' }
-  | { state: 'live' }
-  | { state: 'lost'; since: Date }
-  | { state: 'closed' }
+  { state: 'connecting' } | { state: 'live' } | { state: 'lost'; since: Date } | { state: 'closed' }
 
 interface Hooks {
   changes: (changes: Change[]) => void
@@ -87,7 +84,9 @@ export class LiveStream {
 
   private async read(body: ReadableStream<Uint8Array>, silence: AbortController): Promise<void> {
     const parser = new SseParser()
-    const reader = body.pipeThrough(new TextDecoderStream() as TransformStream<Uint8Array, string>).getReader()
+    const reader = body
+      .pipeThrough(new TextDecoderStream() as TransformStream<Uint8Array, string>)
+      .getReader()
     for (;;) {
       const timer = setTimeout(() => silence.abort(), SILENCE_MS)
       const { value, done } = await reader.read().finally(() => clearTimeout(timer))
@@ -105,13 +104,16 @@ export class LiveStream {
     this.batch.push(change)
     if (this.flushing) return
     this.flushing = true
-    setTimeout(() => {
-      this.flushing = false
-      const batch = this.batch
-      this.batch = []
-      this.busy = batch.length >= BUSY_CHANGES
-      if (!this.ended()) this.hooks.changes(batch)
-    }, this.busy ? BUSY_BATCH_MS : BATCH_MS)
+    setTimeout(
+      () => {
+        this.flushing = false
+        const batch = this.batch
+        this.batch = []
+        this.busy = batch.length >= BUSY_CHANGES
+        if (!this.ended()) this.hooks.changes(batch)
+      },
+      this.busy ? BUSY_BATCH_MS : BATCH_MS,
+    )
   }
 }
 

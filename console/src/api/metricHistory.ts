@@ -19,7 +19,10 @@ export type MetricName = Exclude<keyof MetricSample, 'time'>
  * Returns times in seconds and one column per metric. A gap in the samples inserts nulls, which break the line instead
  * of drawing it to zero.
  */
-export function columns(history: Metrics, quantities: readonly MetricName[]): [number[], ...(number | null)[][]] {
+export function columns(
+  history: Metrics,
+  quantities: readonly MetricName[],
+): [number[], ...(number | null)[][]] {
   const times: number[] = []
   const values: (number | null)[][] = quantities.map(() => [])
   for (const point of history.points) {
@@ -36,7 +39,10 @@ export function columns(history: Metrics, quantities: readonly MetricName[]): [n
 }
 
 /** The current and maximum value, or `undefined` if there are no samples. */
-export function extent(history: Metrics, quantity: MetricName): { now: number | undefined; most: number } | undefined {
+export function extent(
+  history: Metrics,
+  quantity: MetricName,
+): { now: number | undefined; most: number } | undefined {
   const known = history.points.flatMap((point) => point[quantity] ?? [])
   const now = history.now?.[quantity] ?? undefined
   if (known.length === 0 && now === undefined) return undefined

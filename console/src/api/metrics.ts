@@ -17,7 +17,10 @@ export function useMetricHistory(path: string) {
       const known = cache.getQueryData<Metrics>(queryKey)
       const last = known?.points.at(-1)?.time
       const since = last ? `?since=${encodeURIComponent(last)}` : ''
-      return mergeHistory(known, await request<Metrics>('GET', `${path}/figures${since}`, { signal }))
+      return mergeHistory(
+        known,
+        await request<Metrics>('GET', `${path}/figures${since}`, { signal }),
+      )
     },
     refetchInterval: METRICS_INTERVAL_MS,
     // Cached samples may be far out of date when the user returns to the page.

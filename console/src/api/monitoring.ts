@@ -5,5 +5,9 @@ import type { AlertRoute } from './types'
 
 /** The route's status shows the result. */
 export function testRoute(route: AlertRoute): Promise<AlertRoute> {
-  return request('POST', `${objectPath('alert-route', route.meta.project ?? '', route.meta.name)}/test`, { body: {} })
+  return request(
+    'POST',
+    `${objectPath('alert-route', route.meta.project ?? '', route.meta.name)}/test`,
+    { body: {} },
+  )
 }

@@ -3,11 +3,17 @@ import { keys, queryClient } from './cache'
 import { createObject, patchLatestSpec, patchSpec, startVerb } from './objects'
 import type { AnyObject } from './types'
 
-const network = { meta: { name: 'lan', project: 'team', uid: 'a', revision: 7 }, spec: {}, status: {} } as AnyObject
+const network = {
+  meta: { name: 'lan', project: 'team', uid: 'a', revision: 7 },
+  spec: {},
+  status: {},
+} as AnyObject
 
 /** Answers every request with `network`. */
 function stubServer() {
-  const fetch = vi.fn<(path: string, init: RequestInit) => Promise<Response>>(() => Promise.resolve(Response.json(network)))
+  const fetch = vi.fn<(path: string, init: RequestInit) => Promise<Response>>(() =>
+    Promise.resolve(Response.json(network)),
+  )
   vi.stubGlobal('fetch', fetch)
   return fetch
 }
@@ -21,7 +27,10 @@ test('a patch names the revision that was read, unless it is for the latest spec
   const fetch = stubServer()
   await patchSpec('network', network, { mtu: null })
   await patchLatestSpec('network', 'team', 'lan', { mtu: 1400 })
-  expect(fetch.mock.calls[0]).toMatchObject(['/v1/projects/team/networks/lan', { body: '{"spec":{"mtu":null}}', headers: { 'if-match': '"7"' } }])
+  expect(fetch.mock.calls[0]).toMatchObject([
+    '/v1/projects/team/networks/lan',
+    { body: '{"spec":{"mtu":null}}', headers: { 'if-match': '"7"' } },
+  ])
   expect(fetch.mock.calls[1]?.[1].headers).not.toHaveProperty('if-match')
 })
 

@@ -5,4 +5,5 @@ export function refOf(kind: KindName, object: { meta: Meta }): ObjectRef {
   return { kind, name: object.meta.name, uid: object.meta.uid, project: object.meta.project }
 }
 
-export const projectOf = (object: { meta: Pick<Meta, 'project'> }): string => object.meta.project ?? 'default'
+export const projectOf = (object: { meta: Pick<Meta, 'project'> }): string =>
+  object.meta.project ?? 'default'

@@ -15,7 +15,9 @@ test('comments and empty messages are ignored', () => {
 })
 
 test('several lines of data are one text', () => {
-  expect(new SseParser().push('data: a\ndata:b\n\n')).toEqual([{ event: 'message', data: 'a\nb', id: undefined }])
+  expect(new SseParser().push('data: a\ndata:b\n\n')).toEqual([
+    { event: 'message', data: 'a\nb', id: undefined },
+  ])
 })
 
 test('an id belongs to its own message only', () => {

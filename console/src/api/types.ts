@@ -7,23 +7,58 @@ type S = components['schemas']
 type Sent<T> = T extends readonly (infer U)[]
   ? Sent<U>[]
   : T extends object
-    ? { [K in keyof T as null extends T[K] ? never : K]-?: Sent<T[K]> } & { [K in keyof T as null extends T[K] ? K : never]?: Sent<T[K]> }
+    ? { [K in keyof T as null extends T[K] ? never : K]-?: Sent<T[K]> } & {
+        [K in keyof T as null extends T[K] ? K : never]?: Sent<T[K]>
+      }
     : T
 
 export type KindName =
   | 'load-balancer'
-  | 'port' | 'security-group' | 'floating-ip' | 'address-pool'
-  | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
-  | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
-  | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
+  | 'port'
+  | 'security-group'
+  | 'floating-ip'
+  | 'address-pool'
+  | 'vm'
+  | 'volume'
+  | 'image'
+  | 'network'
+  | 'snapshot'
+  | 'group'
+  | 'task'
+  | 'node'
+  | 'pool'
+  | 'project'
+  | 'token'
+  | 'user'
+  | 'repository'
+  | 'backup'
+  | 'backup-key'
+  | 'backup-job'
+  | 'backup-policy'
+  | 'boot-test'
+  | 'dr-plan'
+  | 'alert'
+  | 'alert-rule'
+  | 'alert-route'
+  | 'silence'
+  | 'dashboard'
   | 'model'
-  | 'hypervisor' | 'discovered-vm'
+  | 'hypervisor'
+  | 'discovered-vm'
   | 'tiering-policy'
-  | 'template' | 'scaling-group'
-  | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
+  | 'template'
+  | 'scaling-group'
+  | 'organization'
+  | 'role'
+  | 'grant'
+  | 'quota'
+  | 'provider'
+  | 'profile'
+  | 'device-class'
 
 /** An empty set of labels is left out. */
-export type Meta = Sent<Omit<S['Meta'], 'labels' | 'annotations'>> & Pick<S['Meta'], 'labels' | 'annotations'>
+export type Meta = Sent<Omit<S['Meta'], 'labels' | 'annotations'>> &
+  Pick<S['Meta'], 'labels' | 'annotations'>
 export interface Obj<Spec = unknown, Status = unknown> {
   meta: Meta
   spec: Spec

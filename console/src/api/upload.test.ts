@@ -2,7 +2,8 @@ import { expect, test } from 'vitest'
 import { Problem } from './client'
 import { isRetryable } from './upload'
 
-const problem = (code: string, status = 0, field?: string) => new Problem({ status, code, message: 'x', field })
+const problem = (code: string, status = 0, field?: string) =>
+  new Problem({ status, code, message: 'x', field })
 
 test('an upload retries only after temporary errors', () => {
   expect(isRetryable(problem('unreachable'))).toBe(true)

@@ -18,7 +18,11 @@ export interface UploadState {
 
 /** Uploads the remaining bytes and returns when the server has them all. */
 export async function uploadImage(
-  project: string, name: string, file: Blob, notify: (sending: UploadState) => void, signal: AbortSignal,
+  project: string,
+  name: string,
+  file: Blob,
+  notify: (sending: UploadState) => void,
+  signal: AbortSignal,
 ): Promise<void> {
   const path = `${objectPath('image', project, name)}/content`
   let furthest = -1
@@ -55,7 +59,12 @@ export function fingerprint({ name, size, lastModified }: File): string {
 }
 
 /** The image's state if an earlier upload used the same file and checksum, otherwise `undefined`. */
-export async function previousUploadState(project: string, name: string, file: File, sha256: string | undefined): Promise<Image['status']['state'] | undefined> {
+export async function previousUploadState(
+  project: string,
+  name: string,
+  file: File,
+  sha256: string | undefined,
+): Promise<Image['status']['state'] | undefined> {
   const { meta, spec, status } = await fetchObject('image', project, name)
   // The server stores only the digest of `sha256:HEX` or of a `sha256sum` line.
   const sameChecksum = spec.sha256 ? (sha256?.includes(spec.sha256) ?? false) : sha256 === undefined
@@ -66,14 +75,26 @@ export async function previousUploadState(project: string, name: string, file: F
 /** Whether a retry may succeed: the server is unreachable or unavailable, or the offset has changed. */
 export function isRetryable(problem: Problem): boolean {
   const { code, field, status } = problem
-  return code === 'unavailable' || code === 'unreachable' || field === 'Upload-Offset' || (code.startsWith('http_') && status >= 500)
+  return (
+    code === 'unavailable' ||
+    code === 'unreachable' ||
+    field === 'Upload-Offset' ||
+    (code.startsWith('http_') && status >= 500)
+  )
 }
 
 /** Uses XMLHttpRequest because `fetch` reports no upload progress. Resolves to whether the upload is complete. */
-function put(path: string, file: Blob, offset: number, progress: (sent: number) => void, signal: AbortSignal): Promise<boolean> {
+function put(
+  path: string,
+  file: Blob,
+  offset: number,
+  progress: (sent: number) => void,
+  signal: AbortSignal,
+): Promise<boolean> {
   return new Promise((resolve, reject: (problem: Problem) => void) => {
     const upload = new XMLHttpRequest()
-    const broken = () => reject(new Problem({ status: 0, code: 'unreachable', message: 'The connection was lost' }))
+    const broken = () =>
+      reject(new Problem({ status: 0, code: 'unreachable', message: 'The connection was lost' }))
     upload.open('PUT', path)
     upload.setRequestHeader('content-type', 'application/octet-stream')
     upload.setRequestHeader('upload-offset', String(offset))

@@ -56,7 +56,10 @@ class VmMetricsPoller {
     for (let at = 0; at < names.length; at += AT_ONCE) {
       const some = names.slice(at, at + AT_ONCE).join(',')
       try {
-        const list = await request<MetricList>('GET', `/v1/projects/${this.project}/figures?names=${some}`)
+        const list = await request<MetricList>(
+          'GET',
+          `/v1/projects/${this.project}/figures?names=${some}`,
+        )
         for (const item of list.items) this.notify(item)
       } catch {
         // The banner reports an unreachable server, and the next poll retries.
@@ -83,6 +86,9 @@ function summariesOf(project: string): VmMetricsPoller {
 /** Subscribes to a VM's metrics while the component is mounted. */
 export function useVmMetrics(project: string, name: string): MetricSummary | undefined {
   const summaries = summariesOf(project)
-  const follow = useCallback((listener: Listener) => summaries.follow(name, listener), [summaries, name])
+  const follow = useCallback(
+    (listener: Listener) => summaries.follow(name, listener),
+    [summaries, name],
+  )
   return useSyncExternalStore(follow, () => summaries.get(name))
 }

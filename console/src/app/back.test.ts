@@ -8,5 +8,13 @@ test('an object’s page and its tabs belong to the list', () => {
 })
 
 test('lists, forms and the overview are not left', () => {
-  for (const path of ['/p/default', '/p/default/vms', '/p/default/vms/', '/p/default/launch', '/nodes', '/settings']) expect(listOf(path), path).toBeUndefined()
+  for (const path of [
+    '/p/default',
+    '/p/default/vms',
+    '/p/default/vms/',
+    '/p/default/launch',
+    '/nodes',
+    '/settings',
+  ])
+    expect(listOf(path), path).toBeUndefined()
 })

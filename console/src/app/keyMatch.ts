@@ -14,7 +14,10 @@ const SEQUENCE_MS = 1200
  * of a sequence that may be under way, with the time at which it was pressed.
  */
 export function matchKey(
-  bindings: readonly string[], press: Press, pending: { key: string; at: number } | undefined, now: number,
+  bindings: readonly string[],
+  press: Press,
+  pending: { key: string; at: number } | undefined,
+  now: number,
 ): { binding?: string; pending?: { key: string; at: number } } {
   const name = nameOf(press)
   if (name === undefined) return {}
@@ -23,7 +26,8 @@ export function matchKey(
     if (bindings.includes(sequence)) return { binding: sequence }
   }
   if (bindings.includes(name)) return { binding: name }
-  if (bindings.some((binding) => binding.startsWith(`${name} `))) return { pending: { key: name, at: now } }
+  if (bindings.some((binding) => binding.startsWith(`${name} `)))
+    return { pending: { key: name, at: now } }
   return {}
 }
 

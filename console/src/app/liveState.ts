@@ -26,10 +26,17 @@ export function useLiveState(): LiveState {
 export function useLiveStream(project: string, signedOut: () => void): void {
   useEffect(() => {
     const revision = queryClient.getQueryData(systemQuery.queryKey)?.revision ?? 0
-    const stream = new LiveStream(project, revision, { changes: applyChanges, state: publish, signedOut })
+    const stream = new LiveStream(project, revision, {
+      changes: applyChanges,
+      state: publish,
+      signedOut,
+    })
     return () => {
       stream.close()
-      queryClient.removeQueries({ predicate: (query) => ['list', 'object', 'events'].includes(String(query.queryKey[0])), type: 'inactive' })
+      queryClient.removeQueries({
+        predicate: (query) => ['list', 'object', 'events'].includes(String(query.queryKey[0])),
+        type: 'inactive',
+      })
       void queryClient.invalidateQueries()
     }
   }, [project, signedOut])

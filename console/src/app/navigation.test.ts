@@ -14,5 +14,7 @@ test('a tenant sees no system pages, and an entry opens its first visible tab', 
   const groups = navigation('team', false)
   expect(groups.map((group) => group.label)).not.toContain('Cluster')
   expect(pagesOf(groups).filter((page) => page.system)).toEqual([])
-  expect(entriesOf(groups).find((entry) => entry.label === 'Projects and quotas')?.to).toBe('/p/team/usage')
+  expect(entriesOf(groups).find((entry) => entry.label === 'Projects and quotas')?.to).toBe(
+    '/p/team/usage',
+  )
 })

@@ -1,6 +1,23 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
-  Activity, Archive, Bell, ChartLine, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scaling, Server, Settings, Split, TrendingUp, Users,
+  Activity,
+  Archive,
+  Bell,
+  ChartLine,
+  CircleGauge,
+  Database,
+  Disc3,
+  Gauge,
+  Group,
+  HardDrive,
+  Monitor,
+  Network,
+  Scaling,
+  Server,
+  Settings,
+  Split,
+  TrendingUp,
+  Users,
   type LucideIcon,
 } from 'lucide-react'
 
@@ -35,21 +52,56 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     return pages[0] ? [{ label, icon, to: pages[0].to, pages }] : []
   }
   const single = (icon: LucideIcon, page: NavPage) => tabs(page.label, icon, [page])
-  const group = (label: string | undefined, ...entries: NavEntry[][]): NavGroup => ({ label, entries: entries.flat() })
+  const group = (label: string | undefined, ...entries: NavEntry[][]): NavGroup => ({
+    label,
+    entries: entries.flat(),
+  })
   return [
-    group(undefined, single(CircleGauge, { to: base, label: 'Overview', key: 'o', keywords: 'dashboard capacity metrics' })),
+    group(
+      undefined,
+      single(CircleGauge, {
+        to: base,
+        label: 'Overview',
+        key: 'o',
+        keywords: 'dashboard capacity metrics',
+      }),
+    ),
     group(
       'Compute',
-      single(Monitor, { to: `${base}/vms`, label: 'VMs', key: 'v', keywords: 'virtual machines instances snapshots live migration migrate' }),
+      single(Monitor, {
+        to: `${base}/vms`,
+        label: 'VMs',
+        key: 'v',
+        keywords: 'virtual machines instances snapshots live migration migrate',
+      }),
       single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso catalog' }),
       tabs('Auto-scaling', Scaling, [
-        { to: `${base}/scaling-groups`, label: 'Scaling groups', keywords: 'autoscaling warm pool rollout' },
+        {
+          to: `${base}/scaling-groups`,
+          label: 'Scaling groups',
+          keywords: 'autoscaling warm pool rollout',
+        },
         { to: `${base}/templates`, label: 'Templates', keywords: 'versions' },
       ]),
       tabs('Groups and profiles', Group, [
-        { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' },
-        { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' },
-        { to: '/device-classes', label: 'Device classes', system: true, keywords: 'gpu pci usb passthrough vfio sr-iov' },
+        {
+          to: `${base}/groups`,
+          label: 'Placement groups',
+          key: 'g',
+          keywords: 'anti-affinity affinity',
+        },
+        {
+          to: '/profiles',
+          label: 'Performance profiles',
+          system: true,
+          keywords: 'tuning huge pages io_uring ksm',
+        },
+        {
+          to: '/device-classes',
+          label: 'Device classes',
+          system: true,
+          keywords: 'gpu pci usb passthrough vfio sr-iov',
+        },
       ]),
     ),
     group(
@@ -61,8 +113,16 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       ]),
       tabs('Backups', Archive, [
         { to: `${base}/backups`, label: 'Backups', keywords: 'restore boot test' },
-        { to: `${base}/backup-policies`, label: 'Backup policies', keywords: 'schedule retention replication' },
-        { to: `${base}/dr-plans`, label: 'Disaster recovery', keywords: 'dr plans failover rpo rto' },
+        {
+          to: `${base}/backup-policies`,
+          label: 'Backup policies',
+          keywords: 'schedule retention replication',
+        },
+        {
+          to: `${base}/dr-plans`,
+          label: 'Disaster recovery',
+          keywords: 'dr plans failover rpo rto',
+        },
         { to: `${base}/repositories`, label: 'Repositories', keywords: 's3 prune verify' },
         { to: `${base}/backup-keys`, label: 'Backup keys', keywords: 'export import' },
       ]),
@@ -70,20 +130,52 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group(
       'Network',
       tabs('Networks', Network, [
-        { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat subnets vlan vxlan' },
-        { to: `${base}/topology`, label: 'Topology', keywords: 'diagram connectivity check ports addresses' },
+        {
+          to: `${base}/networks`,
+          label: 'Networks',
+          key: 'w',
+          keywords: 'bridges nat subnets vlan vxlan',
+        },
+        {
+          to: `${base}/topology`,
+          label: 'Topology',
+          keywords: 'diagram connectivity check ports addresses',
+        },
         { to: `${base}/security-groups`, label: 'Security groups', keywords: 'firewall rules' },
-        { to: `${base}/floating-ips`, label: 'Floating IPs', keywords: 'public elastic addresses port forwards' },
+        {
+          to: `${base}/floating-ips`,
+          label: 'Floating IPs',
+          keywords: 'public elastic addresses port forwards',
+        },
         { to: '/address-pools', label: 'Address pools', system: true, keywords: 'ranges ipam' },
       ]),
-      single(Split, { to: `${base}/load-balancers`, label: 'Load balancers', keywords: 'lb proxy ddos tls acme' }),
+      single(Split, {
+        to: `${base}/load-balancers`,
+        label: 'Load balancers',
+        keywords: 'lb proxy ddos tls acme',
+      }),
     ),
     group(
       'Monitoring',
       tabs('Dashboards', ChartLine, [
-        { to: `${base}/dashboards/cluster`, label: 'Cluster charts', system: true, keywords: 'dashboard' },
-        { to: `${base}/dashboards/node`, label: 'Node charts', system: true, keywords: 'dashboard' },
-        { to: `${base}/dashboards/storage`, label: 'Storage charts', system: true, keywords: 'dashboard latency' },
+        {
+          to: `${base}/dashboards/cluster`,
+          label: 'Cluster charts',
+          system: true,
+          keywords: 'dashboard',
+        },
+        {
+          to: `${base}/dashboards/node`,
+          label: 'Node charts',
+          system: true,
+          keywords: 'dashboard',
+        },
+        {
+          to: `${base}/dashboards/storage`,
+          label: 'Storage charts',
+          system: true,
+          keywords: 'dashboard latency',
+        },
         { to: `${base}/dashboards/project`, label: 'Project charts', keywords: 'dashboard' },
         { to: `${base}/dashboards/vm`, label: 'VM charts', keywords: 'dashboard' },
         { to: `${base}/saved-dashboards`, label: 'Saved dashboards' },
@@ -93,12 +185,20 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         { to: `${base}/alerts`, label: 'Alerts' },
         { to: `${base}/anomalies`, label: 'Anomalies', keywords: 'noisy neighbour cause' },
         { to: `${base}/alert-rules`, label: 'Alert rules' },
-        { to: `${base}/alert-routes`, label: 'Alert routes', keywords: 'webhook slack e-mail alertmanager notifications' },
+        {
+          to: `${base}/alert-routes`,
+          label: 'Alert routes',
+          keywords: 'webhook slack e-mail alertmanager notifications',
+        },
         { to: `${base}/silences`, label: 'Silences', keywords: 'mute' },
       ]),
       tabs('Forecasts', TrendingUp, [
         { to: `${base}/forecasts`, label: 'Forecasts', keywords: 'prediction' },
-        { to: `${base}/right-sizing`, label: 'Right-sizing', keywords: 'recommendations idle workload class' },
+        {
+          to: `${base}/right-sizing`,
+          label: 'Right-sizing',
+          keywords: 'recommendations idle workload class',
+        },
         { to: '/capacity', label: 'Capacity planning', system: true, keywords: 'run out growth' },
         { to: '/models', label: 'Models', system: true, keywords: 'machine learning training' },
       ]),
@@ -113,10 +213,31 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group(
       'Cluster',
       tabs('Nodes', Server, [
-        { to: '/nodes', label: 'Nodes', key: 'n', system: true, keywords: 'hosts drain maintenance fence metrics' },
-        { to: '/hypervisors', label: 'Hypervisors', system: true, keywords: 'vmware vsphere vcenter esxi hyper-v adopt' },
-        { to: '/cluster', label: 'Quorum', system: true, keywords: 'high availability ha raft members voters upgrade' },
-        { to: '/placement', label: 'Scheduler', system: true, keywords: 'placement rebalance balance' },
+        {
+          to: '/nodes',
+          label: 'Nodes',
+          key: 'n',
+          system: true,
+          keywords: 'hosts drain maintenance fence metrics',
+        },
+        {
+          to: '/hypervisors',
+          label: 'Hypervisors',
+          system: true,
+          keywords: 'vmware vsphere vcenter esxi hyper-v adopt',
+        },
+        {
+          to: '/cluster',
+          label: 'Quorum',
+          system: true,
+          keywords: 'high availability ha raft members voters upgrade',
+        },
+        {
+          to: '/placement',
+          label: 'Scheduler',
+          system: true,
+          keywords: 'placement rebalance balance',
+        },
       ]),
     ),
     group(
@@ -131,9 +252,18 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         { to: '/access', label: 'Role grants', key: 'a', keywords: 'rbac bindings permissions' },
         { to: '/roles', label: 'Roles', keywords: 'rbac permissions' },
         { to: '/tokens', label: 'Tokens', keywords: 'api keys sessions' },
-        { to: '/providers', label: 'Identity providers', system: true, keywords: 'sso single sign-on oidc oauth github' },
+        {
+          to: '/providers',
+          label: 'Identity providers',
+          system: true,
+          keywords: 'sso single sign-on oidc oauth github',
+        },
       ]),
-      single(Settings, { to: '/settings', label: 'Settings', keywords: 'password two-factor authentication 2fa mfa totp backup encryption key theme' }),
+      single(Settings, {
+        to: '/settings',
+        label: 'Settings',
+        keywords: 'password two-factor authentication 2fa mfa totp backup encryption key theme',
+      }),
     ),
   ].filter(({ entries }) => entries.length > 0)
 }
@@ -145,6 +275,8 @@ export const pagesOf = (groups: NavGroup[]) => entriesOf(groups).flatMap((entry)
 /** The page that a path belongs to: `/nodes/n1/logs` belongs to Nodes. The overview has no subpages. */
 export function pageAt(groups: NavGroup[], pathname: string): NavPage | undefined {
   const path = pathname.replace(/%3A/gi, ':').replace(/\/$/, '')
-  const matches = pagesOf(groups).filter(({ to, label }) => path === to || (label !== 'Overview' && path.startsWith(`${to}/`)))
+  const matches = pagesOf(groups).filter(
+    ({ to, label }) => path === to || (label !== 'Overview' && path.startsWith(`${to}/`)),
+  )
   return matches.sort((a, b) => b.to.length - a.to.length)[0]
 }

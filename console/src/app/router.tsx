@@ -1,5 +1,12 @@
 // The console's routes. Pages other than the entry pages load lazily.
-import { createRootRoute, createRoute, createRouter, lazyRouteComponent, Outlet, redirect } from '@tanstack/react-router'
+import {
+  createRootRoute,
+  createRoute,
+  createRouter,
+  lazyRouteComponent,
+  Outlet,
+  redirect,
+} from '@tanstack/react-router'
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
@@ -23,7 +30,11 @@ const signIn = createRoute({
   component: SignInPage,
 })
 
-const signInByProvider = createRoute({ getParentRoute: () => root, path: '/signin/$provider', component: ProviderPage })
+const signInByProvider = createRoute({
+  getParentRoute: () => root,
+  path: '/signin/$provider',
+  component: ProviderPage,
+})
 
 /** The routes that require a session. */
 const frame = createRoute({
@@ -37,7 +48,10 @@ const frame = createRoute({
   errorComponent: Failed,
   beforeLoad: async () => {
     try {
-      await Promise.all([queryClient.query({ ...sessionQuery, staleTime: 'static' }), queryClient.query({ ...systemQuery, staleTime: 'static' })])
+      await Promise.all([
+        queryClient.query({ ...sessionQuery, staleTime: 'static' }),
+        queryClient.query({ ...systemQuery, staleTime: 'static' }),
+      ])
     } catch (error) {
       if (asProblem(error).status !== 401) throw error
       rememberReturnPath()
@@ -51,20 +65,35 @@ const home = createRoute({
   path: '/',
   beforeLoad: async () => {
     const queryFn = ({ signal }: { signal: AbortSignal }) => fetchList('project', '', signal)
-    const { items } = await queryClient.query({ queryKey: keys.list('project', ''), queryFn, staleTime: 'static' })
+    const { items } = await queryClient.query({
+      queryKey: keys.list('project', ''),
+      queryFn,
+      staleTime: 'static',
+    })
     const names = items.map((item) => item.meta.name).sort()
     const last = lastProject()
-    throw redirect({ to: '/p/$project', params: { project: names.includes(last) ? last : (names[0] ?? last) } })
+    throw redirect({
+      to: '/p/$project',
+      params: { project: names.includes(last) ? last : (names[0] ?? last) },
+    })
   },
 })
 
-const project = createRoute({ getParentRoute: () => frame, path: '/p/$project', validateSearch: readListSearch })
+const project = createRoute({
+  getParentRoute: () => frame,
+  path: '/p/$project',
+  validateSearch: readListSearch,
+})
 
-const page = <P extends string>(path: P, component: Parameters<typeof createRoute>[0]['component']) =>
-  createRoute({ getParentRoute: () => project, path, component })
+const page = <P extends string>(
+  path: P,
+  component: Parameters<typeof createRoute>[0]['component'],
+) => createRoute({ getParentRoute: () => project, path, component })
 
-const systemPage = <P extends string>(path: P, component: Parameters<typeof createRoute>[0]['component']) =>
-  createRoute({ getParentRoute: () => frame, path, component, validateSearch: readListSearch })
+const systemPage = <P extends string>(
+  path: P,
+  component: Parameters<typeof createRoute>[0]['component'],
+) => createRoute({ getParentRoute: () => frame, path, component, validateSearch: readListSearch })
 
 /** Requests a page's lists before the frame is rendered, so that the server and the browser work at the same time. */
 function requestLists(...kinds: KindName[]) {
@@ -72,13 +101,28 @@ function requestLists(...kinds: KindName[]) {
     if (preload) return
     for (const kind of kinds) {
       // The page shows the error.
-      queryClient.query({ queryKey: keys.list(kind, params.project), queryFn: () => fetchList(kind, params.project) }).catch(() => undefined)
+      queryClient
+        .query({
+          queryKey: keys.list(kind, params.project),
+          queryFn: () => fetchList(kind, params.project),
+        })
+        .catch(() => undefined)
     }
   }
 }
 
-const overview = createRoute({ getParentRoute: () => project, path: '/', component: OverviewPage, beforeLoad: requestLists('node', 'pool', 'vm') })
-const vms = createRoute({ getParentRoute: () => project, path: '/vms', component: VmsPage, beforeLoad: requestLists('vm') })
+const overview = createRoute({
+  getParentRoute: () => project,
+  path: '/',
+  component: OverviewPage,
+  beforeLoad: requestLists('node', 'pool', 'vm'),
+})
+const vms = createRoute({
+  getParentRoute: () => project,
+  path: '/vms',
+  component: VmsPage,
+  beforeLoad: requestLists('vm'),
+})
 
 const vm = lazyRouteComponent(() => import('../pages/vm/VmPage'), 'VmPage')
 const balancer = lazyRouteComponent(() => import('../pages/balancers/BalancerPage'), 'BalancerPage')
@@ -95,70 +139,259 @@ const routes = root.addChildren([
       vms,
       page('/vms/$name', vm),
       page('/vms/$name/$tab', vm),
-      page('/launch', lazyRouteComponent(() => import('../pages/launch/LaunchPage'), 'LaunchPage')),
-      page('/volumes', lazyRouteComponent(() => import('../pages/volumes/VolumesPage'), 'VolumesPage')),
-      page('/backups', lazyRouteComponent(() => import('../pages/backups/BackupsPage'), 'BackupsPage')),
-      page('/backups/$name', lazyRouteComponent(() => import('../pages/backups/BackupPage'), 'BackupPage')),
-      page('/backup-policies', lazyRouteComponent(() => import('../pages/backups/PoliciesPage'), 'PoliciesPage')),
-      page('/backup-policies/$name', lazyRouteComponent(() => import('../pages/backups/PolicyPage'), 'PolicyPage')),
-      page('/dr-plans', lazyRouteComponent(() => import('../pages/backups/DrPlansPage'), 'DrPlansPage')),
-      page('/dr-plans/$name', lazyRouteComponent(() => import('../pages/backups/DrPlanPage'), 'DrPlanPage')),
-      page('/repositories', lazyRouteComponent(() => import('../pages/backups/RepositoriesPage'), 'RepositoriesPage')),
-      page('/backup-keys', lazyRouteComponent(() => import('../pages/backups/KeysPage'), 'KeysPage')),
-      page('/templates', lazyRouteComponent(() => import('../pages/autoscaling/TemplatesPage'), 'TemplatesPage')),
-      page('/scaling-groups', lazyRouteComponent(() => import('../pages/autoscaling/ScalingGroupsPage'), 'ScalingGroupsPage')),
-      page('/scaling-groups/$name', lazyRouteComponent(() => import('../pages/autoscaling/ScalingGroupPage'), 'ScalingGroupPage')),
-      page('/import', lazyRouteComponent(() => import('../pages/import/ImportPage'), 'ImportPage')),
-      page('/images', lazyRouteComponent(() => import('../pages/images/ImagesPage'), 'ImagesPage')),
-      page('/networks', lazyRouteComponent(() => import('../pages/networks/NetworksPage'), 'NetworksPage')),
-      page('/load-balancers', lazyRouteComponent(() => import('../pages/balancers/BalancersPage'), 'BalancersPage')),
+      page(
+        '/launch',
+        lazyRouteComponent(() => import('../pages/launch/LaunchPage'), 'LaunchPage'),
+      ),
+      page(
+        '/volumes',
+        lazyRouteComponent(() => import('../pages/volumes/VolumesPage'), 'VolumesPage'),
+      ),
+      page(
+        '/backups',
+        lazyRouteComponent(() => import('../pages/backups/BackupsPage'), 'BackupsPage'),
+      ),
+      page(
+        '/backups/$name',
+        lazyRouteComponent(() => import('../pages/backups/BackupPage'), 'BackupPage'),
+      ),
+      page(
+        '/backup-policies',
+        lazyRouteComponent(() => import('../pages/backups/PoliciesPage'), 'PoliciesPage'),
+      ),
+      page(
+        '/backup-policies/$name',
+        lazyRouteComponent(() => import('../pages/backups/PolicyPage'), 'PolicyPage'),
+      ),
+      page(
+        '/dr-plans',
+        lazyRouteComponent(() => import('../pages/backups/DrPlansPage'), 'DrPlansPage'),
+      ),
+      page(
+        '/dr-plans/$name',
+        lazyRouteComponent(() => import('../pages/backups/DrPlanPage'), 'DrPlanPage'),
+      ),
+      page(
+        '/repositories',
+        lazyRouteComponent(() => import('../pages/backups/RepositoriesPage'), 'RepositoriesPage'),
+      ),
+      page(
+        '/backup-keys',
+        lazyRouteComponent(() => import('../pages/backups/KeysPage'), 'KeysPage'),
+      ),
+      page(
+        '/templates',
+        lazyRouteComponent(() => import('../pages/autoscaling/TemplatesPage'), 'TemplatesPage'),
+      ),
+      page(
+        '/scaling-groups',
+        lazyRouteComponent(
+          () => import('../pages/autoscaling/ScalingGroupsPage'),
+          'ScalingGroupsPage',
+        ),
+      ),
+      page(
+        '/scaling-groups/$name',
+        lazyRouteComponent(
+          () => import('../pages/autoscaling/ScalingGroupPage'),
+          'ScalingGroupPage',
+        ),
+      ),
+      page(
+        '/import',
+        lazyRouteComponent(() => import('../pages/import/ImportPage'), 'ImportPage'),
+      ),
+      page(
+        '/images',
+        lazyRouteComponent(() => import('../pages/images/ImagesPage'), 'ImagesPage'),
+      ),
+      page(
+        '/networks',
+        lazyRouteComponent(() => import('../pages/networks/NetworksPage'), 'NetworksPage'),
+      ),
+      page(
+        '/load-balancers',
+        lazyRouteComponent(() => import('../pages/balancers/BalancersPage'), 'BalancersPage'),
+      ),
       page('/load-balancers/$name', balancer),
       page('/load-balancers/$name/$tab', balancer),
-      page('/topology', lazyRouteComponent(() => import('../pages/networks/TopologyPage'), 'TopologyPage')),
-      page('/security-groups', lazyRouteComponent(() => import('../pages/networks/SecurityGroupsPage'), 'SecurityGroupsPage')),
-      page('/floating-ips', lazyRouteComponent(() => import('../pages/networks/FloatingIpsPage'), 'FloatingIpsPage')),
-      page('/groups', lazyRouteComponent(() => import('../pages/groups/GroupsPage'), 'GroupsPage')),
-      page('/dashboards/$name', lazyRouteComponent(() => import('../pages/dashboards/DashboardPage'), 'DashboardPage')),
-      page('/saved-dashboards', lazyRouteComponent(() => import('../pages/dashboards/SavedDashboards'), 'SavedDashboardsPage')),
-      page('/saved-dashboards/$name', lazyRouteComponent(() => import('../pages/dashboards/SavedDashboards'), 'SavedDashboardPage')),
-      page('/explore', lazyRouteComponent(() => import('../pages/dashboards/ExplorerPage'), 'ExplorerPage')),
-      page('/alerts', lazyRouteComponent(() => import('../pages/alerts/AlertsPage'), 'AlertsPage')),
-      page('/anomalies', lazyRouteComponent(() => import('../pages/forecasts/AnomaliesPage'), 'AnomaliesPage')),
-      page('/forecasts', lazyRouteComponent(() => import('../pages/forecasts/ForecastsPage'), 'ForecastsPage')),
-      page('/right-sizing', lazyRouteComponent(() => import('../pages/forecasts/RecommendationsPage'), 'RecommendationsPage')),
-      page('/alert-rules', lazyRouteComponent(() => import('../pages/alerts/RulesPage'), 'RulesPage')),
-      page('/alert-routes', lazyRouteComponent(() => import('../pages/alerts/RoutesPage'), 'RoutesPage')),
-      page('/silences', lazyRouteComponent(() => import('../pages/alerts/SilencesPage'), 'SilencesPage')),
-      page('/tasks', lazyRouteComponent(() => import('../pages/tasks/TasksPage'), 'TasksPage')),
-      page('/tasks/$name', lazyRouteComponent(() => import('../pages/tasks/TaskPage'), 'TaskPage')),
-      page('/events', lazyRouteComponent(() => import('../pages/events/EventsPage'), 'EventsPage')),
-      page('/usage', lazyRouteComponent(() => import('../pages/usage/UsagePage'), 'UsagePage')),
+      page(
+        '/topology',
+        lazyRouteComponent(() => import('../pages/networks/TopologyPage'), 'TopologyPage'),
+      ),
+      page(
+        '/security-groups',
+        lazyRouteComponent(
+          () => import('../pages/networks/SecurityGroupsPage'),
+          'SecurityGroupsPage',
+        ),
+      ),
+      page(
+        '/floating-ips',
+        lazyRouteComponent(() => import('../pages/networks/FloatingIpsPage'), 'FloatingIpsPage'),
+      ),
+      page(
+        '/groups',
+        lazyRouteComponent(() => import('../pages/groups/GroupsPage'), 'GroupsPage'),
+      ),
+      page(
+        '/dashboards/$name',
+        lazyRouteComponent(() => import('../pages/dashboards/DashboardPage'), 'DashboardPage'),
+      ),
+      page(
+        '/saved-dashboards',
+        lazyRouteComponent(
+          () => import('../pages/dashboards/SavedDashboards'),
+          'SavedDashboardsPage',
+        ),
+      ),
+      page(
+        '/saved-dashboards/$name',
+        lazyRouteComponent(
+          () => import('../pages/dashboards/SavedDashboards'),
+          'SavedDashboardPage',
+        ),
+      ),
+      page(
+        '/explore',
+        lazyRouteComponent(() => import('../pages/dashboards/ExplorerPage'), 'ExplorerPage'),
+      ),
+      page(
+        '/alerts',
+        lazyRouteComponent(() => import('../pages/alerts/AlertsPage'), 'AlertsPage'),
+      ),
+      page(
+        '/anomalies',
+        lazyRouteComponent(() => import('../pages/forecasts/AnomaliesPage'), 'AnomaliesPage'),
+      ),
+      page(
+        '/forecasts',
+        lazyRouteComponent(() => import('../pages/forecasts/ForecastsPage'), 'ForecastsPage'),
+      ),
+      page(
+        '/right-sizing',
+        lazyRouteComponent(
+          () => import('../pages/forecasts/RecommendationsPage'),
+          'RecommendationsPage',
+        ),
+      ),
+      page(
+        '/alert-rules',
+        lazyRouteComponent(() => import('../pages/alerts/RulesPage'), 'RulesPage'),
+      ),
+      page(
+        '/alert-routes',
+        lazyRouteComponent(() => import('../pages/alerts/RoutesPage'), 'RoutesPage'),
+      ),
+      page(
+        '/silences',
+        lazyRouteComponent(() => import('../pages/alerts/SilencesPage'), 'SilencesPage'),
+      ),
+      page(
+        '/tasks',
+        lazyRouteComponent(() => import('../pages/tasks/TasksPage'), 'TasksPage'),
+      ),
+      page(
+        '/tasks/$name',
+        lazyRouteComponent(() => import('../pages/tasks/TaskPage'), 'TaskPage'),
+      ),
+      page(
+        '/events',
+        lazyRouteComponent(() => import('../pages/events/EventsPage'), 'EventsPage'),
+      ),
+      page(
+        '/usage',
+        lazyRouteComponent(() => import('../pages/usage/UsagePage'), 'UsagePage'),
+      ),
       page('/$', NotFound),
     ]),
-    systemPage('/nodes', lazyRouteComponent(() => import('../pages/nodes/NodesPage'), 'NodesPage')),
+    systemPage(
+      '/nodes',
+      lazyRouteComponent(() => import('../pages/nodes/NodesPage'), 'NodesPage'),
+    ),
     systemPage('/nodes/$name', node),
     systemPage('/nodes/$name/$tab', node),
-    systemPage('/hypervisors', lazyRouteComponent(() => import('../pages/hypervisors/HypervisorsPage'), 'HypervisorsPage')),
-    systemPage('/hypervisors/$name', lazyRouteComponent(() => import('../pages/hypervisors/HypervisorPage'), 'HypervisorPage')),
-    systemPage('/cluster', lazyRouteComponent(() => import('../pages/cluster/ClusterPage'), 'ClusterPage')),
-    systemPage('/capacity', lazyRouteComponent(() => import('../pages/forecasts/CapacityPage'), 'CapacityPage')),
-    systemPage('/models', lazyRouteComponent(() => import('../pages/forecasts/ModelsPage'), 'ModelsPage')),
-    systemPage('/placement', lazyRouteComponent(() => import('../pages/placement/PlacementPage'), 'PlacementPage')),
-    systemPage('/address-pools', lazyRouteComponent(() => import('../pages/networks/AddressPoolsPage'), 'AddressPoolsPage')),
-    systemPage('/pools', lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage')),
-    systemPage('/profiles', lazyRouteComponent(() => import('../pages/profiles/ProfilesPage'), 'ProfilesPage')),
-    systemPage('/tiering', lazyRouteComponent(() => import('../pages/tiering/TieringPage'), 'TieringPage')),
-    systemPage('/device-classes', lazyRouteComponent(() => import('../pages/devices/DeviceClassesPage'), 'DeviceClassesPage')),
+    systemPage(
+      '/hypervisors',
+      lazyRouteComponent(() => import('../pages/hypervisors/HypervisorsPage'), 'HypervisorsPage'),
+    ),
+    systemPage(
+      '/hypervisors/$name',
+      lazyRouteComponent(() => import('../pages/hypervisors/HypervisorPage'), 'HypervisorPage'),
+    ),
+    systemPage(
+      '/cluster',
+      lazyRouteComponent(() => import('../pages/cluster/ClusterPage'), 'ClusterPage'),
+    ),
+    systemPage(
+      '/capacity',
+      lazyRouteComponent(() => import('../pages/forecasts/CapacityPage'), 'CapacityPage'),
+    ),
+    systemPage(
+      '/models',
+      lazyRouteComponent(() => import('../pages/forecasts/ModelsPage'), 'ModelsPage'),
+    ),
+    systemPage(
+      '/placement',
+      lazyRouteComponent(() => import('../pages/placement/PlacementPage'), 'PlacementPage'),
+    ),
+    systemPage(
+      '/address-pools',
+      lazyRouteComponent(() => import('../pages/networks/AddressPoolsPage'), 'AddressPoolsPage'),
+    ),
+    systemPage(
+      '/pools',
+      lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage'),
+    ),
+    systemPage(
+      '/profiles',
+      lazyRouteComponent(() => import('../pages/profiles/ProfilesPage'), 'ProfilesPage'),
+    ),
+    systemPage(
+      '/tiering',
+      lazyRouteComponent(() => import('../pages/tiering/TieringPage'), 'TieringPage'),
+    ),
+    systemPage(
+      '/device-classes',
+      lazyRouteComponent(() => import('../pages/devices/DeviceClassesPage'), 'DeviceClassesPage'),
+    ),
     systemPage('/history', history),
     systemPage('/history/$tab', history),
-    systemPage('/tokens', lazyRouteComponent(() => import('../pages/tokens/TokensPage'), 'TokensPage')),
-    systemPage('/users', lazyRouteComponent(() => import('../pages/users/UsersPage'), 'UsersPage')),
-    systemPage('/access', lazyRouteComponent(() => import('../pages/access/AccessPage'), 'AccessPage')),
-    systemPage('/roles', lazyRouteComponent(() => import('../pages/roles/RolesPage'), 'RolesPage')),
-    systemPage('/organizations', lazyRouteComponent(() => import('../pages/organizations/OrganizationsPage'), 'OrganizationsPage')),
-    systemPage('/providers', lazyRouteComponent(() => import('../pages/providers/ProvidersPage'), 'ProvidersPage')),
-    systemPage('/quotas', lazyRouteComponent(() => import('../pages/quotas/QuotasPage'), 'QuotasPage')),
-    systemPage('/settings', lazyRouteComponent(() => import('../pages/settings/SettingsPage'), 'SettingsPage')),
+    systemPage(
+      '/tokens',
+      lazyRouteComponent(() => import('../pages/tokens/TokensPage'), 'TokensPage'),
+    ),
+    systemPage(
+      '/users',
+      lazyRouteComponent(() => import('../pages/users/UsersPage'), 'UsersPage'),
+    ),
+    systemPage(
+      '/access',
+      lazyRouteComponent(() => import('../pages/access/AccessPage'), 'AccessPage'),
+    ),
+    systemPage(
+      '/roles',
+      lazyRouteComponent(() => import('../pages/roles/RolesPage'), 'RolesPage'),
+    ),
+    systemPage(
+      '/organizations',
+      lazyRouteComponent(
+        () => import('../pages/organizations/OrganizationsPage'),
+        'OrganizationsPage',
+      ),
+    ),
+    systemPage(
+      '/providers',
+      lazyRouteComponent(() => import('../pages/providers/ProvidersPage'), 'ProvidersPage'),
+    ),
+    systemPage(
+      '/quotas',
+      lazyRouteComponent(() => import('../pages/quotas/QuotasPage'), 'QuotasPage'),
+    ),
+    systemPage(
+      '/settings',
+      lazyRouteComponent(() => import('../pages/settings/SettingsPage'), 'SettingsPage'),
+    ),
     systemPage('/$', NotFound),
   ]),
 ])

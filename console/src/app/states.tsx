@@ -12,7 +12,9 @@ export function NotFound() {
   return (
     <Page title="Page not found">
       <p className="mb-4 text-dim">
-        There is no page at <code className="font-mono text-[13px] wrap-anywhere">{useLocation().pathname}</code>. Press / to search.
+        There is no page at{' '}
+        <code className="font-mono text-[13px] wrap-anywhere">{useLocation().pathname}</code>. Press
+        / to search.
       </p>
       <div className="flex gap-2">
         <button type="button" className="btn btn-primary" onClick={search}>

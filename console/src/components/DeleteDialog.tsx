@@ -33,45 +33,79 @@ interface Props {
   onDone?: () => void
 }
 
-export function DeleteDialog({ targets, running = [], unprotect = false, kept = [], verb = 'Delete', called, onClose, onDone }: Props) {
+export function DeleteDialog({
+  targets,
+  running = [],
+  unprotect = false,
+  kept = [],
+  verb = 'Delete',
+  called,
+  onClose,
+  onDone,
+}: Props) {
   const [force, setForce] = useState(false)
   const [typed, setTyped] = useState('')
   const [busy, setBusy] = useState(false)
   const [first] = targets
   const one = targets.length === 1 ? first : undefined
-  const subject = one ? (called ?? `${displayKind(one.kind)} ${one.name}`) : `${targets.length} objects`
-  const phrase = targets.length > 1 ? `${verb.toLowerCase()} ${targets.length}` : unprotect ? first?.name : undefined
+  const subject = one
+    ? (called ?? `${displayKind(one.kind)} ${one.name}`)
+    : `${targets.length} objects`
+  const phrase =
+    targets.length > 1
+      ? `${verb.toLowerCase()} ${targets.length}`
+      : unprotect
+        ? first?.name
+        : undefined
   const unseen = Math.max(0, targets.length - PREVIEWED_MAX)
   const preview = useQuery({
     queryKey: ['delete-preview', ...targets.map((target) => target.uid)],
-    queryFn: ({ signal }) => allOf(targets.slice(0, PREVIEWED_MAX), (target) => previewDelete(target, signal)),
+    queryFn: ({ signal }) =>
+      allOf(targets.slice(0, PREVIEWED_MAX), (target) => previewDelete(target, signal)),
     gcTime: 0,
     retry: false,
   })
-  const hasUsers = first?.kind === 'provider' && preview.data?.some((item) => item.goes.some(({ kind }) => kind === 'user'))
+  const hasUsers =
+    first?.kind === 'provider' &&
+    preview.data?.some((item) => item.goes.some(({ kind }) => kind === 'user'))
   const needsForce = hasUsers || running.length > 0
   // The preview is made without force or unprotect, so the refusals that they lift are not shown.
-  const refusal = needsForce || unprotect ? undefined : preview.data?.find((item) => item.refusal)?.refusal
-  const ready = targets.length > 0 && !preview.error && (!phrase || typed.trim() === phrase) && (!needsForce || force)
+  const refusal =
+    needsForce || unprotect ? undefined : preview.data?.find((item) => item.refusal)?.refusal
+  const ready =
+    targets.length > 0 &&
+    !preview.error &&
+    (!phrase || typed.trim() === phrase) &&
+    (!needsForce || force)
 
   const confirmDelete = async () => {
     setBusy(true)
     const failures = await forEachOf(targets, (target) => remove(target, { force, unprotect }))
     const [failure] = failures
-    if (failure) notifyError(`Cannot delete ${failure.item.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`, failure.error)
+    if (failure)
+      notifyError(
+        `Cannot delete ${failure.item.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`,
+        failure.error,
+      )
     else notify({ tone: 'ok', title: `${verb.slice(0, -1)}ing ${subject}` })
     onClose()
     if (failures.length < targets.length) onDone?.()
   }
   return (
     <Dialog
-      title={`${verb} ${subject}?`} onClose={onClose}
+      title={`${verb} ${subject}?`}
+      onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
             Cancel
           </button>
-          <button type="button" className="btn btn-danger" disabled={!ready || busy} onClick={() => void confirmDelete()}>
+          <button
+            type="button"
+            className="btn btn-danger"
+            disabled={!ready || busy}
+            onClick={() => void confirmDelete()}
+          >
             {verb}
           </button>
         </>
@@ -81,13 +115,31 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
         <ProblemBox error={preview.error} compact />
       ) : preview.data ? (
         <div className="space-y-3">
-          {refusal && <p className="text-warn">{refusal.message}{refusal.hint && `; ${refusal.hint}`}</p>}
-          <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((item) => item.goes)]} />
+          {refusal && (
+            <p className="text-warn">
+              {refusal.message}
+              {refusal.hint && `; ${refusal.hint}`}
+            </p>
+          )}
+          <Refs
+            title="Will be deleted"
+            refs={[
+              ...(targets.length > 1 ? targets : []),
+              ...preview.data.flatMap((item) => item.goes),
+            ]}
+          />
           <Refs title="Will be kept" refs={preview.data.flatMap((item) => item.stays)} />
-          {preview.data.flatMap((item) => item.warnings ?? []).map((warning, index) => <p key={index} className="text-warn">{sentence(warning)}</p>)}
+          {preview.data
+            .flatMap((item) => item.warnings ?? [])
+            .map((warning, index) => (
+              <p key={index} className="text-warn">
+                {sentence(warning)}
+              </p>
+            ))}
           {unseen > 0 && (
             <p className="text-warn">
-              Resources owned by the last {count(unseen, 'object')} will also be deleted, but are not listed.
+              Resources owned by the last {count(unseen, 'object')} will also be deleted, but are
+              not listed.
             </p>
           )}
         </div>
@@ -97,11 +149,25 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
       {kept.length > 0 && <p className="mt-4">Skipped because protected: {kept.join(', ')}.</p>}
       {unprotect && <p className="mt-4 text-warn">{subject} is protected against deletion.</p>}
       {needsForce && (
-        <Checkbox multiline className="mt-4" label={hasUsers ? 'Also delete its users; their resources are kept' : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: force off and delete`} checked={force} onChange={setForce} />
+        <Checkbox
+          multiline
+          className="mt-4"
+          label={
+            hasUsers
+              ? 'Also delete its users; their resources are kept'
+              : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: force off and delete`
+          }
+          checked={force}
+          onChange={setForce}
+        />
       )}
       {phrase && (
         <div className="mt-4">
-          <TextField label={`Type “${phrase}” to confirm`} value={typed} onChange={(event) => setTyped(event.target.value)} />
+          <TextField
+            label={`Type “${phrase}” to confirm`}
+            value={typed}
+            onChange={(event) => setTyped(event.target.value)}
+          />
         </div>
       )}
     </Dialog>

@@ -34,12 +34,21 @@ export function Dialog({ title, onClose, children, footer, wide }: Props) {
           <h2 id={titleId} className="text-base font-semibold">
             {title}
           </h2>
-          <button type="button" className="btn btn-quiet btn-icon" aria-label="Close" onClick={onClose}>
+          <button
+            type="button"
+            className="btn btn-quiet btn-icon"
+            aria-label="Close"
+            onClick={onClose}
+          >
             <X size={16} aria-hidden="true" />
           </button>
         </header>
         <div className="min-h-0 flex-1 overflow-y-auto p-4">{children}</div>
-        {footer && <footer className="flex justify-end gap-2 border-t border-line px-4 py-3">{footer}</footer>}
+        {footer && (
+          <footer className="flex justify-end gap-2 border-t border-line px-4 py-3">
+            {footer}
+          </footer>
+        )}
       </div>
     </dialog>
   )

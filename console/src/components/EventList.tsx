@@ -8,7 +8,11 @@ export function EventList({ events, brief }: { events: ClusterEvent[]; brief?: b
   return (
     <ul className="divide-y divide-line">
       {events.map((event) => (
-        <li key={event.sequence} className="flex min-h-9 flex-wrap items-center gap-x-4 px-3 py-1" data-event={event.kind}>
+        <li
+          key={event.sequence}
+          className="flex min-h-9 flex-wrap items-center gap-x-4 px-3 py-1"
+          data-event={event.kind}
+        >
           <time className="shrink-0 text-dim" dateTime={event.time}>
             {brief ? dateTime(event.time).slice(5, 16) : dateTime(event.time)}
           </time>
@@ -17,8 +21,16 @@ export function EventList({ events, brief }: { events: ClusterEvent[]; brief?: b
               <StateMark state={event.level} />
             </span>
           )}
-          {!brief && <span className="w-40 shrink-0 truncate max-md:hidden">{event.object && <RefLink target={event.object} />}</span>}
-          {!brief && <span className="w-36 shrink-0 truncate text-dim max-lg:hidden">{words(event.kind)}</span>}
+          {!brief && (
+            <span className="w-40 shrink-0 truncate max-md:hidden">
+              {event.object && <RefLink target={event.object} />}
+            </span>
+          )}
+          {!brief && (
+            <span className="w-36 shrink-0 truncate text-dim max-lg:hidden">
+              {words(event.kind)}
+            </span>
+          )}
           <span className="min-w-0 flex-1 basis-60">{event.text}</span>
           {!brief && <span className="text-dim">{event.actor}</span>}
         </li>

@@ -36,7 +36,9 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
     if (!list.current) return
     const all = entries(list.current)
     const at = all.indexOf(document.activeElement as HTMLElement)
-    const step = { ArrowDown: at + 1, ArrowUp: at - 1 + all.length, Home: 0, End: all.length - 1 }[event.key]
+    const step = { ArrowDown: at + 1, ArrowUp: at - 1 + all.length, Home: 0, End: all.length - 1 }[
+      event.key
+    ]
     if (event.key === 'Tab') list.current.hidePopover()
     if (step === undefined) return
     event.preventDefault()
@@ -52,14 +54,31 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
   }
   return (
     <>
-      <button ref={trigger} type="button" className={className} aria-haspopup="menu" aria-expanded={open} aria-label={label} title={label} popoverTarget={id}>
+      <button
+        ref={trigger}
+        type="button"
+        className={className}
+        aria-haspopup="menu"
+        aria-expanded={open}
+        aria-label={label}
+        title={label}
+        popoverTarget={id}
+      >
         {button}
       </button>
       <div
-        ref={list} id={id} popover="auto" role="menu" tabIndex={-1} aria-label={label} onToggle={(event) => setOpen(event.newState === 'open')} onKeyDown={onKeyDown}
+        ref={list}
+        id={id}
+        popover="auto"
+        role="menu"
+        tabIndex={-1}
+        aria-label={label}
+        onToggle={(event) => setOpen(event.newState === 'open')}
+        onKeyDown={onKeyDown}
         className="panel fixed m-0 max-h-[70dvh] min-w-44 overflow-y-auto bg-raised p-1 shadow-lg"
       >
-        {open && items.map((item) => <Entry key={item.label} item={item} onSelect={() => select(item)} />)}
+        {open &&
+          items.map((item) => <Entry key={item.label} item={item} onSelect={() => select(item)} />)}
       </div>
     </>
   )
@@ -91,7 +110,8 @@ function entries(list: HTMLElement): HTMLElement[] {
 function positionMenu(list: HTMLElement, anchor: DOMRect): void {
   const box = list.getBoundingClientRect()
   const below = anchor.bottom + 4
-  const top = below + box.height > window.innerHeight ? Math.max(8, anchor.top - box.height - 4) : below
+  const top =
+    below + box.height > window.innerHeight ? Math.max(8, anchor.top - box.height - 4) : below
   const left = Math.min(anchor.left, window.innerWidth - box.width - 8)
   list.style.top = `${top}px`
   list.style.left = `${Math.max(8, left)}px`

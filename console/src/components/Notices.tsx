@@ -6,7 +6,10 @@ import { AlertIcon } from './StateMark'
 export function Notices() {
   const notices = useNotices()
   return (
-    <div className="pointer-events-none fixed right-3 bottom-24 z-40 flex w-96 max-w-[calc(100vw-1.5rem)] flex-col gap-2 md:bottom-12" aria-live="polite">
+    <div
+      className="pointer-events-none fixed right-3 bottom-24 z-40 flex w-96 max-w-[calc(100vw-1.5rem)] flex-col gap-2 md:bottom-12"
+      aria-live="polite"
+    >
       {notices.map((notice) => (
         <div
           key={notice.id}
@@ -21,7 +24,12 @@ export function Notices() {
             {notice.text && <p className="break-words text-dim">{notice.text}</p>}
             {notice.code && <p className="font-mono text-xs text-dim">{notice.code}</p>}
           </div>
-          <button type="button" className="btn btn-quiet btn-icon -m-1.5" aria-label="Dismiss" onClick={() => dismiss(notice.id)}>
+          <button
+            type="button"
+            className="btn btn-quiet btn-icon -m-1.5"
+            aria-label="Dismiss"
+            onClick={() => dismiss(notice.id)}
+          >
             <X size={14} aria-hidden="true" />
           </button>
         </div>

@@ -23,7 +23,9 @@ export function Page({ title, extra, actions, children, fill, ownTabs }: Props) 
     if (document.activeElement === document.body) heading.current?.focus({ preventScroll: true })
   }, [title])
   return (
-    <div className={`mx-auto flex w-full max-w-[1500px] flex-col px-4 pt-4 md:px-6 ${fill ? 'h-full min-h-0 pb-3' : 'pb-8'}`}>
+    <div
+      className={`mx-auto flex w-full max-w-[1500px] flex-col px-4 pt-4 md:px-6 ${fill ? 'h-full min-h-0 pb-3' : 'pb-8'}`}
+    >
       <header className="mb-3 flex min-h-8 flex-wrap items-center gap-x-3 gap-y-2">
         <h1 ref={heading} tabIndex={-1} className="min-w-0 truncate text-xl font-semibold">
           {title}
@@ -54,14 +56,30 @@ interface Query<T> {
 }
 
 /** Renders the data, a skeleton while it loads, or the error. */
-export function Loaded<T>({ query, rows, children }: { query: Query<T>; rows?: number; children: (data: T) => ReactNode }) {
+export function Loaded<T>({
+  query,
+  rows,
+  children,
+}: {
+  query: Query<T>
+  rows?: number
+  children: (data: T) => ReactNode
+}) {
   if (query.data !== undefined) return <>{children(query.data)}</>
   if (query.error) return <ProblemBox error={query.error} retry={() => void query.refetch()} />
   return <Skeleton rows={rows} />
 }
 
 /** The empty state of a list, which explains how to create the first row. */
-export function Empty({ text, action, command }: { text: string; action?: ReactNode; command?: ReactNode }) {
+export function Empty({
+  text,
+  action,
+  command,
+}: {
+  text: string
+  action?: ReactNode
+  command?: ReactNode
+}) {
   return (
     <div className="flex flex-col items-center gap-3 px-4 py-16 text-center">
       <p className="text-dim">{text}</p>
@@ -84,7 +102,17 @@ export function DetailList({ details }: { details: [string, ReactNode][] }) {
   )
 }
 
-export function Panel({ title, actions, children, className = '' }: { title?: string; actions?: ReactNode; children: ReactNode; className?: string }) {
+export function Panel({
+  title,
+  actions,
+  children,
+  className = '',
+}: {
+  title?: string
+  actions?: ReactNode
+  children: ReactNode
+  className?: string
+}) {
   return (
     <section className={`panel min-w-0 p-4 ${className}`}>
       {title && (
@@ -98,7 +126,17 @@ export function Panel({ title, actions, children, className = '' }: { title?: st
   )
 }
 
-export function Meter({ label, used, total, text }: { label: string; used: number; total: number; text: string }) {
+export function Meter({
+  label,
+  used,
+  total,
+  text,
+}: {
+  label: string
+  used: number
+  total: number
+  text: string
+}) {
   const share = total > 0 ? Math.min(1, used / total) : 0
   const tone = share > 0.95 ? 'bg-bad' : share > 0.85 ? 'bg-warn' : 'bg-accent'
   return (
@@ -108,8 +146,13 @@ export function Meter({ label, used, total, text }: { label: string; used: numbe
         <span className="text-dim">{text}</span>
       </div>
       <div
-        className="h-2 overflow-hidden rounded-full bg-line" role="meter" aria-label={label}
-        aria-valuemin={0} aria-valuemax={100} aria-valuenow={Math.round(share * 100)} aria-valuetext={text}
+        className="h-2 overflow-hidden rounded-full bg-line"
+        role="meter"
+        aria-label={label}
+        aria-valuemin={0}
+        aria-valuemax={100}
+        aria-valuenow={Math.round(share * 100)}
+        aria-valuetext={text}
       >
         <div className={`h-full rounded-full ${tone}`} style={{ width: `${share * 100}%` }} />
       </div>

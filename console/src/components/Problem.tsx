@@ -2,10 +2,21 @@
 import { asProblem } from '../api/client'
 import { AlertIcon } from './StateMark'
 
-export function ProblemBox({ error, retry, compact }: { error: unknown; retry?: () => void; compact?: boolean }) {
+export function ProblemBox({
+  error,
+  retry,
+  compact,
+}: {
+  error: unknown
+  retry?: () => void
+  compact?: boolean
+}) {
   const problem = asProblem(error)
   return (
-    <div role="alert" className={`flex gap-2 rounded-md bg-bad-soft px-3 py-2 text-ink ${compact ? '' : 'my-3'}`}>
+    <div
+      role="alert"
+      className={`flex gap-2 rounded-md bg-bad-soft px-3 py-2 text-ink ${compact ? '' : 'my-3'}`}
+    >
       <span className="mt-0.5 text-bad">
         <AlertIcon />
       </span>
@@ -38,5 +49,11 @@ export function sentence(text: string): string {
 /** Why an object has failed or is waiting. */
 export function Reason({ text, failed }: { text?: string | null; failed: boolean }) {
   if (!text) return null
-  return <p className={`mb-3 rounded-md px-3 py-2 wrap-anywhere ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(text)}</p>
+  return (
+    <p
+      className={`mb-3 rounded-md px-3 py-2 wrap-anywhere ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}
+    >
+      {sentence(text)}
+    </p>
+  )
 }

@@ -22,9 +22,22 @@ export function RenameDialog({ target, hint, onClose, onRenamed }: Props) {
     onRenamed?.(name)
   }
   return (
-    <FormDialog title={`Rename ${target.name}`} submit="Rename" disabled={!name || name === current} onClose={onClose} onSubmit={submit}>
+    <FormDialog
+      title={`Rename ${target.name}`}
+      submit="Rename"
+      disabled={!name || name === current}
+      onClose={onClose}
+      onSubmit={submit}
+    >
       {(problem) => (
-        <TextField label="New name" data-autofocus="" value={name} hint={hint} error={errorAt(problem, 'name')} onChange={(e) => setName(e.target.value)} />
+        <TextField
+          label="New name"
+          data-autofocus=""
+          value={name}
+          hint={hint}
+          error={errorAt(problem, 'name')}
+          onChange={(e) => setName(e.target.value)}
+        />
       )}
     </FormDialog>
   )
@@ -35,7 +48,13 @@ export function RowRename({ target }: { target: ObjectRef }) {
   const label = `Rename ${target.name}`
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7 max-sm:hidden" aria-label={label} title={label} onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7 max-sm:hidden"
+        aria-label={label}
+        title={label}
+        onClick={() => setOpen(true)}
+      >
         <TextCursorInput size={14} aria-hidden="true" />
       </button>
       {open && <RenameDialog target={target} onClose={() => setOpen(false)} />}

@@ -1,10 +1,24 @@
 // A state as colour, icon and word.
-import { Check, CircleAlert, Clock, Info, LoaderCircle, Pause, Square, TriangleAlert, X } from 'lucide-react'
+import {
+  Check,
+  CircleAlert,
+  Clock,
+  Info,
+  LoaderCircle,
+  Pause,
+  Square,
+  TriangleAlert,
+  X,
+} from 'lucide-react'
 import { words } from './format'
 import { stateStyle, type Shape, type Tone } from './state'
 
 const TONES: Record<Tone, string> = {
-  ok: 'text-ok', busy: 'text-busy', warn: 'text-warn', bad: 'text-bad', idle: 'text-idle',
+  ok: 'text-ok',
+  busy: 'text-busy',
+  warn: 'text-warn',
+  bad: 'text-bad',
+  idle: 'text-idle',
 }
 
 function Icon({ shape }: { shape: Shape }) {
@@ -39,10 +53,22 @@ function Icon({ shape }: { shape: Shape }) {
   }
 }
 
-export function StateMark({ state, word, title }: { state: string; word?: string; title?: string | null }) {
+export function StateMark({
+  state,
+  word,
+  title,
+}: {
+  state: string
+  word?: string
+  title?: string | null
+}) {
   const style = stateStyle(state)
   return (
-    <span className={`inline-flex items-center gap-1.5 whitespace-nowrap ${TONES[style.tone]}`} title={title ?? undefined} data-state={state}>
+    <span
+      className={`inline-flex items-center gap-1.5 whitespace-nowrap ${TONES[style.tone]}`}
+      title={title ?? undefined}
+      data-state={state}
+    >
       <span aria-hidden="true" className="inline-flex">
         <Icon shape={style.shape} />
       </span>

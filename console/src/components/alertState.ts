@@ -3,8 +3,12 @@ import type { Alert } from '../api/types'
 
 /** A built-in rule raises an alert for the operators and one for the project; a user who sees both needs only the first. */
 export function withoutCopies(alerts: Alert[]): Alert[] {
-  const originals = new Set(alerts.filter((alert) => alert.spec.scope === 'cluster').map((alert) => alert.spec.fingerprint))
-  return alerts.filter((alert) => alert.spec.scope === 'cluster' || !originals.has(alert.spec.fingerprint))
+  const originals = new Set(
+    alerts.filter((alert) => alert.spec.scope === 'cluster').map((alert) => alert.spec.fingerprint),
+  )
+  return alerts.filter(
+    (alert) => alert.spec.scope === 'cluster' || !originals.has(alert.spec.fingerprint),
+  )
 }
 
 export function alertState(alert: Alert): string {

@@ -27,7 +27,10 @@ export function Dash() {
 
 export function nameColumn<T extends AnyObject>(): Column<T> {
   return {
-    id: 'name', title: 'Name', narrow: true, sort: (row) => row.meta.name,
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: (row) => row.meta.name,
     cell: (row) => (
       <>
         <span className="block truncate leading-4.5 font-medium">{row.meta.name}</span>
@@ -39,7 +42,12 @@ export function nameColumn<T extends AnyObject>(): Column<T> {
 
 export function ageColumn<T extends AnyObject>(): Column<T> {
   return {
-    id: 'age', title: 'Age', width: '5rem', right: true, choice: 'shown', sort: (row) => -Date.parse(row.meta.created),
+    id: 'age',
+    title: 'Age',
+    width: '5rem',
+    right: true,
+    choice: 'shown',
+    sort: (row) => -Date.parse(row.meta.created),
     cell: (row) => <Age from={row.meta.created} />,
   }
 }
@@ -50,5 +58,9 @@ export function Ago({ time }: { time?: string | null }) {
 }
 
 export function PageLink({ to, children }: { to: string; children: ReactNode }) {
-  return <Link to={to} className="link">{children}</Link>
+  return (
+    <Link to={to} className="link">
+      {children}
+    </Link>
+  )
 }

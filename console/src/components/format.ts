@@ -1,6 +1,11 @@
 // Formats and parses numbers, sizes and times.
 
-const UNITS: [string, number][] = [['TiB', 2 ** 40], ['GiB', 2 ** 30], ['MiB', 2 ** 20], ['KiB', 2 ** 10]]
+const UNITS: [string, number][] = [
+  ['TiB', 2 ** 40],
+  ['GiB', 2 ** 30],
+  ['MiB', 2 ** 20],
+  ['KiB', 2 ** 10],
+]
 
 /** One decimal at most: `1.5 GiB`. */
 export function bytes(count: number): string {
@@ -37,8 +42,10 @@ export function usedOf(used: number, whole: number): string {
 export function span(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1000))
   const parts: [number, string][] = [
-    [Math.floor(seconds / 86400), 'd'], [Math.floor(seconds / 3600) % 24, 'h'],
-    [Math.floor(seconds / 60) % 60, 'min'], [seconds % 60, 's'],
+    [Math.floor(seconds / 86400), 'd'],
+    [Math.floor(seconds / 3600) % 24, 'h'],
+    [Math.floor(seconds / 60) % 60, 'min'],
+    [seconds % 60, 's'],
   ]
   const first = parts.findIndex(([count]) => count > 0)
   if (first < 0) return '< 1 s'
@@ -57,7 +64,11 @@ export function age(from: string, now: number): string {
 }
 
 export function clock(time: string | Date): string {
-  return new Date(time).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
+  return new Date(time).toLocaleTimeString([], {
+    hour: '2-digit',
+    minute: '2-digit',
+    hourCycle: 'h23',
+  })
 }
 
 export function dateTime(time: string | Date): string {
@@ -83,10 +94,15 @@ export function words(text: string): string {
 /** A duration in the largest unit that divides it: `90m`. */
 export function interval(seconds: number | null | undefined): string {
   if (!seconds) return ''
-  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
+  const units: [number, string][] = [
+    [86_400, 'd'],
+    [3600, 'h'],
+    [60, 'm'],
+  ]
   const [factor, unit] = units.find(([size]) => seconds % size === 0) ?? [1, 's']
   return `${seconds / factor}${unit}`
 }
 
 /** As `interval`, for a field in which zero differs from no value. */
-export const durationFlag = (seconds: number | undefined): string => (seconds === 0 ? '0s' : interval(seconds))
+export const durationFlag = (seconds: number | undefined): string =>
+  seconds === 0 ? '0s' : interval(seconds)

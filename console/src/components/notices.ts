@@ -30,7 +30,11 @@ export function notify(notice: Omit<Notice, 'id'>): void {
 /** Failures stay until dismissed. */
 export function notifyError(what: string, error: unknown): void {
   const problem = asProblem(error)
-  const text = [problem.message, problem.field && `(field ${problem.field})`, problem.hint && `– ${problem.hint}`]
+  const text = [
+    problem.message,
+    problem.field && `(field ${problem.field})`,
+    problem.hint && `– ${problem.hint}`,
+  ]
   notify({ tone: 'bad', title: what, text: text.filter(Boolean).join(' '), code: problem.code })
 }
 
@@ -50,5 +54,8 @@ export function useNotices(): Notice[] {
 
 /** Reports whether a request without a form was accepted. `what` is a noun phrase: "the prune of vault". */
 export function announce(what: string, request: Promise<unknown>): void {
-  request.then(() => notify({ tone: 'ok', title: `Started ${what}` }), (error: unknown) => notifyError(`Cannot start ${what}`, error))
+  request.then(
+    () => notify({ tone: 'ok', title: `Started ${what}` }),
+    (error: unknown) => notifyError(`Cannot start ${what}`, error),
+  )
 }

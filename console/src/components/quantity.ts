@@ -28,12 +28,16 @@ export function parseQuantity(text: string, measure: Measure): number | undefine
 }
 
 function readSize(text: string, measure: Measure): number | string {
-  const invalid = (hint = 'write a number with a unit, such as 512MiB or 20GiB') => `“${text}” is not a size; ${hint}`
+  const invalid = (hint = 'write a number with a unit, such as 512MiB or 20GiB') =>
+    `“${text}” is not a size; ${hint}`
   const perSecond = measure === 'bandwidth' && text.endsWith('/s')
   if (perSecond && text.endsWith('b/s')) return invalid('write bytes, not bits, such as 100MiB/s')
-  if (text.includes(',')) return invalid('write a decimal point and no thousands separator, such as 1.5GiB')
+  if (text.includes(','))
+    return invalid('write a decimal point and no thousands separator, such as 1.5GiB')
   if (/^[+-]/.test(text)) return invalid('write the total size, without a sign')
-  const match = /^([\d.]+)\s*(?:(b|bytes?)|([kmgtp])(ib|i|b)?)?\s*$/i.exec(perSecond ? text.slice(0, -2) : text)
+  const match = /^([\d.]+)\s*(?:(b|bytes?)|([kmgtp])(ib|i|b)?)?\s*$/i.exec(
+    perSecond ? text.slice(0, -2) : text,
+  )
   if (!match) return invalid()
   const [, number = '', byteUnit, prefix, suffix] = match
   if (!prefix && number.includes('.')) return invalid()
@@ -53,7 +57,8 @@ function likelyUnit(count: number, measure: Measure): string | undefined {
 }
 
 function readSeconds(text: string): number | string {
-  const invalid = (hint = 'write a number with a unit, such as 60s, 5m, 1h30m or 7d') => `“${text}” is not a duration; ${hint}`
+  const invalid = (hint = 'write a number with a unit, such as 60s, 5m, 1h30m or 7d') =>
+    `“${text}” is not a duration; ${hint}`
   if (/^\d+$/.test(text)) return scale(text, 1) ?? invalid()
   if (!/^([\d.]+\s*[a-z]+\s*)+$/i.test(text)) return invalid()
   let total = 0
@@ -71,6 +76,8 @@ function readSeconds(text: string): number | string {
 function scale(number: string, factor: number): number | undefined {
   const [whole = '', fraction = '', extra] = number.split('.')
   if (extra !== undefined || whole + fraction === '') return undefined
-  const product = Number((BigInt(whole + fraction) * BigInt(factor)) / 10n ** BigInt(fraction.length))
+  const product = Number(
+    (BigInt(whole + fraction) * BigInt(factor)) / 10n ** BigInt(fraction.length),
+  )
   return Number.isSafeInteger(product) ? product : undefined
 }

@@ -2,7 +2,8 @@
 import type { Vm } from '../api/types'
 
 export type Tone = 'ok' | 'busy' | 'warn' | 'bad' | 'idle'
-export type Shape = 'dot' | 'square' | 'pause' | 'spin' | 'alert' | 'clock' | 'check' | 'cross' | 'info'
+export type Shape =
+  'dot' | 'square' | 'pause' | 'spin' | 'alert' | 'clock' | 'check' | 'cross' | 'info'
 
 export interface StateStyle {
   tone: Tone
@@ -76,7 +77,18 @@ export function stateStyle(state: string): StateStyle {
 }
 
 /** The sort order of states: those that need attention come first. */
-const URGENCY = ['failed', 'unknown', 'pending', 'paused', 'deleting', 'stopping', 'starting', 'creating', 'running', 'stopped']
+const URGENCY = [
+  'failed',
+  'unknown',
+  'pending',
+  'paused',
+  'deleting',
+  'stopping',
+  'starting',
+  'creating',
+  'running',
+  'stopped',
+]
 
 export function urgency(state: string): number {
   const at = URGENCY.indexOf(state)
@@ -84,11 +96,20 @@ export function urgency(state: string): number {
 }
 
 /** The power actions available in the VM's current state. */
-export function verbsFor(vm: Vm): { start: boolean; stop: boolean; pause: boolean; resume: boolean; restart: boolean } {
+export function verbsFor(vm: Vm): {
+  start: boolean
+  stop: boolean
+  pause: boolean
+  resume: boolean
+  restart: boolean
+} {
   const state = vm.status.state
   const up = state === 'running' || state === 'starting'
   return {
-    start: state === 'stopped' || state === 'failed' || (state === 'pending' && vm.spec.run === 'stopped'),
+    start:
+      state === 'stopped' ||
+      state === 'failed' ||
+      (state === 'pending' && vm.spec.run === 'stopped'),
     stop: up || state === 'paused' || state === 'failed' || state === 'stopping',
     pause: state === 'running',
     resume: state === 'paused',

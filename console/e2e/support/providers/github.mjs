@@ -6,7 +6,11 @@ import { listen } from './loopback.mjs'
 
 const ORGANIZATION = { id: 1, login: 'octo' }
 /** More than a page. */
-const TEAMS = Array.from({ length: 120 }, (_, id) => ({ id, slug: `team-${id}`, organization: ORGANIZATION }))
+const TEAMS = Array.from({ length: 120 }, (_, id) => ({
+  id,
+  slug: `team-${id}`,
+  organization: ORGANIZATION,
+}))
 
 export async function startGithub(name) {
   const { server, issuer, end } = await listen()
@@ -18,21 +22,34 @@ export async function startGithub(name) {
     return `${redirect_uri}?${new URLSearchParams({ code, state })}`
   }
   const redeem = ({ client_id, client_secret, code, code_verifier }) => {
-    if (client_id !== CLIENT || client_secret !== SECRET) return { error: 'incorrect_client_credentials' }
-    const good = challenges.get(code) === createHash('sha256').update(code_verifier).digest('base64url')
+    if (client_id !== CLIENT || client_secret !== SECRET)
+      return { error: 'incorrect_client_credentials' }
+    const good =
+      challenges.get(code) === createHash('sha256').update(code_verifier).digest('base64url')
     challenges.delete(code)
-    return good ? { access_token: token, token_type: 'bearer', scope: 'read:org' } : { error: 'bad_verification_code' }
+    return good
+      ? { access_token: token, token_type: 'bearer', scope: 'read:org' }
+      : { error: 'bad_verification_code' }
   }
   server.on('request', async (request, response) => {
     const { pathname, searchParams } = new URL(request.url, issuer)
-    const { page = 1, per_page = 30, ...fields } = Object.fromEntries([...searchParams, ...new URLSearchParams(await text(request))])
-    const json = (body, status = 200) => response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body))
-    if (pathname === '/login/oauth/authorize') return response.writeHead(302, { location: authorize(fields) }).end()
+    const {
+      page = 1,
+      per_page = 30,
+      ...fields
+    } = Object.fromEntries([...searchParams, ...new URLSearchParams(await text(request))])
+    const json = (body, status = 200) =>
+      response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body))
+    if (pathname === '/login/oauth/authorize')
+      return response.writeHead(302, { location: authorize(fields) }).end()
     if (pathname === '/login/oauth/access_token') return json(redeem(fields))
-    if (request.headers.authorization !== `Bearer ${token}`) return json({ message: 'Bad credentials' }, 401)
+    if (request.headers.authorization !== `Bearer ${token}`)
+      return json({ message: 'Bad credentials' }, 401)
     if (pathname === '/api/v3/user') return json(user)
     const list = { '/api/v3/user/orgs': [ORGANIZATION], '/api/v3/user/teams': TEAMS }[pathname]
-    return list ? json(list.slice((page - 1) * per_page, page * per_page)) : json({ message: 'Not Found' }, 404)
+    return list
+      ? json(list.slice((page - 1) * per_page, page * per_page))
+      : json({ message: 'Not Found' }, 404)
   })
   return { name, issuer, user, end }
 }

@@ -5,5 +5,9 @@ import { createServer } from 'node:http'
 export async function listen() {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
-  return { server, issuer: `http://localhost:${server.address().port}`, end: () => server.close().closeAllConnections() }
+  return {
+    server,
+    issuer: `http://localhost:${server.address().port}`,
+    end: () => server.close().closeAllConnections(),
+  }
 }

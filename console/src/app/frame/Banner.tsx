@@ -13,14 +13,20 @@ export function Banner() {
   const lost = useDisconnectedSince()
   const lines = [
     lost && `Disconnected since ${clock(lost)}, reconnecting`,
-    system?.store_full && 'The state store’s disk is full: only deletions are accepted until you free space',
+    system?.store_full &&
+      'The state store’s disk is full: only deletions are accepted until you free space',
     system?.simulated && 'Simulated hosts: no real guests are running',
-    !system?.simulated && withoutKvm(nodes) && 'KVM is unavailable: guests use slow software emulation',
+    !system?.simulated &&
+      withoutKvm(nodes) &&
+      'KVM is unavailable: guests use slow software emulation',
   ].filter(Boolean)
   return (
     <div aria-live="polite">
       {lines.length > 0 && (
-        <p className="flex items-center gap-2 border-b border-line bg-warn-soft px-4 py-1 text-warn" data-banner="">
+        <p
+          className="flex items-center gap-2 border-b border-line bg-warn-soft px-4 py-1 text-warn"
+          data-banner=""
+        >
           <TriangleAlert size={14} className="shrink-0" aria-hidden="true" />
           {lines.join(' · ')}
         </p>
@@ -30,7 +36,9 @@ export function Banner() {
 }
 
 function withoutKvm(nodes: Node[]): boolean {
-  const drivers = nodes.flatMap((node) => node.status.report?.hypervisors ?? []).filter(({ driver }) => driver === 'qemu' || driver === 'sim')
+  const drivers = nodes
+    .flatMap((node) => node.status.report?.hypervisors ?? [])
+    .filter(({ driver }) => driver === 'qemu' || driver === 'sim')
   return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm')
 }
 

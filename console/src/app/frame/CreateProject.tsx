@@ -14,15 +14,27 @@ export function CreateProject({ onClose }: { onClose: () => void }) {
     await navigate({ to: '/p/$project', params: { project: name } })
   }
   return (
-    <FormDialog title="Create a project" submit="Create" onSubmit={submit} onClose={onClose} disabled={!name}>
+    <FormDialog
+      title="Create a project"
+      submit="Create"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!name}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} hint="Use ORGANIZATION:NAME to create it in an organization"
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'meta.name')}
+            hint="Use ORGANIZATION:NAME to create it in an organization"
             onChange={(event) => setName(event.target.value)}
           />
           <TextField
-            label="Description (optional)" value={description} error={errorAt(problem, 'spec.description')}
+            label="Description (optional)"
+            value={description}
+            error={errorAt(problem, 'spec.description')}
             onChange={(event) => setDescription(event.target.value)}
           />
         </>

@@ -7,10 +7,18 @@ import type { Task } from '../../api/types'
 import { useNow, useStored } from '../../components/hooks'
 import { Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
-import { CancelTask, taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
+import {
+  CancelTask,
+  taskMark,
+  TaskProgress,
+  TaskTarget,
+  took,
+} from '../../components/task/TaskSummary'
 import { failedTasks, newestFirst, type Tab } from './drawerTasks'
 
-const TaskDetails = lazy(() => import('../../pages/tasks/TaskDetails').then((module) => ({ default: module.TaskDetails })))
+const TaskDetails = lazy(() =>
+  import('../../pages/tasks/TaskDetails').then((module) => ({ default: module.TaskDetails })),
+)
 
 interface Props {
   project: string
@@ -24,13 +32,19 @@ export function Drawer({ project, open, onToggle }: Props) {
   const tasks = newestFirst(useList('task', project).data?.items ?? [])
   const [dismissed, setDismissed] = useStored<string[]>('dismissed', [])
   const failed = failedTasks(tasks, dismissed)
-  const dismiss = (gone: Task[]) => setDismissed([...dismissed, ...gone.map((task) => task.meta.uid)].slice(-DISMISSED_KEPT))
+  const dismiss = (gone: Task[]) =>
+    setDismissed([...dismissed, ...gone.map((task) => task.meta.uid)].slice(-DISMISSED_KEPT))
   const newest = tasks[0]
   const Arrow = open ? ChevronDown : ChevronUp
   return (
-    <section aria-label="Tasks" className={`flex shrink-0 flex-col border-t border-line bg-panel ${open ? 'h-80' : 'h-9'} ${!open && !newest ? 'max-md:hidden' : ''}`}>
+    <section
+      aria-label="Tasks"
+      className={`flex shrink-0 flex-col border-t border-line bg-panel ${open ? 'h-80' : 'h-9'} ${!open && !newest ? 'max-md:hidden' : ''}`}
+    >
       <button
-        type="button" aria-expanded={open} onClick={onToggle}
+        type="button"
+        aria-expanded={open}
+        onClick={onToggle}
         className="flex h-9 w-full shrink-0 items-center gap-3 px-4 text-left hover:bg-hover"
       >
         <span className="font-medium">Tasks</span>
@@ -59,17 +73,35 @@ function Newest({ task }: { task: Task }) {
   )
 }
 
-function Open({ tasks, failed, onDismiss }: { tasks: Task[]; failed: Task[]; onDismiss: (tasks: Task[]) => void }) {
+function Open({
+  tasks,
+  failed,
+  onDismiss,
+}: {
+  tasks: Task[]
+  failed: Task[]
+  onDismiss: (tasks: Task[]) => void
+}) {
   const running = tasks.filter((task) => task.status.state === 'running')
-  const [tab, setTab] = useState<Tab>(running.length > 0 ? 'Running' : failed.length > 0 ? 'Failed' : 'Recent')
-  const lists: Record<Tab, Task[]> = { Running: running, Failed: failed, Recent: tasks.slice(0, 50) }
+  const [tab, setTab] = useState<Tab>(
+    running.length > 0 ? 'Running' : failed.length > 0 ? 'Failed' : 'Recent',
+  )
+  const lists: Record<Tab, Task[]> = {
+    Running: running,
+    Failed: failed,
+    Recent: tasks.slice(0, 50),
+  }
   const shown = lists[tab]
   return (
     <>
       <div role="tablist" aria-label="Task filter" className="flex gap-1 border-b border-line px-3">
         {(['Running', 'Failed', 'Recent'] as const).map((name) => (
           <button
-            key={name} type="button" role="tab" aria-selected={tab === name} onClick={() => setTab(name)}
+            key={name}
+            type="button"
+            role="tab"
+            aria-selected={tab === name}
+            onClick={() => setTab(name)}
             className={`-mb-px border-b-2 px-2 py-1 ${tab === name ? 'border-accent font-medium' : 'border-transparent text-dim'}`}
           >
             {name} {name !== 'Recent' && lists[name].length}
@@ -84,10 +116,16 @@ function Open({ tasks, failed, onDismiss }: { tasks: Task[]; failed: Task[]; onD
       <div className="min-h-0 flex-1 overflow-y-auto px-2" role="tabpanel" aria-label={tab}>
         <ul>
           {shown.map((task) => (
-            <DrawerRow key={task.meta.uid} task={task} onDismiss={tab === 'Failed' ? () => onDismiss([task]) : undefined} />
+            <DrawerRow
+              key={task.meta.uid}
+              task={task}
+              onDismiss={tab === 'Failed' ? () => onDismiss([task]) : undefined}
+            />
           ))}
         </ul>
-        {shown.length === 0 && <p className="py-8 text-center text-dim">No {tab.toLowerCase()} tasks.</p>}
+        {shown.length === 0 && (
+          <p className="py-8 text-center text-dim">No {tab.toLowerCase()} tasks.</p>
+        )}
       </div>
     </>
   )
@@ -104,7 +142,10 @@ function DrawerRow({ task, onDismiss }: { task: Task; onDismiss?: () => void }) 
     <li className="border-b border-line last:border-0">
       <div className="relative flex min-h-9 flex-wrap items-center gap-x-3 rounded px-2 hover:bg-hover">
         <button
-          type="button" aria-expanded={open} aria-label={`Details of ${what}`} onClick={() => setOpen(!open)}
+          type="button"
+          aria-expanded={open}
+          aria-label={`Details of ${what}`}
+          onClick={() => setOpen(!open)}
           className="shrink-0 text-dim after:absolute after:inset-0"
         >
           <Arrow size={14} aria-hidden="true" />
@@ -123,7 +164,12 @@ function DrawerRow({ task, onDismiss }: { task: Task; onDismiss?: () => void }) 
         <span className="relative flex empty:hidden">
           <CancelTask task={task} />
           {onDismiss && (
-            <button type="button" className="btn btn-quiet btn-icon" aria-label={`Dismiss ${what}`} onClick={onDismiss}>
+            <button
+              type="button"
+              className="btn btn-quiet btn-icon"
+              aria-label={`Dismiss ${what}`}
+              onClick={onDismiss}
+            >
               <X size={14} aria-hidden="true" />
             </button>
           )}

@@ -45,10 +45,18 @@ export function Frame() {
 
   return (
     <div className="flex h-dvh flex-col overflow-hidden bg-page">
-      <a href="#content" className="btn absolute top-2 left-2 z-50 -translate-y-20 focus:translate-y-0">
+      <a
+        href="#content"
+        className="btn absolute top-2 left-2 z-50 -translate-y-20 focus:translate-y-0"
+      >
         Skip to content
       </a>
-      <TopBar project={project} onSearch={search} onHelp={() => setOverlay('help')} onTasks={() => setDrawer(!drawer)} />
+      <TopBar
+        project={project}
+        onSearch={search}
+        onHelp={() => setOverlay('help')}
+        onTasks={() => setDrawer(!drawer)}
+      />
       <Banner />
       <div className="flex min-h-0 flex-1">
         <SideNav />
@@ -63,7 +71,12 @@ export function Frame() {
       <Notices />
       {over === 'help' && <Help onClose={close} />}
       {over === 'search' && (
-        <Palette project={project} onClose={close} onHelp={() => setOverlay('help')} onDialog={(content) => setOverlay(() => content)} />
+        <Palette
+          project={project}
+          onClose={close}
+          onHelp={() => setOverlay('help')}
+          onDialog={(content) => setOverlay(() => content)}
+        />
       )}
       {typeof over === 'function' && <Suspense>{over(close)}</Suspense>}
     </div>
@@ -78,7 +91,9 @@ function useFrameKeys(project: string, setOverlay: (over: Overlay) => void, clos
     '?': () => setOverlay('help'),
     '/': () => setOverlay('search'),
     'Ctrl-K': () => setOverlay('search'),
-    ...Object.fromEntries(pages.filter((page) => page.key).map((page) => [`g ${page.key}`, goTo(page.to)])),
+    ...Object.fromEntries(
+      pages.filter((page) => page.key).map((page) => [`g ${page.key}`, goTo(page.to)]),
+    ),
     c: goTo(`/p/${project}/launch`),
     f: () => document.querySelector<HTMLElement>('[data-filter]')?.focus(),
     Escape: close,

@@ -26,7 +26,9 @@ const IN_LISTS = [
 ]
 
 export function Help({ onClose }: { onClose: () => void }) {
-  const shortcuts = pagesOf(useNavigation()).flatMap(({ key, label }) => (key ? [[`g ${key}`, `Go to ${inSentence(label)}`]] : []))
+  const shortcuts = pagesOf(useNavigation()).flatMap(({ key, label }) =>
+    key ? [[`g ${key}`, `Go to ${inSentence(label)}`]] : [],
+  )
   return (
     <Dialog title="Keyboard shortcuts" onClose={onClose}>
       <dl className="grid grid-cols-[5rem_1fr] gap-y-1.5">
@@ -39,7 +41,9 @@ export function Help({ onClose }: { onClose: () => void }) {
           </div>
         ))}
       </dl>
-      <p className="mt-4 text-dim">Shortcuts are disabled while a guest’s serial console or screen has the focus.</p>
+      <p className="mt-4 text-dim">
+        Shortcuts are disabled while a guest’s serial console or screen has the focus.
+      </p>
     </Dialog>
   )
 }

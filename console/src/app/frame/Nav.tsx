@@ -13,13 +13,25 @@ function NavGroups({ onNavigate }: { onNavigate?: () => void }) {
   const current = useCurrentPage().entry?.label
   return useNavigation().map((group) => (
     <div key={group.label ?? ''} role="group" aria-label={group.label}>
-      {group.label && <p className="mt-2 mb-0.5 px-2.5 text-xs font-medium text-dim" aria-hidden="true">{group.label}</p>}
+      {group.label && (
+        <p className="mt-2 mb-0.5 px-2.5 text-xs font-medium text-dim" aria-hidden="true">
+          {group.label}
+        </p>
+      )}
       {group.entries.map((entry) => (
         <Link
-          key={entry.label} to={entry.to} onClick={onNavigate} activeOptions={EXACT} aria-current={entry.label === current ? 'page' : undefined}
+          key={entry.label}
+          to={entry.to}
+          onClick={onNavigate}
+          activeOptions={EXACT}
+          aria-current={entry.label === current ? 'page' : undefined}
           className={`flex h-8 items-center gap-2.5 rounded-md px-2.5 whitespace-nowrap md:h-7 ${entry.label === current ? 'bg-accent-soft font-medium text-accent' : 'hover:bg-hover'}`}
         >
-          <entry.icon size={16} className={`shrink-0 ${entry.label === current ? '' : 'text-dim'}`} aria-hidden="true" />
+          <entry.icon
+            size={16}
+            className={`shrink-0 ${entry.label === current ? '' : 'text-dim'}`}
+            aria-hidden="true"
+          />
           {entry.label}
         </Link>
       ))}
@@ -29,7 +41,10 @@ function NavGroups({ onNavigate }: { onNavigate?: () => void }) {
 
 export function SideNav() {
   return (
-    <nav aria-label="Main" className="hidden w-52 shrink-0 overflow-y-auto border-r border-line bg-panel p-2 md:block">
+    <nav
+      aria-label="Main"
+      className="hidden w-52 shrink-0 overflow-y-auto border-r border-line bg-panel p-2 md:block"
+    >
       <NavGroups />
     </nav>
   )
@@ -43,17 +58,28 @@ export function BottomBar() {
   const entries = entriesOf(useNavigation()).filter((entry) => BOTTOM_BAR.includes(entry.label))
   const item = 'flex h-14 flex-1 flex-col items-center justify-center gap-0.5 text-xs'
   return (
-    <nav aria-label="Main" className="flex border-t border-line bg-panel pb-[env(safe-area-inset-bottom)] md:hidden">
+    <nav
+      aria-label="Main"
+      className="flex border-t border-line bg-panel pb-[env(safe-area-inset-bottom)] md:hidden"
+    >
       {entries.map((entry) => (
         <Link
-          key={entry.label} to={entry.to} activeOptions={EXACT} aria-current={entry.label === current ? 'page' : undefined}
+          key={entry.label}
+          to={entry.to}
+          activeOptions={EXACT}
+          aria-current={entry.label === current ? 'page' : undefined}
           className={`${item} ${entry.label === current ? 'font-medium text-accent' : 'text-dim'}`}
         >
           <entry.icon size={20} aria-hidden="true" />
           {entry.label}
         </Link>
       ))}
-      <button type="button" className={`${item} text-dim`} aria-haspopup="dialog" onClick={() => setMore(true)}>
+      <button
+        type="button"
+        className={`${item} text-dim`}
+        aria-haspopup="dialog"
+        onClick={() => setMore(true)}
+      >
         <Ellipsis size={20} aria-hidden="true" />
         More
       </button>

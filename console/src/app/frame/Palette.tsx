@@ -49,20 +49,38 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
   return (
     <Dialog title="Search" onClose={onClose}>
       <input
-        data-autofocus="" className="input h-10" placeholder="Search pages, resources and actions" value={text} role="combobox"
-        aria-label="Search" aria-expanded="true" aria-controls={listId} aria-activedescendant={chosen && `${listId}-${chosen.id}`}
+        data-autofocus=""
+        className="input h-10"
+        placeholder="Search pages, resources and actions"
+        value={text}
+        role="combobox"
+        aria-label="Search"
+        aria-expanded="true"
+        aria-controls={listId}
+        aria-activedescendant={chosen && `${listId}-${chosen.id}`}
         onKeyDown={onKeyDown}
         onChange={(event) => {
           setText(event.target.value)
           setAt(0)
         }}
       />
-      <div ref={list} id={listId} role="listbox" aria-label="Results" className="mt-2 max-h-80 overflow-y-auto">
+      <div
+        ref={list}
+        id={listId}
+        role="listbox"
+        aria-label="Results"
+        className="mt-2 max-h-80 overflow-y-auto"
+      >
         {hits.map((hit) => (
           <div
-            key={hit.id} id={`${listId}-${hit.id}`} role="option" aria-selected={hit === chosen} tabIndex={-1}
+            key={hit.id}
+            id={`${listId}-${hit.id}`}
+            role="option"
+            aria-selected={hit === chosen}
+            tabIndex={-1}
             className={`flex h-9 cursor-pointer items-center gap-3 rounded-md px-2 ${hit === chosen ? 'bg-accent-soft' : 'hover:bg-hover'}`}
-            onClick={() => open(hit)} onKeyDown={onKeyDown}
+            onClick={() => open(hit)}
+            onKeyDown={onKeyDown}
           >
             <span className="w-16 shrink-0 text-xs text-dim">{hit.what}</span>
             <span className="min-w-0 flex-1 truncate">{hit.name}</span>

@@ -17,12 +17,14 @@ export function ProjectSwitch({ project }: { project: string }) {
   const projects = useList('project', '').data?.items ?? []
   const names = projects.map((item) => item.meta.name).sort()
   const current = projects.find((item) => item.meta.name === project)
-  const openProject = (name: string) => void navigate({ to: '/p/$project', params: { project: name } })
+  const openProject = (name: string) =>
+    void navigate({ to: '/p/$project', params: { project: name } })
   const close = () => setOverlay(undefined)
   return (
     <>
       <Menu
-        label={`Project ${project}`} className="btn btn-quiet min-w-0 shrink"
+        label={`Project ${project}`}
+        className="btn btn-quiet min-w-0 shrink"
         button={
           <>
             <span className="max-w-32 truncate">{project}</span>
@@ -30,13 +32,36 @@ export function ProjectSwitch({ project }: { project: string }) {
           </>
         }
         items={[
-          ...(names.length > 0 ? names : [project]).map((name) => ({ label: name, checked: name === project, onSelect: () => openProject(name) })),
-          { label: 'Create a project …', icon: <Plus size={14} />, onSelect: () => setOverlay('create') },
-          ...(current && project !== DEFAULT_NAME ? [{ label: `Delete ${project} …`, icon: <Trash2 size={14} />, danger: true, onSelect: () => setOverlay('delete') }] : []),
+          ...(names.length > 0 ? names : [project]).map((name) => ({
+            label: name,
+            checked: name === project,
+            onSelect: () => openProject(name),
+          })),
+          {
+            label: 'Create a project …',
+            icon: <Plus size={14} />,
+            onSelect: () => setOverlay('create'),
+          },
+          ...(current && project !== DEFAULT_NAME
+            ? [
+                {
+                  label: `Delete ${project} …`,
+                  icon: <Trash2 size={14} />,
+                  danger: true,
+                  onSelect: () => setOverlay('delete'),
+                },
+              ]
+            : []),
         ]}
       />
       {over === 'create' && <CreateProject onClose={close} />}
-      {over === 'delete' && current && <DeleteDialog targets={[refOf('project', current)]} onClose={close} onDone={() => openProject(names.find((name) => name !== project) ?? DEFAULT_NAME)} />}
+      {over === 'delete' && current && (
+        <DeleteDialog
+          targets={[refOf('project', current)]}
+          onClose={close}
+          onDone={() => openProject(names.find((name) => name !== project) ?? DEFAULT_NAME)}
+        />
+      )}
     </>
   )
 }

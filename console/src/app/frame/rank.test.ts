@@ -1,7 +1,12 @@
 import { expect, test } from 'vitest'
 import { rank } from './rank'
 
-const hits = ['my-web', 'web-2', 'web', 'db', 'Stop web'].map((name) => ({ id: name, what: name.includes(' ') ? 'action' : 'VM', name, to: `/${name}` }))
+const hits = ['my-web', 'web-2', 'web', 'db', 'Stop web'].map((name) => ({
+  id: name,
+  what: name.includes(' ') ? 'action' : 'VM',
+  name,
+  to: `/${name}`,
+}))
 const names = (text: string) => rank(hits, text).map((hit) => hit.name)
 
 test('exact matches rank above prefixes, and prefixes above substrings', () => {
@@ -17,7 +22,10 @@ test('words are found in any order', () => {
 })
 
 test('a keyword finds a page, below the matches by name', () => {
-  const pages = [{ id: 'a', what: 'page', name: 'Roles', keywords: 'Administration rbac' }, { id: 'b', what: 'VM', name: 'test-rbac' }]
+  const pages = [
+    { id: 'a', what: 'page', name: 'Roles', keywords: 'Administration rbac' },
+    { id: 'b', what: 'VM', name: 'test-rbac' },
+  ]
   expect(rank(pages, 'RBAC').map((hit) => hit.name)).toEqual(['test-rbac', 'Roles'])
   expect(rank(pages, 'strat')).toEqual([])
 })

@@ -25,8 +25,12 @@ export function rank(hits: readonly SearchResult[], text: string): SearchResult[
   const query = text.trim().toLowerCase().replace(/\s+/g, ' ')
   if (!query) return hits.slice(0, SHOWN)
   const words = query.split(' ')
-  const scored = hits.map((hit) => ({ hit, score: score(hit, query, words) })).filter(({ score }) => score > 0)
-  scored.sort((a, b) => b.score - a.score || a.hit.name.localeCompare(b.hit.name, 'en', { numeric: true }))
+  const scored = hits
+    .map((hit) => ({ hit, score: score(hit, query, words) }))
+    .filter(({ score }) => score > 0)
+  scored.sort(
+    (a, b) => b.score - a.score || a.hit.name.localeCompare(b.hit.name, 'en', { numeric: true }),
+  )
   return scored.slice(0, SHOWN).map(({ hit }) => hit)
 }
 
@@ -44,7 +48,12 @@ function score(hit: SearchResult, query: string, words: readonly string[]): numb
 const NAMED_MAX = 20
 
 /** The objects whose name contains a word of the query. */
-export function namedBy<T extends { meta: { name: string } }>(text: string, objects: readonly T[]): T[] {
+export function namedBy<T extends { meta: { name: string } }>(
+  text: string,
+  objects: readonly T[],
+): T[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean)
-  return objects.filter(({ meta }) => words.some((word) => meta.name.includes(word))).slice(0, NAMED_MAX)
+  return objects
+    .filter(({ meta }) => words.some((word) => meta.name.includes(word)))
+    .slice(0, NAMED_MAX)
 }

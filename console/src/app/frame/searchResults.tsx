@@ -12,43 +12,96 @@ import { useNavigation } from '../useNavigation'
 import type { SearchResult } from './rank'
 import { vmResults } from './vmResults'
 
-const CreateVolume = lazy(() => import('../../pages/volumes/CreateVolume').then((module) => ({ default: module.CreateVolume })))
-const ImportImage = lazy(() => import('../../pages/images/ImportImage').then((module) => ({ default: module.ImportImage })))
-const ImportFromCatalogue = lazy(() => import('../../pages/images/ImportFromCatalogue').then((module) => ({ default: module.ImportFromCatalogue })))
-const ImportVm = lazy(() => import('../../pages/vms/ImportVm').then((module) => ({ default: module.ImportVm })))
-const UploadImage = lazy(() => import('../../pages/images/UploadImage').then((module) => ({ default: module.UploadImage })))
-const CreateNetwork = lazy(() => import('../../pages/networks/CreateNetwork').then((module) => ({ default: module.CreateNetwork })))
-const CreateGroup = lazy(() => import('../../pages/groups/CreateGroup').then((module) => ({ default: module.CreateGroup })))
-const CreatePool = lazy(() => import('../../pages/pools/CreatePool').then((module) => ({ default: module.CreatePool })))
-const AddNode = lazy(() => import('../../pages/cluster/AddNode').then((module) => ({ default: module.AddNode })))
-const CreateUser = lazy(() => import('../../pages/users/CreateUser').then((module) => ({ default: module.CreateUser })))
-const GrantRole = lazy(() => import('../../pages/access/GrantRole').then((module) => ({ default: module.GrantRole })))
-const CreateRole = lazy(() => import('../../pages/roles/CreateRole').then((module) => ({ default: module.CreateRole })))
-const CreateOrganization = lazy(() => import('../../pages/organizations/CreateOrganization').then((module) => ({ default: module.CreateOrganization })))
-const SetQuota = lazy(() => import('../../pages/quotas/SetQuota').then((module) => ({ default: module.SetQuota })))
-const ProviderForm = lazy(() => import('../../pages/providers/ProviderForm').then((module) => ({ default: module.ProviderForm })))
-const CreateToken = lazy(() => import('../../pages/tokens/CreateToken').then((module) => ({ default: module.CreateToken })))
+const CreateVolume = lazy(() =>
+  import('../../pages/volumes/CreateVolume').then((module) => ({ default: module.CreateVolume })),
+)
+const ImportImage = lazy(() =>
+  import('../../pages/images/ImportImage').then((module) => ({ default: module.ImportImage })),
+)
+const ImportFromCatalogue = lazy(() =>
+  import('../../pages/images/ImportFromCatalogue').then((module) => ({
+    default: module.ImportFromCatalogue,
+  })),
+)
+const ImportVm = lazy(() =>
+  import('../../pages/vms/ImportVm').then((module) => ({ default: module.ImportVm })),
+)
+const UploadImage = lazy(() =>
+  import('../../pages/images/UploadImage').then((module) => ({ default: module.UploadImage })),
+)
+const CreateNetwork = lazy(() =>
+  import('../../pages/networks/CreateNetwork').then((module) => ({
+    default: module.CreateNetwork,
+  })),
+)
+const CreateGroup = lazy(() =>
+  import('../../pages/groups/CreateGroup').then((module) => ({ default: module.CreateGroup })),
+)
+const CreatePool = lazy(() =>
+  import('../../pages/pools/CreatePool').then((module) => ({ default: module.CreatePool })),
+)
+const AddNode = lazy(() =>
+  import('../../pages/cluster/AddNode').then((module) => ({ default: module.AddNode })),
+)
+const CreateUser = lazy(() =>
+  import('../../pages/users/CreateUser').then((module) => ({ default: module.CreateUser })),
+)
+const GrantRole = lazy(() =>
+  import('../../pages/access/GrantRole').then((module) => ({ default: module.GrantRole })),
+)
+const CreateRole = lazy(() =>
+  import('../../pages/roles/CreateRole').then((module) => ({ default: module.CreateRole })),
+)
+const CreateOrganization = lazy(() =>
+  import('../../pages/organizations/CreateOrganization').then((module) => ({
+    default: module.CreateOrganization,
+  })),
+)
+const SetQuota = lazy(() =>
+  import('../../pages/quotas/SetQuota').then((module) => ({ default: module.SetQuota })),
+)
+const ProviderForm = lazy(() =>
+  import('../../pages/providers/ProviderForm').then((module) => ({ default: module.ProviderForm })),
+)
+const CreateToken = lazy(() =>
+  import('../../pages/tokens/CreateToken').then((module) => ({ default: module.CreateToken })),
+)
 
 export interface SearchCallbacks {
   help: () => void
   signOut: () => void
 }
 
-export function useSearchResults(project: string, text: string, callbacks: SearchCallbacks): SearchResult[] {
+export function useSearchResults(
+  project: string,
+  text: string,
+  callbacks: SearchCallbacks,
+): SearchResult[] {
   const vms = useList('vm', project).data?.items ?? []
   const snapshots = useList('snapshot', project).data?.items ?? []
   const nodes = useList('node', '').data?.items ?? []
   const objects = useObjects(project, vms, snapshots, nodes)
   const groups = useNavigation()
   const system = useSystemRole()
-  return [...pages(project, groups), ...objects, ...vmResults(project, vms, snapshots, text), ...nodeResults(nodes, text), ...actions(project, system, callbacks)]
+  return [
+    ...pages(project, groups),
+    ...objects,
+    ...vmResults(project, vms, snapshots, text),
+    ...nodeResults(nodes, text),
+    ...actions(project, system, callbacks),
+  ]
 }
 
 function pages(project: string, groups: NavGroup[]): SearchResult[] {
   const pages = groups.flatMap((group) =>
     group.entries.flatMap((entry) =>
       entry.pages.map(({ to, label, key, keywords }) => ({
-        id: to, what: 'page', name: label, to, keys: key && `g ${key}`, keywords: [group.label, entry.label, keywords].join(' '),
+        id: to,
+        what: 'page',
+        name: label,
+        to,
+        keys: key && `g ${key}`,
+        keywords: [group.label, entry.label, keywords].join(' '),
       })),
     ),
   )
@@ -56,7 +109,12 @@ function pages(project: string, groups: NavGroup[]): SearchResult[] {
   return [...pages, { id: launch, what: 'page', name: 'Launch', to: launch, keys: 'c' }]
 }
 
-function useObjects(project: string, vms: Vm[], snapshots: Snapshot[], nodes: Node[]): SearchResult[] {
+function useObjects(
+  project: string,
+  vms: Vm[],
+  snapshots: Snapshot[],
+  nodes: Node[],
+): SearchResult[] {
   const volumes = useList('volume', project).data?.items ?? []
   const images = useList('image', project).data?.items ?? []
   const networks = useList('network', project).data?.items ?? []
@@ -64,14 +122,25 @@ function useObjects(project: string, vms: Vm[], snapshots: Snapshot[], nodes: No
   const pools = useList('pool', '').data?.items ?? []
   const projects = useList('project', '').data?.items ?? []
   const base = `/p/${project}`
-  const hit = (what: string, object: { meta: { name: string; uid: string } }, to: string, state?: string): SearchResult => ({ id: object.meta.uid, what, name: object.meta.name, to, state })
+  const hit = (
+    what: string,
+    object: { meta: { name: string; uid: string } },
+    to: string,
+    state?: string,
+  ): SearchResult => ({ id: object.meta.uid, what, name: object.meta.name, to, state })
   return [
     ...vms.map((vm) => hit('VM', vm, `${base}/vms/${vm.meta.name}`, vm.status.state)),
-    ...volumes.map((item) => hit('volume', item, `${base}/volumes?q=${item.meta.name}`, item.status.state)),
-    ...images.map((item) => hit('image', item, `${base}/images?q=${item.meta.name}`, item.status.state)),
+    ...volumes.map((item) =>
+      hit('volume', item, `${base}/volumes?q=${item.meta.name}`, item.status.state),
+    ),
+    ...images.map((item) =>
+      hit('image', item, `${base}/images?q=${item.meta.name}`, item.status.state),
+    ),
     ...networks.map((item) => hit('network', item, `${base}/networks?q=${item.meta.name}`)),
     ...groups.map((item) => hit('group', item, `${base}/groups?q=${item.meta.name}`)),
-    ...snapshots.map((item) => hit('snapshot', item, `${base}/vms/${item.spec.vm}/snapshots`, item.status.state)),
+    ...snapshots.map((item) =>
+      hit('snapshot', item, `${base}/vms/${item.spec.vm}/snapshots`, item.status.state),
+    ),
     ...nodes.map((item) => hit('node', item, `/nodes/${item.meta.name}`, item.status.state)),
     ...pools.map((item) => hit('pool', item, `/pools?q=${item.meta.name}`, item.status.state)),
     ...projects.map((item) => hit('project', item, `/p/${item.meta.name}`)),
@@ -79,17 +148,39 @@ function useObjects(project: string, vms: Vm[], snapshots: Snapshot[], nodes: No
 }
 
 function actions(project: string, system: boolean, callbacks: SearchCallbacks): SearchResult[] {
-  const dialog = (name: string, content: (close: () => void) => ReactNode): SearchResult => ({ id: name, what: 'action', name, dialog: content })
-  const run = (name: string, act: () => void): SearchResult => ({ id: name, what: 'action', name, run: act })
+  const dialog = (name: string, content: (close: () => void) => ReactNode): SearchResult => ({
+    id: name,
+    what: 'action',
+    name,
+    dialog: content,
+  })
+  const run = (name: string, act: () => void): SearchResult => ({
+    id: name,
+    what: 'action',
+    name,
+    run: act,
+  })
   return [
-    { id: 'launch', what: 'action', name: 'Launch a VM', keywords: 'create new', to: `/p/${project}/launch` },
+    {
+      id: 'launch',
+      what: 'action',
+      name: 'Launch a VM',
+      keywords: 'create new',
+      to: `/p/${project}/launch`,
+    },
     dialog('Create a volume', (close) => <CreateVolume project={project} onClose={close} />),
     dialog('Import a VM', (close) => <ImportVm project={project} onClose={close} />),
-    dialog('Import an image from a URL', (close) => <ImportImage project={project} onClose={close} />),
-    dialog('Import an image from the catalogue', (close) => <ImportFromCatalogue project={project} onClose={close} />),
+    dialog('Import an image from a URL', (close) => (
+      <ImportImage project={project} onClose={close} />
+    )),
+    dialog('Import an image from the catalogue', (close) => (
+      <ImportFromCatalogue project={project} onClose={close} />
+    )),
     dialog('Upload an image', (close) => <UploadImage project={project} onClose={close} />),
     dialog('Create a network', (close) => <CreateNetwork project={project} onClose={close} />),
-    dialog('Create a placement group', (close) => <CreateGroup project={project} onClose={close} />),
+    dialog('Create a placement group', (close) => (
+      <CreateGroup project={project} onClose={close} />
+    )),
     dialog('Create a token', (close) => <CreateToken onClose={close} />),
     dialog('Create a project', (close) => <CreateProject onClose={close} />),
     dialog('Create a user', (close) => <CreateUser onClose={close} />),

@@ -10,8 +10,17 @@ interface Choice {
   place: string
 }
 
-export function RoleFields({ value: { role, place }, onChange, problem }: { value: Choice; onChange: (choice: Choice) => void; problem?: Problem }) {
-  const names = (kind: 'project' | 'organization', items: { meta: { name: string } }[] = []) => items.map((item) => `${kind} ${item.meta.name}`).sort()
+export function RoleFields({
+  value: { role, place },
+  onChange,
+  problem,
+}: {
+  value: Choice
+  onChange: (choice: Choice) => void
+  problem?: Problem
+}) {
+  const names = (kind: 'project' | 'organization', items: { meta: { name: string } }[] = []) =>
+    items.map((item) => `${kind} ${item.meta.name}`).sort()
   const projects = names('project', useList('project', '').data?.items)
   const organizations = names('organization', useList('organization', '').data?.items)
   const roles = useList('role', '').data?.items ?? []
@@ -20,12 +29,22 @@ export function RoleFields({ value: { role, place }, onChange, problem }: { valu
   return (
     <>
       <SelectField
-        label="Role" value={role} hint={described} error={errorAt(problem, 'spec.role')} onChange={(event) => onChange({ role: event.target.value, place })}
+        label="Role"
+        value={role}
+        hint={described}
+        error={errorAt(problem, 'spec.role')}
+        onChange={(event) => onChange({ role: event.target.value, place })}
         options={roles.map(({ meta: { name } }) => ({ value: name, label: name }))}
       />
       <SelectField
-        label="Scope" value={place} error={errorAt(problem, 'spec.project')} onChange={(event) => onChange({ role, place: event.target.value })}
-        options={scopes.map((value) => ({ value, label: value === 'system' ? 'the whole system' : value }))}
+        label="Scope"
+        value={place}
+        error={errorAt(problem, 'spec.project')}
+        onChange={(event) => onChange({ role, place: event.target.value })}
+        options={scopes.map((value) => ({
+          value,
+          label: value === 'system' ? 'the whole system' : value,
+        }))}
       />
     </>
   )

@@ -12,5 +12,9 @@ export function scopeLabel({ spec }: { spec: Scope }): string {
 /** Parses a form value: `project acme:web`, `organization acme` or `system`. */
 export function parseScope(text: string): Scope {
   const [kind, name] = text.split(' ')
-  return kind === 'project' ? { project: name } : kind === 'organization' ? { organization: name } : {}
+  return kind === 'project'
+    ? { project: name }
+    : kind === 'organization'
+      ? { organization: name }
+      : {}
 }

@@ -52,13 +52,24 @@ export default function Plot(props: PlotProps) {
     plot.current?.setData(table(latest.current))
   }, [series, band, marks, from, to])
 
-  return <div ref={box} className="h-full overflow-hidden [&_.u-select]:bg-accent/20!" aria-hidden="true" />
+  return (
+    <div
+      ref={box}
+      className="h-full overflow-hidden [&_.u-select]:bg-accent/20!"
+      aria-hidden="true"
+    />
+  )
 }
 
 function table({ series, band }: PlotProps): uPlot.AlignedData {
-  const edges: Point[][] = band?.length ? [band.map(([time, , high]) => [time, high]), band.map(([time, low]) => [time, low])] : []
+  const edges: Point[][] = band?.length
+    ? [band.map(([time, , high]) => [time, high]), band.map(([time, low]) => [time, low])]
+    : []
   const tables = [...series.map((each) => each.points), ...edges].map(
-    (points): uPlot.AlignedData => [points.map(([time]) => time / 1000), points.map(([, value]) => value)],
+    (points): uPlot.AlignedData => [
+      points.map(([time]) => time / 1000),
+      points.map(([, value]) => value),
+    ],
   )
   return uPlot.join(tables)
 }
@@ -67,29 +78,59 @@ function options(latest: { current: PlotProps }): Omit<uPlot.Options, 'width' | 
   const style = getComputedStyle(document.documentElement)
   const colour = (name: string) => style.getPropertyValue(`--${name}`).trim()
   const { unit, series, band, onZoom } = latest.current
-  const axis: uPlot.Axis = { stroke: colour('dim'), font: '11px sans-serif', grid: { stroke: colour('line'), width: 1 }, ticks: { show: false } }
+  const axis: uPlot.Axis = {
+    stroke: colour('dim'),
+    font: '11px sans-serif',
+    grid: { stroke: colour('line'), width: 1 },
+    ticks: { show: false },
+  }
   const edge: uPlot.Series = { stroke: 'transparent', points: { show: false } }
   const lines = series.map((each, index): uPlot.Series => ({
-    stroke: colourOf(index), width: 1.5, dash: each.dashed ? [5, 4] : undefined,
+    stroke: colourOf(index),
+    width: 1.5,
+    dash: each.dashed ? [5, 4] : undefined,
     points: { show: false, size: 4, fill: colourOf(index), filter: isolatedPoints },
   }))
   return {
     legend: { show: false },
     padding: [8, 16, 0, 0],
-    cursor: { y: false, points: { size: 5 }, drag: { x: onZoom !== undefined, y: false, setScale: false } },
+    cursor: {
+      y: false,
+      points: { size: 5 },
+      drag: { x: onZoom !== undefined, y: false, setScale: false },
+    },
     scales: {
       x: { time: true, range: () => [latest.current.from / 1000, latest.current.to / 1000] },
       y: { range: (_, least, most) => [Math.min(0, least || 0), most > 0 ? most * 1.05 : 1] },
     },
     axes: [
-      { ...axis, size: 24, space: 70, values: (_, times) => times.map((time) => tickLabel(time * 1000, latest.current.to - latest.current.from)) },
-      { ...axis, ...(unit.startsWith('bytes') && { incrs: BINARY }), size: 74, space: 32, values: (_, values) => values.map((value) => formatValue(value, unit)) },
+      {
+        ...axis,
+        size: 24,
+        space: 70,
+        values: (_, times) =>
+          times.map((time) => tickLabel(time * 1000, latest.current.to - latest.current.from)),
+      },
+      {
+        ...axis,
+        ...(unit.startsWith('bytes') && { incrs: BINARY }),
+        size: 74,
+        space: 32,
+        values: (_, values) => values.map((value) => formatValue(value, unit)),
+      },
     ],
     series: [{}, ...lines, ...(band?.length ? [edge, { ...edge }] : [])],
-    bands: band?.length ? [{ series: [series.length + 1, series.length + 2], fill: `${colourOf(0)}30` }] : [],
+    bands: band?.length
+      ? [{ series: [series.length + 1, series.length + 2], fill: `${colourOf(0)}30` }]
+      : [],
     hooks: {
       draw: [(plot) => drawMarks(plot, latest.current.marks ?? [], colour('dim'))],
-      setCursor: [(plot) => latest.current.onCursor((plot.cursor.left ?? -1) < 0 ? undefined : timeAt(plot, plot.cursor.left ?? 0))],
+      setCursor: [
+        (plot) =>
+          latest.current.onCursor(
+            (plot.cursor.left ?? -1) < 0 ? undefined : timeAt(plot, plot.cursor.left ?? 0),
+          ),
+      ],
       setSelect: [
         (plot) => {
           const { left, width } = plot.select
@@ -101,19 +142,24 @@ function options(latest: { current: PlotProps }): Omit<uPlot.Options, 'width' | 
   }
 }
 
-const timeAt = (plot: uPlot, position: number): number => Math.round(plot.posToVal(position, 'x') * 1000)
+const timeAt = (plot: uPlot, position: number): number =>
+  Math.round(plot.posToVal(position, 'x') * 1000)
 
 /** A value between two gaps has no line, so it is drawn as a point. */
 function isolatedPoints(plot: uPlot, index: number): number[] {
   const values: ArrayLike<number | null | undefined> = plot.data[index] ?? []
-  return Array.from(values).flatMap((value, at) => (value != null && values[at - 1] === null && (values[at + 1] ?? null) === null ? [at] : []))
+  return Array.from(values).flatMap((value, at) =>
+    value != null && values[at - 1] === null && (values[at + 1] ?? null) === null ? [at] : [],
+  )
 }
 
 function tickLabel(time: number, span: number): string {
   const date = new Date(time)
   if (span < 600_000) return dateTime(date).slice(11)
   const isMidnight = date.getHours() === 0 && date.getMinutes() === 0
-  return span > 3 * DAY_MS && isMidnight ? date.toLocaleDateString([], { month: 'short', day: 'numeric' }) : clock(date)
+  return span > 3 * DAY_MS && isMidnight
+    ? date.toLocaleDateString([], { month: 'short', day: 'numeric' })
+    : clock(date)
 }
 
 function drawMarks(plot: uPlot, marks: Mark[], colour: string): void {
@@ -123,7 +169,9 @@ function drawMarks(plot: uPlot, marks: Mark[], colour: string): void {
   ctx.strokeStyle = ctx.fillStyle = colour
   ctx.lineWidth = 1
   ctx.setLineDash([3, 3])
-  for (const x of new Set(marks.map((mark) => Math.round(plot.valToPos(mark.time / 1000, 'x', true))))) {
+  for (const x of new Set(
+    marks.map((mark) => Math.round(plot.valToPos(mark.time / 1000, 'x', true))),
+  )) {
     if (x < bbox.left || x > bbox.left + bbox.width) continue
     ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`))
     ctx.fill(new Path2D(`M${x - size} ${bbox.top - size}h${2 * size}l${-size} ${1.5 * size}z`))

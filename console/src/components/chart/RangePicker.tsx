@@ -23,10 +23,17 @@ export function RangePicker() {
           {dateTime(new Date(range.to - range.span))} to {dateTime(new Date(range.to))}
         </span>
       )}
-      <div className="flex overflow-hidden rounded-md border border-line-strong bg-panel" role="group" aria-label="Time range">
+      <div
+        className="flex overflow-hidden rounded-md border border-line-strong bg-panel"
+        role="group"
+        aria-label="Time range"
+      >
         {Object.entries(SPANS).map(([name, span]) => (
           <button
-            key={name} type="button" aria-pressed={range.to === undefined && range.span === span} onClick={() => set({ range: name, from: '', to: '' })}
+            key={name}
+            type="button"
+            aria-pressed={range.to === undefined && range.span === span}
+            onClick={() => set({ range: name, from: '', to: '' })}
             className="h-7.5 px-2.5 text-dim -outline-offset-2 hover:bg-hover aria-pressed:bg-accent-soft aria-pressed:font-medium aria-pressed:text-ink"
           >
             {name}

@@ -13,21 +13,43 @@ test('every range has about 240 steps and a window that spans two stored samples
 })
 
 test('an invalid range in the URL means the last hour', () => {
-  for (const search of [{}, { range: 'constructor' }, { from: '5000', to: '1' }, { from: 'x', to: 'y' }]) expect(readRange(search)).toEqual({ span: 3_600_000 })
+  for (const search of [
+    {},
+    { range: 'constructor' },
+    { from: '5000', to: '1' },
+    { from: 'x', to: 'y' },
+  ])
+    expect(readRange(search)).toEqual({ span: 3_600_000 })
 })
 
 test('a variable cannot end its string', () => {
-  expect(substitute('x{vm="$vm"}[$w] $1', { vm: 'a"} or y{b="\\', w: '1m' })).toBe('x{vm="a\\"} or y{b=\\"\\\\"}[1m] $1')
+  expect(substitute('x{vm="$vm"}[$w] $1', { vm: 'a"} or y{b="\\', w: '1m' })).toBe(
+    'x{vm="a\\"} or y{b=\\"\\\\"}[1m] $1',
+  )
 })
 
 test('missing and infinite values are gaps', () => {
-  const points = [{ time: '1970-01-01T00:00:10Z', value: '1.5' }, { time: '1970-01-01T00:00:30Z', value: '+Inf' }]
-  expect(onSteps(points, { start: 10, end: 30, step: 10 })).toEqual([[10_000, 1.5], [20_000, null], [30_000, null]])
+  const points = [
+    { time: '1970-01-01T00:00:10Z', value: '1.5' },
+    { time: '1970-01-01T00:00:30Z', value: '+Inf' },
+  ]
+  expect(onSteps(points, { start: 10, end: 30, step: 10 })).toEqual([
+    [10_000, 1.5],
+    [20_000, null],
+    [30_000, null],
+  ])
 })
 
 test('values and names are readable', () => {
-  expect([formatValue(0.00123, 'seconds'), formatValue(0.256, 'ratio'), formatValue(-2048, 'bytes/s'), formatValue(12_345, 'number')]).toEqual([
-    '1.23 ms', '25.6 %', '−2 KiB/s', '12.3k',
-  ])
-  expect([seriesName({ vm: 'db' }, '{{vm}} read'), seriesName({ __name__: 'up', node: 'n1' }), seriesName({})]).toEqual(['db read', 'up node=n1', 'value'])
+  expect([
+    formatValue(0.00123, 'seconds'),
+    formatValue(0.256, 'ratio'),
+    formatValue(-2048, 'bytes/s'),
+    formatValue(12_345, 'number'),
+  ]).toEqual(['1.23 ms', '25.6 %', '−2 KiB/s', '12.3k'])
+  expect([
+    seriesName({ vm: 'db' }, '{{vm}} read'),
+    seriesName({ __name__: 'up', node: 'n1' }),
+    seriesName({}),
+  ]).toEqual(['db read', 'up node=n1', 'value'])
 })

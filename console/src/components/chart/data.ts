@@ -23,7 +23,14 @@ export interface Range {
 
 const HOUR = 3_600_000
 const DAY = 24 * HOUR
-export const SPANS: Record<string, number> = { '1h': HOUR, '6h': 6 * HOUR, '24h': DAY, '7d': 7 * DAY, '30d': 30 * DAY, '1y': 365 * DAY }
+export const SPANS: Record<string, number> = {
+  '1h': HOUR,
+  '6h': 6 * HOUR,
+  '24h': DAY,
+  '7d': 7 * DAY,
+  '30d': 30 * DAY,
+  '1y': 365 * DAY,
+}
 const POINTS = 240
 
 export function readRange(search: Partial<Record<string, string>>): Range {
@@ -33,7 +40,10 @@ export function readRange(search: Partial<Record<string, string>>): Range {
 }
 
 /** The times of a range query in seconds, and a window for `rate` that holds at least two stored samples. */
-export function queryTimes(range: Range, now: number): { start: number; end: number; step: number; window: number } {
+export function queryTimes(
+  range: Range,
+  now: number,
+): { start: number; end: number; step: number; window: number } {
   const step = Math.max(1, Math.ceil(range.span / 1000 / POINTS))
   const end = Math.floor((range.to ?? now) / 1000)
   const start = end - Math.ceil(range.span / 1000 / step) * step
@@ -60,13 +70,21 @@ export function seriesName(labels: Partial<Record<string, string>>, legend?: str
 }
 
 /** One point for each step, so that missing and non-finite values become gaps. */
-export function onSteps(points: { time: string; value: string }[], times: { start: number; end: number; step: number }): Point[] {
-  const values = new Map(points.map(({ time, value }) => [Math.round(Date.parse(time) / 1000), Number(value)]))
-  return Array.from({ length: Math.floor((times.end - times.start) / times.step) + 1 }, (_, index) => {
-    const time = times.start + index * times.step
-    const value = values.get(time)
-    return [time * 1000, value !== undefined && Number.isFinite(value) ? value : null]
-  })
+export function onSteps(
+  points: { time: string; value: string }[],
+  times: { start: number; end: number; step: number },
+): Point[] {
+  const values = new Map(
+    points.map(({ time, value }) => [Math.round(Date.parse(time) / 1000), Number(value)]),
+  )
+  return Array.from(
+    { length: Math.floor((times.end - times.start) / times.step) + 1 },
+    (_, index) => {
+      const time = times.start + index * times.step
+      const value = values.get(time)
+      return [time * 1000, value !== undefined && Number.isFinite(value) ? value : null]
+    },
+  )
 }
 
 export function peak(series: Series): number {
@@ -78,10 +96,21 @@ export function valueAt(series: Series, time?: number): number | null {
   if (time === undefined) return series.points.findLast(([, value]) => value !== null)?.[1] ?? null
   const [first, last] = [series.points[0], series.points.at(-1)]
   if (!first || !last || time < first[0] || time > last[0]) return null
-  return series.points.reduce((best, point) => (Math.abs(point[0] - time) < Math.abs(best[0] - time) ? point : best))[1]
+  return series.points.reduce((best, point) =>
+    Math.abs(point[0] - time) < Math.abs(best[0] - time) ? point : best,
+  )[1]
 }
 
 /** Series colours that differ in both themes and for most colour-blind readers. */
-const COLOURS = ['#4c6ef5', '#e8590c', '#12a37f', '#c2449e', '#1098c9', '#b08800', '#8467d7', '#7d8794']
+const COLOURS = [
+  '#4c6ef5',
+  '#e8590c',
+  '#12a37f',
+  '#c2449e',
+  '#1098c9',
+  '#b08800',
+  '#8467d7',
+  '#7d8794',
+]
 export const SERIES_MAX = COLOURS.length
 export const colourOf = (index: number): string => COLOURS[index % COLOURS.length] ?? ''

@@ -28,14 +28,34 @@ export function useSeries(queries: ChartQuery[], range: Range, project?: string)
       const times = queryTimes(range, Date.now())
       const run = async ({ expr, legend }: ChartQuery) => {
         const query = substitute(expr, { __rate_interval: `${times.window}s` })
-        const parameters = new URLSearchParams({ query, start: String(times.start), end: String(times.end), step: String(times.step) })
+        const parameters = new URLSearchParams({
+          query,
+          start: String(times.start),
+          end: String(times.end),
+          step: String(times.step),
+        })
         if (project) parameters.set('project', project)
-        const result = await request<components['schemas']['MetricQueryResult']>('GET', `/v1/metrics/query?${parameters}`, { signal })
-        return { warnings: result.warnings, series: result.series.map((each) => ({ name: seriesName(each.labels, legend), points: onSteps(each.points, times) })) }
+        const result = await request<components['schemas']['MetricQueryResult']>(
+          'GET',
+          `/v1/metrics/query?${parameters}`,
+          { signal },
+        )
+        return {
+          warnings: result.warnings,
+          series: result.series.map((each) => ({
+            name: seriesName(each.labels, legend),
+            points: onSteps(each.points, times),
+          })),
+        }
       }
       const results = await Promise.all(queries.map(run))
       const warnings = [...new Set(results.flatMap((result) => result.warnings))]
-      return { from: times.start * 1000, to: times.end * 1000, series: results.flatMap((result) => result.series), warnings }
+      return {
+        from: times.start * 1000,
+        to: times.end * 1000,
+        series: results.flatMap((result) => result.series),
+        warnings,
+      }
     },
     refetchInterval: range.to === undefined && Math.max(REFRESH_MS, range.span / 2000),
     gcTime: 0,

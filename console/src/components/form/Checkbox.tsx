@@ -13,7 +13,12 @@ interface Props {
 export function Checkbox({ label, checked, onChange, multiline, className = '' }: Props) {
   return (
     <label className={`flex gap-2 ${multiline ? 'items-start' : 'items-center'} ${className}`}>
-      <input type="checkbox" className={`size-4 shrink-0 accent-accent ${multiline ? 'mt-0.5' : ''}`} checked={checked} onChange={(event) => onChange(event.target.checked)} />
+      <input
+        type="checkbox"
+        className={`size-4 shrink-0 accent-accent ${multiline ? 'mt-0.5' : ''}`}
+        checked={checked}
+        onChange={(event) => onChange(event.target.checked)}
+      />
       {label}
     </label>
   )

@@ -1,8 +1,16 @@
 // A button that opens a dialog.
 import { useState, type ReactNode } from 'react'
 
-export function DialogButton({ label, className = 'btn', disabled, children }: {
-  label: string; className?: string; disabled?: boolean; children: (close: () => void) => ReactNode
+export function DialogButton({
+  label,
+  className = 'btn',
+  disabled,
+  children,
+}: {
+  label: string
+  className?: string
+  disabled?: boolean
+  children: (close: () => void) => ReactNode
 }) {
   const [open, setOpen] = useState(false)
   return (

@@ -1,5 +1,11 @@
 // Form fields with a label, a hint and a validation error.
-import { useId, type InputHTMLAttributes, type ReactNode, type SelectHTMLAttributes, type TextareaHTMLAttributes } from 'react'
+import {
+  useId,
+  type InputHTMLAttributes,
+  type ReactNode,
+  type SelectHTMLAttributes,
+  type TextareaHTMLAttributes,
+} from 'react'
 import type { Choice } from './choices'
 
 interface Frame {
@@ -22,7 +28,11 @@ function Field({ label, hint, error, children }: Frame & { children: (ids: Ids) 
       <label htmlFor={id} className="mb-1 block font-medium">
         {label}
       </label>
-      {children({ id, 'aria-describedby': note ? `${id}-note` : undefined, 'aria-invalid': error ? true : undefined })}
+      {children({
+        id,
+        'aria-describedby': note ? `${id}-note` : undefined,
+        'aria-invalid': error ? true : undefined,
+      })}
       {note && (
         <p id={`${id}-note`} className={`mt-1 text-xs ${error ? 'text-bad' : 'text-dim'}`}>
           {note}
@@ -32,15 +42,27 @@ function Field({ label, hint, error, children }: Frame & { children: (ids: Ids) 
   )
 }
 
-export function TextField({ label, hint, error, ...input }: Frame & InputHTMLAttributes<HTMLInputElement>) {
+export function TextField({
+  label,
+  hint,
+  error,
+  ...input
+}: Frame & InputHTMLAttributes<HTMLInputElement>) {
   return (
     <Field label={label} hint={hint} error={error}>
-      {(ids) => <input className="input" autoComplete="off" spellCheck={false} {...input} {...ids} />}
+      {(ids) => (
+        <input className="input" autoComplete="off" spellCheck={false} {...input} {...ids} />
+      )}
     </Field>
   )
 }
 
-export function TextArea({ label, hint, error, ...input }: Frame & TextareaHTMLAttributes<HTMLTextAreaElement>) {
+export function TextArea({
+  label,
+  hint,
+  error,
+  ...input
+}: Frame & TextareaHTMLAttributes<HTMLTextAreaElement>) {
   return (
     <Field label={label} hint={hint} error={error}>
       {(ids) => <textarea className="input" rows={4} spellCheck={false} {...input} {...ids} />}
@@ -49,7 +71,11 @@ export function TextArea({ label, hint, error, ...input }: Frame & TextareaHTMLA
 }
 
 export function SelectField({
-  label, hint, error, options, ...input
+  label,
+  hint,
+  error,
+  options,
+  ...input
 }: Frame & { options: Choice[] } & SelectHTMLAttributes<HTMLSelectElement>) {
   return (
     <Field label={label} hint={hint} error={error}>

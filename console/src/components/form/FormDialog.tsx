@@ -18,7 +18,16 @@ interface Props {
   stays?: boolean
 }
 
-export function FormDialog({ title, submit, onSubmit, onClose, children, disabled, danger, stays }: Props) {
+export function FormDialog({
+  title,
+  submit,
+  onSubmit,
+  onClose,
+  children,
+  disabled,
+  danger,
+  stays,
+}: Props) {
   const id = useId()
   const [problem, setProblem] = useState<Problem>()
   const [busy, setBusy] = useState(false)
@@ -36,20 +45,33 @@ export function FormDialog({ title, submit, onSubmit, onClose, children, disable
   }
   return (
     <Dialog
-      title={title} onClose={onClose}
+      title={title}
+      onClose={onClose}
       footer={
         <>
-          <button type="button" className="btn" data-autofocus={danger ? '' : undefined} onClick={onClose}>
+          <button
+            type="button"
+            className="btn"
+            data-autofocus={danger ? '' : undefined}
+            onClick={onClose}
+          >
             Cancel
           </button>
-          <button type="submit" form={id} className={`btn ${danger ? 'btn-danger' : 'btn-primary'}`} disabled={busy || disabled}>
+          <button
+            type="submit"
+            form={id}
+            className={`btn ${danger ? 'btn-danger' : 'btn-primary'}`}
+            disabled={busy || disabled}
+          >
             {submit}
           </button>
         </>
       }
     >
       <form
-        id={id} className="space-y-4" noValidate
+        id={id}
+        className="space-y-4"
+        noValidate
         onSubmit={(event) => {
           event.preventDefault()
           void send()
@@ -64,5 +86,8 @@ export function FormDialog({ title, submit, onSubmit, onClose, children, disable
 
 /** The message of a problem when it is about one of these fields. */
 export function errorAt(problem: Problem | undefined, ...fields: string[]): string | undefined {
-  return problem?.field && fields.some((field) => problem.field === field || problem.field?.startsWith(`${field}.`)) ? problem.message : undefined
+  return problem?.field &&
+    fields.some((field) => problem.field === field || problem.field?.startsWith(`${field}.`))
+    ? problem.message
+    : undefined
 }

@@ -9,7 +9,10 @@ export interface Choice<Value extends string = string> {
 
 /** The options of a select field, with an entry for the empty value if `none` names one. */
 export function choices(names: string[], none?: string): Choice[] {
-  return [...(none === undefined ? [] : [{ value: '', label: none }]), ...names.map((name) => ({ value: name, label: name }))]
+  return [
+    ...(none === undefined ? [] : [{ value: '', label: none }]),
+    ...names.map((name) => ({ value: name, label: name })),
+  ]
 }
 
 /** The sorted names of the objects of a kind. */

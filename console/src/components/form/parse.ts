@@ -53,7 +53,8 @@ export function wholeNumberField(field: string, text: string): number | undefine
 export function readPairs(field: string, text: string): [string, string][] {
   return splitList(text.replace(/\s*=\s*/g, '=')).map((item) => {
     const [key, value, ...rest] = item.split('=')
-    if (!key || value === undefined || rest.length > 0) throw validationError(field, `"${item}" needs one equals sign between two names`)
+    if (!key || value === undefined || rest.length > 0)
+      throw validationError(field, `"${item}" needs one equals sign between two names`)
     return [key, value]
   })
 }

@@ -2,7 +2,12 @@
 import { Checkbox } from './Checkbox'
 
 export function NoLabels(props: { checked: boolean; onChange: (checked: boolean) => void }) {
-  return <Checkbox label="Without labels, so that the original's load balancers and policies do not select it" {...props} />
+  return (
+    <Checkbox
+      label="Without labels, so that the original's load balancers and policies do not select it"
+      {...props}
+    />
+  )
 }
 
 export function SkipDamaged(props: { checked: boolean; onChange: (checked: boolean) => void }) {

@@ -17,10 +17,17 @@ export function FileField({ hint, onFile }: Props) {
         File
       </label>
       <input
-        id={id} type="file" data-autofocus="" className="block w-full" multiple aria-describedby={`${id}-note`}
+        id={id}
+        type="file"
+        data-autofocus=""
+        className="block w-full"
+        multiple
+        aria-describedby={`${id}-note`}
         onChange={(event) => onFile(asOneFile(Array.from(event.target.files ?? [])))}
       />
-      <p id={`${id}-note`} className="mt-1 text-xs text-dim">{hint}</p>
+      <p id={`${id}-note`} className="mt-1 text-xs text-dim">
+        {hint}
+      </p>
     </div>
   )
 }
@@ -30,8 +37,12 @@ export function UploadProgress({ sending, total }: { sending: UploadState; total
   return (
     <div className="space-y-1">
       <div
-        className="h-1.5 w-full overflow-hidden rounded-full bg-line" role="progressbar" aria-label="Sent"
-        aria-valuenow={share} aria-valuemin={0} aria-valuemax={100}
+        className="h-1.5 w-full overflow-hidden rounded-full bg-line"
+        role="progressbar"
+        aria-label="Sent"
+        aria-valuenow={share}
+        aria-valuemin={0}
+        aria-valuemax={100}
       >
         <div className="h-full bg-accent" style={{ width: `${share}%` }} />
       </div>

@@ -18,20 +18,36 @@ function header(name: string, size: number, type: string): Uint8Array<ArrayBuffe
   put(' '.repeat(8), 148)
   put(type, 156)
   put('ustar  ', 257)
-  put(`${block.reduce((sum, byte) => sum + byte, 0).toString(8).padStart(6, '0')}\0`, 148)
+  put(
+    `${block
+      .reduce((sum, byte) => sum + byte, 0)
+      .toString(8)
+      .padStart(6, '0')}\0`,
+    148,
+  )
   return block
 }
 
 function entry(name: string, type: string, content: Blob): BlobPart[] {
-  return [header(name, content.size, type), content, new Uint8Array((BLOCK - (content.size % BLOCK)) % BLOCK)]
+  return [
+    header(name, content.size, type),
+    content,
+    new Uint8Array((BLOCK - (content.size % BLOCK)) % BLOCK),
+  ]
 }
 
 /** The only file, or an archive of all files that is named after the descriptor. */
 export function asOneFile(files: File[]): File | undefined {
   const bySize = [...files].sort((a, b) => a.size - b.size || a.name.localeCompare(b.name))
-  const main = bySize.find((file) => /\.ovf$/i.test(file.name)) ?? bySize.find((file) => /\.vmdk$/i.test(file.name)) ?? bySize[0]
+  const main =
+    bySize.find((file) => /\.ovf$/i.test(file.name)) ??
+    bySize.find((file) => /\.vmdk$/i.test(file.name)) ??
+    bySize[0]
   if (!main || files.length === 1) return main
-  const parts = bySize.flatMap((file) => [...entry('././@LongLink', 'L', new Blob([`${file.name}\0`])), ...entry(file.name, '0', file)])
+  const parts = bySize.flatMap((file) => [
+    ...entry('././@LongLink', 'L', new Blob([`${file.name}\0`])),
+    ...entry(file.name, '0', file),
+  ])
   const lastModified = Math.max(...files.map((file) => file.lastModified))
   return new File([...parts, new Uint8Array(2 * BLOCK)], main.name, { lastModified })
 }

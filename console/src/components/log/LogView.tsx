@@ -35,23 +35,44 @@ export function LogView({ object, name, source, command, children }: Props) {
       <div className="mb-2 flex flex-wrap items-center gap-2">
         {children}
         <input
-          type="search" className="input w-56" placeholder="Search" aria-label="Search the log" data-filter="" value={q}
+          type="search"
+          className="input w-56"
+          placeholder="Search"
+          aria-label="Search the log"
+          data-filter=""
+          value={q}
           onChange={(event) => set({ q: event.target.value })}
         />
         <Checkbox label="Follow" checked={follow} onChange={setFollow} />
-        <a className="btn ml-auto" href={logPath(object, source, WHOLE, false)} download={`${file}.log`}>
+        <a
+          className="btn ml-auto"
+          href={logPath(object, source, WHOLE, false)}
+          download={`${file}.log`}
+        >
           <Download size={14} aria-hidden="true" /> Download
         </a>
       </div>
       {problem && <ProblemBox error={problem} />}
       {!problem && loading && lines.length === 0 && <Skeleton />}
-      {!problem && !loading && lines.length === 0 && !q && <Empty text="The log is empty." command={<CommandLine text={command} />} />}
+      {!problem && !loading && lines.length === 0 && !q && (
+        <Empty text="The log is empty." command={<CommandLine text={command} />} />
+      )}
       {(lines.length > 0 || q) && <Lines lines={lines} follow={follow} search={q} name={name} />}
     </>
   )
 }
 
-function Lines({ lines, follow, search, name }: { lines: string[]; follow: boolean; search: string; name: string }) {
+function Lines({
+  lines,
+  follow,
+  search,
+  name,
+}: {
+  lines: string[]
+  follow: boolean
+  search: string
+  name: string
+}) {
   const box = useRef<HTMLPreElement>(null)
   const atEnd = useRef(true)
   useEffect(() => {
@@ -60,11 +81,16 @@ function Lines({ lines, follow, search, name }: { lines: string[]; follow: boole
   }, [lines, follow])
   const onScroll = () => {
     const element = box.current
-    if (element) atEnd.current = element.scrollHeight - element.scrollTop - element.clientHeight < 40
+    if (element)
+      atEnd.current = element.scrollHeight - element.scrollTop - element.clientHeight < 40
   }
   return (
     <pre
-      ref={box} onScroll={onScroll} role="log" aria-label={`Log of ${name}`} aria-live="off"
+      ref={box}
+      onScroll={onScroll}
+      role="log"
+      aria-label={`Log of ${name}`}
+      aria-live="off"
       // A scrolling region must be reachable by keyboard.
       // eslint-disable-next-line jsx-a11y/no-noninteractive-tabindex
       tabIndex={0}

@@ -2,7 +2,9 @@ import { expect, test } from 'vitest'
 import { appendLog, NO_LOG, plain, shownLines } from './logText'
 
 test('a log loses its terminal codes and keeps its text', () => {
-  expect(plain('\x1b[32m[  OK  ]\x1b[0m Started \x1b[1mssh\x1b[0m.\r')).toBe('[  OK  ] Started ssh.')
+  expect(plain('\x1b[32m[  OK  ]\x1b[0m Started \x1b[1mssh\x1b[0m.\r')).toBe(
+    '[  OK  ] Started ssh.',
+  )
   expect(plain('\x1b]0;title\x07prompt')).toBe('prompt')
 })
 

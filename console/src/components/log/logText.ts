@@ -1,7 +1,8 @@
 // Turns a log's bytes into lines to read: drops terminal control sequences, keeps the newest.
 
 // ECMA-48 control sequences, operating system commands, and single escapes.
-const CONTROLS = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\-_=>78()][0-9A-Za-z]?|[\x00-\x08\x0b\x0c\x0e-\x1a\x7f]/g
+const CONTROLS =
+  /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\-_=>78()][0-9A-Za-z]?|[\x00-\x08\x0b\x0c\x0e-\x1a\x7f]/g
 
 const LINES_KEPT = 10_000
 

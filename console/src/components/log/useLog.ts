@@ -24,7 +24,10 @@ export function useLog(object: string, source: string | undefined, follow: boole
       let log = NO_LOG
       try {
         const path = logPath(object, source, TAIL_BYTES, follow)
-        const response = await send('GET', path, { signal: abort.signal, headers: { accept: 'text/plain' } })
+        const response = await send('GET', path, {
+          signal: abort.signal,
+          headers: { accept: 'text/plain' },
+        })
         for await (const text of textOf(response)) {
           log = appendLog(log, text)
           setState({ log, loading: false })

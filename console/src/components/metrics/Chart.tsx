@@ -21,10 +21,16 @@ export default function Chart({ graph, history }: { graph: Graph; history: Metri
   useEffect(() => {
     const container = box.current
     if (!container) return
-    const data = () => columns(latest.current.history, latest.current.graph.lines.map((line) => line.quantity))
+    const data = () =>
+      columns(
+        latest.current.history,
+        latest.current.graph.lines.map((line) => line.quantity),
+      )
     const made = new uPlot(options(latest, container.clientWidth), data(), container)
     plot.current = made
-    const observer = new ResizeObserver(() => made.setSize({ width: container.clientWidth, height: HEIGHT }))
+    const observer = new ResizeObserver(() =>
+      made.setSize({ width: container.clientWidth, height: HEIGHT }),
+    )
     observer.observe(container)
     return () => {
       observer.disconnect()
@@ -36,7 +42,12 @@ export default function Chart({ graph, history }: { graph: Graph; history: Metri
 
   useEffect(() => {
     latest.current = { graph, history }
-    plot.current?.setData(columns(history, graph.lines.map((line) => line.quantity)))
+    plot.current?.setData(
+      columns(
+        history,
+        graph.lines.map((line) => line.quantity),
+      ),
+    )
   }, [graph, history])
 
   return <div ref={box} className="h-full overflow-hidden" aria-hidden="true" />
@@ -47,7 +58,10 @@ function options(latest: { current: { graph: Graph } }, width: number): uPlot.Op
   const colour = (name: string) => style.getPropertyValue(`--${name}`).trim()
   const { graph } = latest.current
   const axis: uPlot.Axis = {
-    stroke: colour('dim'), font: '11px sans-serif', grid: { stroke: colour('line'), width: 1 }, ticks: { show: false },
+    stroke: colour('dim'),
+    font: '11px sans-serif',
+    grid: { stroke: colour('line'), width: 1 },
+    ticks: { show: false },
   }
   return {
     width,
@@ -59,13 +73,28 @@ function options(latest: { current: { graph: Graph } }, width: number): uPlot.Op
       y: { range: (_, __, most) => [0, Math.max(most || 0, latest.current.graph.top)] },
     },
     axes: [
-      { ...axis, values: (_, times) => times.map((time) => clock(new Date(time * 1000))), size: 24, space: 60 },
-      { ...axis, ...(graph.title !== 'CPU' && { incrs: BINARY }), values: (_, values) => values.map((value) => latest.current.graph.format(value)), size: 74, space: 36 },
+      {
+        ...axis,
+        values: (_, times) => times.map((time) => clock(new Date(time * 1000))),
+        size: 24,
+        space: 60,
+      },
+      {
+        ...axis,
+        ...(graph.title !== 'CPU' && { incrs: BINARY }),
+        values: (_, values) => values.map((value) => latest.current.graph.format(value)),
+        size: 74,
+        space: 36,
+      },
     ],
     series: [
       {},
       ...graph.lines.map((line) => ({
-        label: line.name, stroke: colour(line.tone), width: 1.5, points: { show: false }, spanGaps: false,
+        label: line.name,
+        stroke: colour(line.tone),
+        width: 1.5,
+        points: { show: false },
+        spanGaps: false,
         ...(graph.lines.length === 1 && { fill: colour('accent-soft') }),
       })),
     ],

@@ -24,8 +24,21 @@ function Sparkline({ shares }: { shares: readonly (number | null)[] }) {
   const most = Math.max(0, ...shares.map((item) => item ?? 0))
   const label = `CPU in the last 15 minutes: at most ${Math.round(most * 100)} %`
   return (
-    <svg width={WIDTH} height={HEIGHT} viewBox={`0 0 ${WIDTH} ${HEIGHT}`} role="img" aria-label={label} className="shrink-0 text-accent">
-      <path d={pathOf(shares, Math.max(LEAST, most))} fill="none" stroke="currentColor" strokeWidth="1.25" strokeLinejoin="round" />
+    <svg
+      width={WIDTH}
+      height={HEIGHT}
+      viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
+      role="img"
+      aria-label={label}
+      className="shrink-0 text-accent"
+    >
+      <path
+        d={pathOf(shares, Math.max(LEAST, most))}
+        fill="none"
+        stroke="currentColor"
+        strokeWidth="1.25"
+        strokeLinejoin="round"
+      />
     </svg>
   )
 }

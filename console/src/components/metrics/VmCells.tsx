@@ -12,6 +12,7 @@ export function VmCpu({ vm }: { vm: Vm }) {
 export function VmMemory({ vm }: { vm: Vm }) {
   const summary = useVmMetrics(projectOf(vm), vm.meta.name)
   const used = summary?.now?.memory
-  if (!summary || used === undefined || used === null) return <span className="text-dim">{bytes(vm.spec.memory)}</span>
+  if (!summary || used === undefined || used === null)
+    return <span className="text-dim">{bytes(vm.spec.memory)}</span>
   return usedOf(used, summary.memory_max)
 }

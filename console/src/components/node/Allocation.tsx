@@ -7,7 +7,15 @@ export function AllocationMeters({ nodes }: { nodes: Node[] }) {
   return (['cpu', 'memory'] as const).map((resource) => {
     const amounts = allocationOf(nodes, resource)
     const label = resource === 'cpu' ? 'CPUs' : 'Memory'
-    return <Meter key={resource} label={label} used={amounts.allocated} total={amounts.allocatable} text={allocationText(amounts, resource)} />
+    return (
+      <Meter
+        key={resource}
+        label={label}
+        used={amounts.allocated}
+        total={amounts.allocatable}
+        text={allocationText(amounts, resource)}
+      />
+    )
   })
 }
 
@@ -16,8 +24,12 @@ export function AllocationCell({ node, resource }: { node: Node; resource: Resou
   const format = FORMATS[resource]
   return (
     <span title={allocationText(amounts, resource)}>
-      <span className="block leading-4.5">{format(amounts.allocated)} of {format(amounts.allocatable)}</span>
-      <span className="block text-xs leading-3.5 text-dim">{format(amounts.physical)} physical</span>
+      <span className="block leading-4.5">
+        {format(amounts.allocated)} of {format(amounts.allocatable)}
+      </span>
+      <span className="block text-xs leading-3.5 text-dim">
+        {format(amounts.physical)} physical
+      </span>
     </span>
   )
 }

@@ -14,7 +14,9 @@ export function capacityOf(node: Node): Capacity {
   if (!report) return { cpu: (remote?.host.cpus ?? 0) * 1000, memory: remote?.host.memory ?? 0 }
   return {
     cpu: Math.floor(report.cpus * 1000 * node.spec.cpu_overcommit),
-    memory: Math.floor(Math.max(0, report.memory - node.spec.memory_reserved) * node.spec.memory_overcommit),
+    memory: Math.floor(
+      Math.max(0, report.memory - node.spec.memory_reserved) * node.spec.memory_overcommit,
+    ),
   }
 }
 
@@ -42,7 +44,10 @@ export function allocationOf(nodes: readonly Node[], resource: Resource): Alloca
 export const FORMATS: Record<Resource, (amount: number) => string> = { cpu: cpus, memory: bytes }
 
 /** `14 allocated / 64 allocatable / 16 physical` */
-export function allocationText({ allocated, allocatable, physical }: Allocation, resource: Resource): string {
+export function allocationText(
+  { allocated, allocatable, physical }: Allocation,
+  resource: Resource,
+): string {
   const format = FORMATS[resource]
   return `${format(allocated)} allocated / ${format(allocatable)} allocatable / ${format(physical)} physical`
 }
@@ -51,16 +56,30 @@ export function allocationText({ allocated, allocatable, physical }: Allocation,
 export function capacityShortfall(node: Node, cpu: number, memory: number): string | undefined {
   if (node.status.state !== 'ready') return `is ${node.status.state}`
   const all = capacityOf(node)
-  const free = { cpu: Math.max(0, all.cpu - node.status.allocated.cpu), memory: Math.max(0, all.memory - node.status.allocated.memory) }
+  const free = {
+    cpu: Math.max(0, all.cpu - node.status.allocated.cpu),
+    memory: Math.max(0, all.memory - node.status.allocated.memory),
+  }
   if (memory > free.memory) return `${bytes(free.memory)} of memory free`
   if (cpu > free.cpu) return `${cpus(free.cpu)} CPUs free`
   return undefined
 }
 
-const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation', pv: 'Xen PV' }
+const ACCELERATOR_LABELS: Record<string, string> = {
+  kvm: 'KVM',
+  tcg: 'TCG',
+  sim: 'simulation',
+  pv: 'Xen PV',
+}
 
 export function acceleratorOf(node: Node): string {
   if (node.status.remote) return node.status.remote.driver
   const drivers = node.status.report?.hypervisors ?? []
-  return drivers.map((driver) => ACCELERATOR_LABELS[driver.accelerator] ?? (driver.accelerator === 'native' ? driver.driver : driver.accelerator)).join(', ')
+  return drivers
+    .map(
+      (driver) =>
+        ACCELERATOR_LABELS[driver.accelerator] ??
+        (driver.accelerator === 'native' ? driver.driver : driver.accelerator),
+    )
+    .join(', ')
 }

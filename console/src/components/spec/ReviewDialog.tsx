@@ -12,8 +12,16 @@ interface Props {
   onClose: () => void
 }
 
-const STYLES: Record<DiffLine['mark'], string> = { ' ': 'text-dim', '-': 'bg-bad-soft text-bad', '+': 'bg-ok-soft text-ok' }
-const SCREEN_READER_PREFIX: Record<DiffLine['mark'], string> = { ' ': '', '-': 'removed: ', '+': 'added: ' }
+const STYLES: Record<DiffLine['mark'], string> = {
+  ' ': 'text-dim',
+  '-': 'bg-bad-soft text-bad',
+  '+': 'bg-ok-soft text-ok',
+}
+const SCREEN_READER_PREFIX: Record<DiffLine['mark'], string> = {
+  ' ': '',
+  '-': 'removed: ',
+  '+': 'added: ',
+}
 
 export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
   const [busy, setBusy] = useState(false)
@@ -25,13 +33,21 @@ export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
   }
   return (
     <Dialog
-      title={`Save these changes to ${name}?`} wide onClose={onClose}
+      title={`Save these changes to ${name}?`}
+      wide
+      onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" onClick={onClose}>
             Keep editing
           </button>
-          <button type="button" className="btn btn-primary" data-autofocus="" disabled={busy} onClick={save}>
+          <button
+            type="button"
+            className="btn btn-primary"
+            data-autofocus=""
+            disabled={busy}
+            onClick={save}
+          >
             Save
           </button>
         </>
@@ -40,9 +56,15 @@ export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
       <p className="mb-2 text-dim">
         {count(sum('+'), 'line')} added, {count(sum('-'), 'line')} removed
       </p>
-      <ol className="overflow-x-auto rounded-md border border-line font-mono text-[13px] leading-5" aria-label="Diff">
+      <ol
+        className="overflow-x-auto rounded-md border border-line font-mono text-[13px] leading-5"
+        aria-label="Diff"
+      >
         {shownLines(lines).map((line, index) => (
-          <li key={index} className={`min-w-max px-2 whitespace-pre ${line ? STYLES[line.mark] : 'text-dim'}`}>
+          <li
+            key={index}
+            className={`min-w-max px-2 whitespace-pre ${line ? STYLES[line.mark] : 'text-dim'}`}
+          >
             {line ? (
               <>
                 <span aria-hidden="true">{line.mark} </span>

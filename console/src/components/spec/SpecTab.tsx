@@ -47,7 +47,9 @@ export function SpecTab<K extends KindName>({ kind, object, command, save: send 
     } catch (error) {
       setProblem(asProblem(error))
       if (asProblem(error).code === 'precondition_failed')
-        await queryClient.invalidateQueries({ queryKey: keys.object(kind, object.meta.project ?? '', name) })
+        await queryClient.invalidateQueries({
+          queryKey: keys.object(kind, object.meta.project ?? '', name),
+        })
     }
     setReviewing(false)
   }
@@ -58,27 +60,57 @@ export function SpecTab<K extends KindName>({ kind, object, command, save: send 
   return (
     <div className="flex min-h-0 flex-1 flex-col gap-3">
       {stale ? (
-        <Stale unreadable={unreadable !== undefined} onRebase={again(rebase)} onDrop={again(drop)} />
+        <Stale
+          unreadable={unreadable !== undefined}
+          onRebase={again(rebase)}
+          onDrop={again(drop)}
+        />
       ) : (
         problem && <ProblemBox error={problem} compact />
       )}
       <div className="flex flex-wrap items-center gap-2">
-        <p id="spec-hint" className={`min-w-0 flex-1 basis-60 ${unreadable ? 'text-bad' : 'text-dim'}`} role="status">
-          {unreadable ?? (edit ? 'Unsaved changes' : 'Labels, annotations and spec. Omitted fields are removed or reset')}
+        <p
+          id="spec-hint"
+          className={`min-w-0 flex-1 basis-60 ${unreadable ? 'text-bad' : 'text-dim'}`}
+          role="status"
+        >
+          {unreadable ??
+            (edit
+              ? 'Unsaved changes'
+              : 'Labels, annotations and spec. Omitted fields are removed or reset')}
         </p>
         <button type="button" className="btn" disabled={!edit} onClick={again(drop)}>
           Discard
         </button>
-        <button type="button" className="btn btn-primary" disabled={!change || stale} onClick={() => setReviewing(true)}>
+        <button
+          type="button"
+          className="btn btn-primary"
+          disabled={!change || stale}
+          onClick={() => setReviewing(true)}
+        >
           Review and save
         </button>
       </div>
       <textarea
-        className="input min-h-96 flex-1 resize-none leading-5" aria-label={`Spec of ${name}`} aria-describedby="spec-hint"
-        aria-invalid={unreadable !== undefined || undefined} spellCheck={false} autoComplete="off" value={text} onChange={(event) => type(event.target.value)}
+        className="input min-h-96 flex-1 resize-none leading-5"
+        aria-label={`Spec of ${name}`}
+        aria-describedby="spec-hint"
+        aria-invalid={unreadable !== undefined || undefined}
+        spellCheck={false}
+        autoComplete="off"
+        value={text}
+        onChange={(event) => type(event.target.value)}
       />
       <CommandLine text={command} />
-      {reviewing && edit && <ReviewDialog name={name} before={toText(editable(edit.base))} after={edit.text} onSave={save} onClose={() => setReviewing(false)} />}
+      {reviewing && edit && (
+        <ReviewDialog
+          name={name}
+          before={toText(editable(edit.base))}
+          after={edit.text}
+          onSave={save}
+          onClose={() => setReviewing(false)}
+        />
+      )}
     </div>
   )
 }
@@ -93,17 +125,33 @@ function useEdit<T extends AnyObject>(object: T) {
     const read = edit && readText(edit.text)
     if (!edit || !read?.ok) return
     const localChanges = difference(editable(edit.base), read.value)
-    setEdit(localChanges === undefined ? undefined : { base: object, text: toText(patched(editable(object), localChanges)) })
+    setEdit(
+      localChanges === undefined
+        ? undefined
+        : { base: object, text: toText(patched(editable(object), localChanges)) },
+    )
   }
   const drop = () => setEdit(undefined)
   return { edit, type, drop, rebase, saved: drop }
 }
 
-function Stale({ unreadable, onRebase, onDrop }: { unreadable: boolean; onRebase: () => void; onDrop: () => void }) {
+function Stale({
+  unreadable,
+  onRebase,
+  onDrop,
+}: {
+  unreadable: boolean
+  onRebase: () => void
+  onDrop: () => void
+}) {
   return (
-    <div role="alert" className="flex flex-wrap items-center gap-2 rounded-md bg-warn-soft px-3 py-2">
+    <div
+      role="alert"
+      className="flex flex-wrap items-center gap-2 rounded-md bg-warn-soft px-3 py-2"
+    >
       <p className="min-w-0 flex-1 basis-60">
-        <span className="font-medium">This object changed while you were editing.</span> Saving now would overwrite that change.
+        <span className="font-medium">This object changed while you were editing.</span> Saving now
+        would overwrite that change.
       </p>
       <button type="button" className="btn" onClick={onDrop}>
         Discard my edits

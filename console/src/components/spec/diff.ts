@@ -12,7 +12,9 @@ export function diffLines(before: string, after: string): DiffLine[] {
   const table = new Uint32Array((a.length + 1) * width)
   const at = (i: number, j: number) => table[i * width + j] ?? 0
   for (let i = a.length - 1; i >= 0; i--)
-    for (let j = b.length - 1; j >= 0; j--) table[i * width + j] = a[i] === b[j] ? at(i + 1, j + 1) + 1 : Math.max(at(i + 1, j), at(i, j + 1))
+    for (let j = b.length - 1; j >= 0; j--)
+      table[i * width + j] =
+        a[i] === b[j] ? at(i + 1, j + 1) + 1 : Math.max(at(i + 1, j), at(i, j + 1))
 
   const lines: DiffLine[] = []
   let [i, j] = [0, 0]
@@ -37,8 +39,14 @@ const CONTEXT_LINES = 3
 
 /** Changed lines with a few around them; `undefined` stands for lines that were left out. */
 export function shownLines(lines: readonly DiffLine[]): (DiffLine | undefined)[] {
-  const near = lines.map((_, index) => lines.slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1).some((line) => line.mark !== ' '))
-  return lines.flatMap((line, index) => (near[index] ? [line] : index === 0 || near[index - 1] ? [undefined] : []))
+  const near = lines.map((_, index) =>
+    lines
+      .slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1)
+      .some((line) => line.mark !== ' '),
+  )
+  return lines.flatMap((line, index) =>
+    near[index] ? [line] : index === 0 || near[index - 1] ? [undefined] : [],
+  )
 }
 
 function linesOf(text: string): string[] {

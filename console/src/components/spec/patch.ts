@@ -32,7 +32,8 @@ export function patched(value: Json, patch: Json): Json {
 }
 
 export function same(a: Json, b: Json): boolean {
-  if (Array.isArray(a) && Array.isArray(b)) return a.length === b.length && a.every((item, index) => same(item, b[index] ?? null))
+  if (Array.isArray(a) && Array.isArray(b))
+    return a.length === b.length && a.every((item, index) => same(item, b[index] ?? null))
   if (isRecord(a) && isRecord(b)) return difference(a, b) === undefined
   return a === b
 }

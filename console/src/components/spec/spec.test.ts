@@ -4,23 +4,46 @@ import { difference, patched, type Json } from './patch'
 import { readText, toText } from './text'
 
 test('applying a computed patch gives the new value', () => {
-  const old: Json = { spec: { cpus: 2, nics: [{ ports: [] }], image: 'debian' }, meta: { labels: { a: '1', b: '2' } } }
-  const now: Json = { spec: { cpus: 4, nics: [{ ports: [{ host: 1, guest: 2 }] }] }, meta: { labels: { b: '2', c: '' } } }
+  const old: Json = {
+    spec: { cpus: 2, nics: [{ ports: [] }], image: 'debian' },
+    meta: { labels: { a: '1', b: '2' } },
+  }
+  const now: Json = {
+    spec: { cpus: 4, nics: [{ ports: [{ host: 1, guest: 2 }] }] },
+    meta: { labels: { b: '2', c: '' } },
+  }
   const patch = difference(old, now)
-  expect(patch).toEqual({ spec: { cpus: 4, nics: [{ ports: [{ host: 1, guest: 2 }] }], image: null }, meta: { labels: { a: null, c: '' } } })
+  expect(patch).toEqual({
+    spec: { cpus: 4, nics: [{ ports: [{ host: 1, guest: 2 }] }], image: null },
+    meta: { labels: { a: null, c: '' } },
+  })
   expect(patched(old, patch ?? null)).toEqual(now)
   expect(difference(old, structuredClone(old))).toBeUndefined()
 })
 
 test('text is read as it was written', () => {
-  const value: Json = { meta: { labels: { when: '2026-01-01', on: 'yes', port: '22' }, annotations: {} }, spec: { cpus: 2, memory: 2 ** 31, note: 'a: b\n#c' } }
+  const value: Json = {
+    meta: { labels: { when: '2026-01-01', on: 'yes', port: '22' }, annotations: {} },
+    spec: { cpus: 2, memory: 2 ** 31, note: 'a: b\n#c' },
+  }
   expect(readText(toText(value))).toEqual({ ok: true, value })
 })
 
 test('an invalid document is reported, with its line number if known', () => {
-  for (const [text, words] of [['', 'meta and spec'], ['a: 1', '“a”'], ['meta: {}', 'spec is missing'], ['meta: {}\nspec: {}\nx: 1', '“x”']] as const)
-    expect(readText(text), text).toMatchObject({ ok: false, message: expect.stringContaining(words) as string })
-  expect(readText('meta: {}\nspec:\n  cpus: [1')).toMatchObject({ ok: false, message: expect.stringMatching(/^Line \d+: /) as string })
+  for (const [text, words] of [
+    ['', 'meta and spec'],
+    ['a: 1', '“a”'],
+    ['meta: {}', 'spec is missing'],
+    ['meta: {}\nspec: {}\nx: 1', '“x”'],
+  ] as const)
+    expect(readText(text), text).toMatchObject({
+      ok: false,
+      message: expect.stringContaining(words) as string,
+    })
+  expect(readText('meta: {}\nspec:\n  cpus: [1')).toMatchObject({
+    ok: false,
+    message: expect.stringMatching(/^Line \d+: /) as string,
+  })
 })
 
 test('changed lines are marked, with a few around them', () => {
@@ -36,7 +59,8 @@ const list = (item: string, length: number) => `[${Array<string>(length).fill(it
 
 test('a document nested more than 64 levels is rejected', () => {
   // The document and its spec are the first two levels.
-  const nested = (levels: number) => withSpec(`{a: ${'['.repeat(levels - 2)}${']'.repeat(levels - 2)}}`)
+  const nested = (levels: number) =>
+    withSpec(`{a: ${'['.repeat(levels - 2)}${']'.repeat(levels - 2)}}`)
   const rejected = { ok: false, message: 'The document is nested more than 64 levels deep' }
   expect(nested(64).ok).toBe(true)
   expect(nested(65)).toEqual(rejected)
@@ -45,8 +69,12 @@ test('a document nested more than 64 levels is rejected', () => {
 })
 
 test('a document with more than 100,000 values after alias expansion is rejected', () => {
-  const repeated = (item: string, times: number) => withSpec(`{a: &a ${list('x', 1000)}, b: ${list(item, times)}}`)
-  const rejected = { ok: false, message: 'The document has more than 100,000 values after alias expansion' }
+  const repeated = (item: string, times: number) =>
+    withSpec(`{a: &a ${list('x', 1000)}, b: ${list(item, times)}}`)
+  const rejected = {
+    ok: false,
+    message: 'The document has more than 100,000 values after alias expansion',
+  }
   expect(repeated('*a', 98).ok).toBe(true)
   expect(repeated('*a', 99)).toEqual(rejected)
   expect(repeated('{*a : 1}', 1000)).toEqual(rejected)

@@ -48,10 +48,13 @@ export type Read = { ok: true; value: Json } | { ok: false; message: string }
 export function readText(text: string): Read {
   try {
     const value = parse(text)
-    if (!isRecord(value)) return { ok: false, message: 'The document must be a map with the keys meta and spec' }
+    if (!isRecord(value))
+      return { ok: false, message: 'The document must be a map with the keys meta and spec' }
     const unknownKey = Object.keys(value).find((key) => key !== 'meta' && key !== 'spec')
-    if (unknownKey !== undefined) return { ok: false, message: `Unknown key “${unknownKey}”; only meta and spec are allowed` }
-    for (const part of ['meta', 'spec']) if (!isRecord(value[part])) return { ok: false, message: `${part} is missing, or not a map` }
+    if (unknownKey !== undefined)
+      return { ok: false, message: `Unknown key “${unknownKey}”; only meta and spec are allowed` }
+    for (const part of ['meta', 'spec'])
+      if (!isRecord(value[part])) return { ok: false, message: `${part} is missing, or not a map` }
     return { ok: true, value: value as Json }
   } catch (error) {
     if (!(error instanceof YAMLException)) throw error

@@ -64,7 +64,10 @@ function UnreadableObjects({ objects }: { objects: Unreadable[] }) {
   return (
     <details className="mb-3 rounded border border-line px-3 py-2" role="alert">
       <summary>
-        <StateMark state="warning" word={`${count(objects.length, 'object')} cannot be read by this version`} />
+        <StateMark
+          state="warning"
+          word={`${count(objects.length, 'object')} cannot be read by this version`}
+        />
       </summary>
       <ul className="mt-1 text-dim">
         {objects.map(({ name, reason }) => (
@@ -81,12 +84,27 @@ const NO_TEXTS = () => []
 const ALL_ROWS = () => true
 
 function List<T extends AnyObject>({
-  title, id, items: newest, columns, texts = NO_TEXTS, signature, where, sort = 'name', toolbar, bulk, selectable = ALL_ROWS, href, keys,
+  title,
+  id,
+  items: newest,
+  columns,
+  texts = NO_TEXTS,
+  signature,
+  where,
+  sort = 'name',
+  toolbar,
+  bulk,
+  selectable = ALL_ROWS,
+  href,
+  keys,
 }: ListPageProps<T> & { items: T[] }) {
   // Defer live updates so that scrolling and typing stay responsive.
   const items = useDeferredValue(newest)
   const state = useListState()
-  const [hidden, setHidden] = useStored(`columns.${id}`, columns.filter((c) => c.choice === 'hidden').map((c) => c.id))
+  const [hidden, setHidden] = useStored(
+    `columns.${id}`,
+    columns.filter((c) => c.choice === 'hidden').map((c) => c.id),
+  )
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set())
   const [current, setCurrent] = useState(-1)
   const [hovered, setHovered] = useState(false)
@@ -94,7 +112,11 @@ function List<T extends AnyObject>({
   const stateKey = JSON.stringify(state)
 
   const sortedRows = useMemo(() => {
-    const pass = items.filter((row) => matches(row, state.q, state.labels, state.q ? texts(row) : []) && (where?.(row, state) ?? true))
+    const pass = items.filter(
+      (row) =>
+        matches(row, state.q, state.labels, state.q ? texts(row) : []) &&
+        (where?.(row, state) ?? true),
+    )
     return sortRows(pass, columns, order)
     // `stateKey` represents `state`, which is a new object on every render.
     // eslint-disable-next-line react-hooks/exhaustive-deps
@@ -103,16 +125,30 @@ function List<T extends AnyObject>({
   const narrow = useNarrow()
   const drawn = useMemo(() => {
     const visible = (column: Column<T>) => !hidden.includes(column.id) && (column.narrow || !narrow)
-    return columns.filter(visible).map((column) => (narrow && column.narrowWidth ? { ...column, width: column.narrowWidth } : column))
+    return columns
+      .filter(visible)
+      .map((column) =>
+        narrow && column.narrowWidth ? { ...column, width: column.narrowWidth } : column,
+      )
   }, [columns, hidden, narrow])
   const labels = useMemo(() => labelsInUse(items), [items])
   const chosen = items.filter((row) => selected.has(row.meta.uid))
   const matching = bulk && sortedRows.length < items.length ? sortedRows.filter(selectable) : []
   const more = matching.some((row) => !selected.has(row.meta.uid))
-  const selectMatching = <SelectMatching count={matching.length} onSelect={() => setSelected(new Set(matching.map((row) => row.meta.uid)))} />
+  const selectMatching = (
+    <SelectMatching
+      count={matching.length}
+      onSelect={() => setSelected(new Set(matching.map((row) => row.meta.uid)))}
+    />
+  )
 
   useRowKeys<T>({
-    rows, current, setCurrent, href, keys, onToggle: bulk && ((row) => selectable(row) && setSelected(toggled(selected, row.meta.uid))),
+    rows,
+    current,
+    setCurrent,
+    href,
+    keys,
+    onToggle: bulk && ((row) => selectable(row) && setSelected(toggled(selected, row.meta.uid))),
   })
   return (
     <>
@@ -123,18 +159,45 @@ function List<T extends AnyObject>({
         </BulkBar>
       ) : (
         <ListToolbar
-          state={state} labels={labels} columns={columns} hidden={hidden} onHidden={setHidden}
-          shown={rows.length} total={items.length} extra={<>{toolbar?.(state)}{more && selectMatching}</>}
+          state={state}
+          labels={labels}
+          columns={columns}
+          hidden={hidden}
+          onHidden={setHidden}
+          shown={rows.length}
+          total={items.length}
+          extra={
+            <>
+              {toolbar?.(state)}
+              {more && selectMatching}
+            </>
+          }
         />
       )}
       <ObjectTable
-        label={title} rows={rows} columns={drawn} sort={order}
-        onSort={(next) => state.set({ sort: next === sort ? '' : next })} selected={selected} onSelect={bulk && setSelected} selectable={selectable}
-        current={current} onCurrent={setCurrent} onHover={setHovered} signature={signature ?? (() => '')}
+        label={title}
+        rows={rows}
+        columns={drawn}
+        sort={order}
+        onSort={(next) => state.set({ sort: next === sort ? '' : next })}
+        selected={selected}
+        onSelect={bulk && setSelected}
+        selectable={selectable}
+        current={current}
+        onCurrent={setCurrent}
+        onHover={setHovered}
+        signature={signature ?? (() => '')}
       />
       {rows.length === 0 && (
         <p className="py-6 text-center text-dim" role="status">
-          Nothing matches. <button type="button" className="link" onClick={() => state.set({ q: '', label: '', state: '' })}>Clear the filter</button>
+          Nothing matches.{' '}
+          <button
+            type="button"
+            className="link"
+            onClick={() => state.set({ q: '', label: '', state: '' })}
+          >
+            Clear the filter
+          </button>
         </p>
       )}
     </>
@@ -151,7 +214,11 @@ function SelectMatching({ count, onSelect }: { count: number; onSelect: () => vo
 }
 
 /** Freezes the row order while the pointer is over the table, unless the filter or sort order (`stateKey`) changes. */
-function useStableRows<T extends AnyObject>(sortedRows: T[], hovered: boolean, stateKey: string): Row<T>[] {
+function useStableRows<T extends AnyObject>(
+  sortedRows: T[],
+  hovered: boolean,
+  stateKey: string,
+): Row<T>[] {
   const screen = useRef<{ stateKey: string; rows: Row<T>[] }>({ stateKey, rows: [] })
   return useMemo(() => {
     const frozen = hovered && screen.current.stateKey === stateKey
@@ -170,10 +237,19 @@ interface RowKeys<T extends AnyObject> {
   onToggle?: (row: T) => void
 }
 
-function useRowKeys<T extends AnyObject>({ rows, current, setCurrent, href, keys = {}, onToggle }: RowKeys<T>) {
+function useRowKeys<T extends AnyObject>({
+  rows,
+  current,
+  setCurrent,
+  href,
+  keys = {},
+  onToggle,
+}: RowKeys<T>) {
   const navigate = useNavigate()
   const row = rows[current]?.item
-  const rowBindings = Object.fromEntries(Object.entries(keys).map(([key, act]) => [key, () => row && act(row)]))
+  const rowBindings = Object.fromEntries(
+    Object.entries(keys).map(([key, act]) => [key, () => row && act(row)]),
+  )
   useKeys({
     j: () => setCurrent(Math.min(current + 1, rows.length - 1)),
     k: () => setCurrent(Math.max(current - 1, 0)),
@@ -183,9 +259,21 @@ function useRowKeys<T extends AnyObject>({ rows, current, setCurrent, href, keys
   })
 }
 
-function BulkBar({ count, onClear, children }: { count: number; onClear: () => void; children: ReactNode }) {
+function BulkBar({
+  count,
+  onClear,
+  children,
+}: {
+  count: number
+  onClear: () => void
+  children: ReactNode
+}) {
   return (
-    <div className="mb-2 flex flex-wrap items-center gap-2" role="toolbar" aria-label="Selected rows">
+    <div
+      className="mb-2 flex flex-wrap items-center gap-2"
+      role="toolbar"
+      aria-label="Selected rows"
+    >
       <span className="font-medium">{count} selected</span>
       {children}
       <button type="button" className="btn btn-quiet ml-auto" onClick={onClear}>

@@ -18,16 +18,34 @@ interface Props<T extends AnyObject> {
 
 const CHIPS_MAX = 6
 
-export function ListToolbar<T extends AnyObject>({ state, labels, columns, hidden, onHidden, shown, total, extra }: Props<T>) {
+export function ListToolbar<T extends AnyObject>({
+  state,
+  labels,
+  columns,
+  hidden,
+  onHidden,
+  shown,
+  total,
+  extra,
+}: Props<T>) {
   const offered = labels.filter((label) => !state.labels.includes(label)).slice(0, CHIPS_MAX)
   const setLabels = (next: string[]) => state.set({ label: next.join(',') })
   const choices = columns.filter((column) => column.choice)
   return (
     <div className="mb-2 flex flex-wrap items-center gap-2">
       <div className="relative w-full sm:w-64">
-        <Search size={14} className="pointer-events-none absolute top-2.5 left-2.5 text-dim" aria-hidden="true" />
+        <Search
+          size={14}
+          className="pointer-events-none absolute top-2.5 left-2.5 text-dim"
+          aria-hidden="true"
+        />
         <input
-          type="search" className="input pl-8" placeholder="Filter" aria-label="Filter by text" data-filter="" value={state.q}
+          type="search"
+          className="input pl-8"
+          placeholder="Filter"
+          aria-label="Filter by text"
+          data-filter=""
+          value={state.q}
           onChange={(event) => state.set({ q: event.target.value })}
           onKeyDown={(event) => {
             if (event.key === 'Escape') event.currentTarget.blur()
@@ -37,7 +55,10 @@ export function ListToolbar<T extends AnyObject>({ state, labels, columns, hidde
       {extra}
       {state.labels.map((label) => (
         <button
-          key={label} type="button" className="chip h-6 bg-accent-soft text-accent" aria-label={`Remove label filter ${label}`}
+          key={label}
+          type="button"
+          className="chip h-6 bg-accent-soft text-accent"
+          aria-label={`Remove label filter ${label}`}
           onClick={() => setLabels(state.labels.filter((item) => item !== label))}
         >
           <span className="truncate">{label}</span>
@@ -45,7 +66,12 @@ export function ListToolbar<T extends AnyObject>({ state, labels, columns, hidde
         </button>
       ))}
       {offered.map((label) => (
-        <button key={label} type="button" className="chip hidden h-6 hover:text-ink sm:inline-flex" onClick={() => setLabels([...state.labels, label])}>
+        <button
+          key={label}
+          type="button"
+          className="chip hidden h-6 hover:text-ink sm:inline-flex"
+          onClick={() => setLabels([...state.labels, label])}
+        >
           {label}
         </button>
       ))}
@@ -55,12 +81,19 @@ export function ListToolbar<T extends AnyObject>({ state, labels, columns, hidde
       {choices.length > 0 && (
         <span className="hidden md:inline">
           <Menu
-            label="Columns" sticky className="btn btn-quiet btn-icon" button={<Columns3 size={16} aria-hidden="true" />}
+            label="Columns"
+            sticky
+            className="btn btn-quiet btn-icon"
+            button={<Columns3 size={16} aria-hidden="true" />}
             items={choices.map((column) => ({
               label: column.title,
               checked: !hidden.includes(column.id),
               onSelect: () =>
-                onHidden(hidden.includes(column.id) ? hidden.filter((id) => id !== column.id) : [...hidden, column.id]),
+                onHidden(
+                  hidden.includes(column.id)
+                    ? hidden.filter((id) => id !== column.id)
+                    : [...hidden, column.id],
+                ),
             }))}
           />
         </span>

@@ -46,7 +46,9 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
   useEffect(() => {
     const element = box.current
     if (!element) return
-    const observer = new ResizeObserver(() => element.toggleAttribute('data-wide', element.scrollWidth > element.clientWidth))
+    const observer = new ResizeObserver(() =>
+      element.toggleAttribute('data-wide', element.scrollWidth > element.clientWidth),
+    )
     for (const each of [element, ...element.children]) observer.observe(each)
     return () => observer.disconnect()
   }, [])
@@ -56,26 +58,44 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
     latest.current = { selected, onSelect }
   })
   // A stable callback, so that unchanged rows do not re-render.
-  const toggle = useCallback((uid: string) => latest.current.onSelect?.(toggled(latest.current.selected, uid)), [])
+  const toggle = useCallback(
+    (uid: string) => latest.current.onSelect?.(toggled(latest.current.selected, uid)),
+    [],
+  )
 
   const above = shown[0]?.start ?? 0
   const below = virtual.getTotalSize() - (shown.at(-1)?.end ?? 0)
   const width = columns.length + (onSelect ? 1 : 0)
   return (
     <div ref={box} className="panel min-h-[4.75rem] overflow-auto overscroll-contain" data-table="">
-      <table className="w-full table-fixed border-separate border-spacing-0 text-left" style={{ minWidth: leastWidth(columns) }} aria-label={props.label} aria-rowcount={rows.length + 1}>
+      <table
+        className="w-full table-fixed border-separate border-spacing-0 text-left"
+        style={{ minWidth: leastWidth(columns) }}
+        aria-label={props.label}
+        aria-rowcount={rows.length + 1}
+      >
         <Columns columns={columns} selectable={onSelect !== undefined} />
         <Head {...props} />
         {/* A row's dialog is a child of the table and closes without a pointerleave event. */}
-        <tbody onPointerOver={(event) => onHover(!isInDialog(event.target))} onPointerLeave={() => onHover(false)}>
+        <tbody
+          onPointerOver={(event) => onHover(!isInDialog(event.target))}
+          onPointerLeave={() => onHover(false)}
+        >
           <Gap height={above} width={width} />
           {shown.map(({ index }) => {
             const row = rows[index]
             if (!row) return null
             return (
               <BodyRow
-                key={row.item.meta.uid} row={row} index={index} columns={columns} current={index === current}
-                selected={selected.has(row.item.meta.uid)} selectable={props.selectable(row.item)} signature={props.signature(row.item)} onCurrent={props.onCurrent}
+                key={row.item.meta.uid}
+                row={row}
+                index={index}
+                columns={columns}
+                current={index === current}
+                selected={selected.has(row.item.meta.uid)}
+                selectable={props.selectable(row.item)}
+                signature={props.signature(row.item)}
+                onCurrent={props.onCurrent}
                 onToggle={onSelect && toggle}
               />
             )
@@ -98,7 +118,13 @@ function leastWidth<T extends AnyObject>(columns: Column<T>[]): string {
   return `calc(${columns.map((column) => column.width ?? '5rem').join(' + ')} + 2rem)`
 }
 
-function Columns<T extends AnyObject>({ columns, selectable }: { columns: Column<T>[]; selectable: boolean }) {
+function Columns<T extends AnyObject>({
+  columns,
+  selectable,
+}: {
+  columns: Column<T>[]
+  selectable: boolean
+}) {
   return (
     <colgroup>
       {selectable && <col style={{ width: 36 }} />}
@@ -119,19 +145,36 @@ function Gap({ height, width }: { height: number; width: number }) {
   )
 }
 
-function Head<T extends AnyObject>({ columns, rows, sort, onSort, selected, onSelect, selectable, label }: Props<T>) {
+function Head<T extends AnyObject>({
+  columns,
+  rows,
+  sort,
+  onSort,
+  selected,
+  onSelect,
+  selectable,
+  label,
+}: Props<T>) {
   const order = readSort(sort)
-  const uids = useMemo(() => rows.filter((row) => selectable(row.item)).map((row) => row.item.meta.uid), [rows, selectable])
+  const uids = useMemo(
+    () => rows.filter((row) => selectable(row.item)).map((row) => row.item.meta.uid),
+    [rows, selectable],
+  )
   const all = uids.length > 0 && uids.every((uid) => selected.has(uid))
   const some = selected.size > 0 && !all
-  const cell = 'sticky top-0 z-10 h-9 border-b border-line bg-panel px-2 font-medium text-dim first:pl-3'
+  const cell =
+    'sticky top-0 z-10 h-9 border-b border-line bg-panel px-2 font-medium text-dim first:pl-3'
   return (
     <thead>
       <tr aria-rowindex={1}>
         {onSelect && (
           <th scope="col" className={cell}>
             <input
-              type="checkbox" className="block size-4 accent-accent" aria-label={`Select all ${label}`} checked={all} disabled={uids.length === 0}
+              type="checkbox"
+              className="block size-4 accent-accent"
+              aria-label={`Select all ${label}`}
+              checked={all}
+              disabled={uids.length === 0}
               ref={(box) => {
                 if (box) box.indeterminate = some
               }}
@@ -144,16 +187,24 @@ function Head<T extends AnyObject>({ columns, rows, sort, onSort, selected, onSe
           const Arrow = order.descending ? ArrowDown : ArrowUp
           return (
             <th
-              key={column.id} scope="col" className={`${cell} ${column.right ? 'text-right' : ''} ${column.id === ACTIONS ? 'right-0' : ''}`}
+              key={column.id}
+              scope="col"
+              className={`${cell} ${column.right ? 'text-right' : ''} ${column.id === ACTIONS ? 'right-0' : ''}`}
               aria-sort={active ? (order.descending ? 'descending' : 'ascending') : undefined}
             >
               {column.sort ? (
-                <button type="button" className="inline-flex max-w-full items-center gap-1 hover:text-ink" onClick={() => onSort(nextSort(sort, column.id))}>
+                <button
+                  type="button"
+                  className="inline-flex max-w-full items-center gap-1 hover:text-ink"
+                  onClick={() => onSort(nextSort(sort, column.id))}
+                >
                   <span className="truncate">{column.title}</span>
                   {active && <Arrow size={12} aria-hidden="true" />}
                 </button>
               ) : (
-                <span className={column.title ? 'block truncate' : 'sr-only'}>{column.title || column.id}</span>
+                <span className={column.title ? 'block truncate' : 'sr-only'}>
+                  {column.title || column.id}
+                </span>
               )}
             </th>
           )
@@ -179,24 +230,45 @@ interface BodyRowProps<T extends AnyObject> {
 const BodyRow = memo(PlainRow, (a, b) => {
   const { row, ...rest } = a
   const others: BodyRowProps<AnyObject> = b
-  const same = (Object.keys(rest) as (keyof typeof rest)[]).every((key) => rest[key] === others[key])
+  const same = (Object.keys(rest) as (keyof typeof rest)[]).every(
+    (key) => rest[key] === others[key],
+  )
   return same && row.item === b.row.item && row.gone === b.row.gone
 }) as typeof PlainRow
 
-function PlainRow<T extends AnyObject>({ row, index, columns, current, selected, selectable, signature, onCurrent, onToggle }: BodyRowProps<T>) {
+function PlainRow<T extends AnyObject>({
+  row,
+  index,
+  columns,
+  current,
+  selected,
+  selectable,
+  signature,
+  onCurrent,
+  onToggle,
+}: BodyRowProps<T>) {
   const flash = useFlash(signature)
   const name = row.item.meta.name
   const tint = selected ? 'bg-accent-soft' : 'bg-panel hover:bg-hover'
   const marker = current ? 'shadow-[inset_3px_0_0_var(--accent)]' : ''
   return (
     <tr
-      className={`${tint} ${flash} ${row.gone ? 'opacity-40' : ''}`} aria-rowindex={index + 2} data-name={name}
-      data-current={current || undefined} onClick={() => onCurrent(index)}
+      className={`${tint} ${flash} ${row.gone ? 'opacity-40' : ''}`}
+      aria-rowindex={index + 2}
+      data-name={name}
+      data-current={current || undefined}
+      onClick={() => onCurrent(index)}
     >
       {onToggle && (
         <td className={`h-9 border-b border-line pl-3 ${marker}`}>
           {selectable && (
-            <input type="checkbox" className="block size-4 accent-accent" aria-label={`Select ${name}`} checked={selected} onChange={() => onToggle(row.item.meta.uid)} />
+            <input
+              type="checkbox"
+              className="block size-4 accent-accent"
+              aria-label={`Select ${name}`}
+              checked={selected}
+              onChange={() => onToggle(row.item.meta.uid)}
+            />
           )}
         </td>
       )}

@@ -25,7 +25,9 @@ export interface Sort {
 
 /** Parses the URL's `name` or `-name`. */
 export function readSort(text: string): Sort {
-  return text.startsWith('-') ? { column: text.slice(1), descending: true } : { column: text, descending: false }
+  return text.startsWith('-')
+    ? { column: text.slice(1), descending: true }
+    : { column: text, descending: false }
 }
 
 /** The sort order after a click on a column header. */
@@ -33,9 +35,14 @@ export function nextSort(current: string, column: string): string {
   return current === column ? `-${column}` : column
 }
 
-export function sortRows<T extends AnyObject>(rows: readonly T[], columns: readonly Column<T>[], text: string): T[] {
+export function sortRows<T extends AnyObject>(
+  rows: readonly T[],
+  columns: readonly Column<T>[],
+  text: string,
+): T[] {
   const sort = readSort(text)
-  const value = columns.find((column) => column.id === sort.column)?.sort ?? ((row: T) => row.meta.name)
+  const value =
+    columns.find((column) => column.id === sort.column)?.sort ?? ((row: T) => row.meta.name)
   const keyed = rows.map((row) => sortKeys(row, value))
   const sign = sort.descending ? -1 : 1
   keyed.sort((a, b) => sign * compare(a.value, b.value) || compare(a.name, b.name))
@@ -43,7 +50,10 @@ export function sortRows<T extends AnyObject>(rows: readonly T[], columns: reado
 }
 
 /** The keys of the rows that were sorted before. An update replaces few rows, and a changed row is a new object. */
-const known = new WeakMap<AnyObject, { raw: string | number; value: string | number; name: string | number }>()
+const known = new WeakMap<
+  AnyObject,
+  { raw: string | number; value: string | number; name: string | number }
+>()
 
 function sortKeys<T extends AnyObject>(row: T, valueOf: (row: T) => string | number) {
   const raw = valueOf(row)
@@ -59,7 +69,9 @@ const DIGITS = 16
 
 /** Computed once per row: using `Intl.Collator` in each comparison dominated the cost of an update. */
 function keyOf(value: string | number): string | number {
-  return typeof value === 'number' ? value : value.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(DIGITS, '0'))
+  return typeof value === 'number'
+    ? value
+    : value.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(DIGITS, '0'))
 }
 
 function compare(a: string | number, b: string | number): number {

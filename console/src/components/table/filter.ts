@@ -2,7 +2,12 @@
 import type { AnyObject } from '../../api/types'
 
 /** Every word must be found in the name, a label, or the texts that the page adds (state, node, image…). */
-export function matches(object: AnyObject, text: string, labels: readonly string[], more: readonly string[]): boolean {
+export function matches(
+  object: AnyObject,
+  text: string,
+  labels: readonly string[],
+  more: readonly string[],
+): boolean {
   const objectLabels = object.meta.labels ?? {}
   if (!labels.every((label) => hasLabel(objectLabels, label))) return false
   const words = text.toLowerCase().split(/\s+/).filter(Boolean)

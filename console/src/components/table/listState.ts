@@ -12,7 +12,9 @@ export function readListSearch(search: Record<string, unknown>): ListSearch {
 }
 
 function textOf(value: unknown): string {
-  return typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean' ? String(value) : ''
+  return typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'
+    ? String(value)
+    : ''
 }
 
 export function useListState() {
@@ -29,7 +31,16 @@ export function useListState() {
     [navigate],
   )
   const read: Partial<ListSearch> = readListSearch(search)
-  const { q = '', sort = '', label = '', state = '', kind = '', level = '', source = '', image = '' } = read
+  const {
+    q = '',
+    sort = '',
+    label = '',
+    state = '',
+    kind = '',
+    level = '',
+    source = '',
+    image = '',
+  } = read
   return { q, sort, labels: label ? label.split(',') : [], state, kind, level, source, image, set }
 }
 

@@ -7,7 +7,10 @@ export interface Row<T> {
 
 /** `next` is filtered and sorted; `previous` is what is on the screen. */
 export function stableRows<T>(
-  previous: readonly Row<T>[], next: readonly T[], frozen: boolean, id: (item: T) => string,
+  previous: readonly Row<T>[],
+  next: readonly T[],
+  frozen: boolean,
+  id: (item: T) => string,
 ): Row<T>[] {
   if (!frozen) return next.map((item) => ({ item, gone: false }))
   const fresh = new Map(next.map((item) => [id(item), item]))

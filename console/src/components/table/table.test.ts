@@ -6,7 +6,11 @@ import { labelsInUse, matches } from './filter'
 import { readListSearch } from './listState'
 
 function object(name: string, labels: Record<string, string> = {}): AnyObject {
-  return { meta: { name, uid: name, owner: '', revision: 1, generation: 1, created: '', labels }, spec: {}, status: {} }
+  return {
+    meta: { name, uid: name, owner: '', revision: 1, generation: 1, created: '', labels },
+    spec: {},
+    status: {},
+  }
 }
 const names = (rows: AnyObject[]) => rows.map((row) => row.meta.name)
 
@@ -56,7 +60,11 @@ test('rows under the pointer stay where they are', () => {
     { item: 'c', gone: false },
     { item: 'd', gone: false },
   ])
-  expect(stableRows(during, ['d', 'c', 'a'], false, id).map((row) => row.item)).toEqual(['d', 'c', 'a'])
+  expect(stableRows(during, ['d', 'c', 'a'], false, id).map((row) => row.item)).toEqual([
+    'd',
+    'c',
+    'a',
+  ])
 })
 
 test('a row that comes back under the pointer is no longer marked gone', () => {
@@ -66,5 +74,8 @@ test('a row that comes back under the pointer is no longer marked gone', () => {
 })
 
 test('empty and non-text query parameters are dropped', () => {
-  expect(readListSearch({ q: '', sort: '-age', label: 5, junk: { a: 1 } })).toEqual({ sort: '-age', label: '5' })
+  expect(readListSearch({ q: '', sort: '-age', label: 5, junk: { a: 1 } })).toEqual({
+    sort: '-age',
+    label: '5',
+  })
 })

@@ -10,7 +10,11 @@ import { timeLeft } from './progress'
 
 export function taskMark(task: Task) {
   const state = task.status.state
-  return state === 'running' ? <StateMark state="in_progress" word="running" /> : <StateMark state={state} />
+  return state === 'running' ? (
+    <StateMark state="in_progress" word="running" />
+  ) : (
+    <StateMark state={state} />
+  )
 }
 
 export function took(task: Task, now: number): string {
@@ -37,14 +41,22 @@ export function TaskProgress({ task, whole }: { task: Task; whole?: boolean }) {
       </span>
       {live.total > 0 && (
         <span
-          className="h-1.5 w-20 shrink-0 overflow-hidden rounded-full bg-line" role="progressbar" aria-label={live.step}
-          aria-valuenow={share} aria-valuemin={0} aria-valuemax={100}
+          className="h-1.5 w-20 shrink-0 overflow-hidden rounded-full bg-line"
+          role="progressbar"
+          aria-label={live.step}
+          aria-valuenow={share}
+          aria-valuemin={0}
+          aria-valuemax={100}
         >
           <span className="block h-full bg-accent" style={{ width: `${share}%` }} />
         </span>
       )}
-      {live.total > 0 && <span className="w-9 shrink-0 text-right whitespace-nowrap">{share} %</span>}
-      {left !== undefined && <span className="shrink-0 text-dim max-md:hidden">{span(left)} left</span>}
+      {live.total > 0 && (
+        <span className="w-9 shrink-0 text-right whitespace-nowrap">{share} %</span>
+      )}
+      {left !== undefined && (
+        <span className="shrink-0 text-dim max-md:hidden">{span(left)} left</span>
+      )}
     </span>
   )
 }
@@ -52,10 +64,17 @@ export function TaskProgress({ task, whole }: { task: Task; whole?: boolean }) {
 export function CancelTask({ task }: { task: Task }) {
   if (task.status.state !== 'running') return null
   const cancel = () => {
-    cancelTask(task).catch((error: unknown) => notifyError(`Cannot cancel ${task.spec.action} ${task.spec.target.name}`, error))
+    cancelTask(task).catch((error: unknown) =>
+      notifyError(`Cannot cancel ${task.spec.action} ${task.spec.target.name}`, error),
+    )
   }
   return (
-    <button type="button" className="btn btn-quiet h-7" disabled={task.spec.cancel} onClick={cancel}>
+    <button
+      type="button"
+      className="btn btn-quiet h-7"
+      disabled={task.spec.cancel}
+      onClick={cancel}
+    >
       {task.spec.cancel ? 'Cancelling' : 'Cancel'}
     </button>
   )

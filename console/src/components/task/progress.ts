@@ -19,7 +19,11 @@ export function taskLog(task: Task): LogLine[] {
 }
 
 /** `182 MiB in 2.1 s, downtime 41 ms`. The downtime is omitted for an offline migration. */
-export function formatMigrationStats({ bytes: sent, total_ms, downtime_ms }: MigrationStats): string {
+export function formatMigrationStats({
+  bytes: sent,
+  total_ms,
+  downtime_ms,
+}: MigrationStats): string {
   const transferred = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
   return downtime_ms > 0 ? `${transferred}, downtime ${downtime_ms} ms` : transferred
 }

@@ -10,11 +10,18 @@ interface Props {
 
 export function BusField({ vm, value, onChange }: Props) {
   const defaultBus = vm?.spec.preset === 'windows' ? 'sata' : 'virtio'
-  const live = vm !== undefined && !['stopped', 'failed', 'pending', 'creating'].includes(vm.status.state)
+  const live =
+    vm !== undefined && !['stopped', 'failed', 'pending', 'creating'].includes(vm.status.state)
   const later = live && (value || defaultBus) === 'sata'
   return (
     <SelectField
-      label="Bus" value={value} hint={later ? 'A SATA disk is attached at the VM’s next start' : 'virtio needs a driver in the guest, which Linux has'}
+      label="Bus"
+      value={value}
+      hint={
+        later
+          ? 'A SATA disk is attached at the VM’s next start'
+          : 'virtio needs a driver in the guest, which Linux has'
+      }
       options={[
         { value: '', label: `Preset default (${defaultBus})` },
         { value: 'virtio', label: 'virtio' },

@@ -3,7 +3,8 @@ import type { Network, Nic } from '../../api/types'
 import { TextField } from '../form/Field'
 import type { PortForm } from './portForm'
 
-export const isFiltered = (network: Network | undefined): boolean => network?.spec.kind === 'managed' || network?.spec.filter === true
+export const isFiltered = (network: Network | undefined): boolean =>
+  network?.spec.kind === 'managed' || network?.spec.filter === true
 
 interface Props {
   form: PortForm
@@ -14,14 +15,33 @@ interface Props {
 
 export function PortFields({ form, set, errorOf }: Props) {
   const field = (name: keyof PortForm) => ({
-    value: form[name], error: errorOf(name), onChange: (event: { target: { value: string } }) => set({ ...form, [name]: event.target.value }),
+    value: form[name],
+    error: errorOf(name),
+    onChange: (event: { target: { value: string } }) =>
+      set({ ...form, [name]: event.target.value }),
   })
   return (
     <div className="col-span-full grid gap-3 sm:grid-cols-2">
       <TextField label="IP address" hint="Empty for any free address" {...field('ip')} />
-      <TextField label="Security groups" placeholder="web admin" hint="Without any, all traffic passes" {...field('security_groups')} />
-      <TextField label="Further source addresses" placeholder="10.10.0.9/32" hint="For routers and VRRP" {...field('allowed_addresses')} />
-      <TextField label="Bandwidth limit" type="number" min={1} hint="Mbit/s in each direction" {...field('bandwidth_mbps')} />
+      <TextField
+        label="Security groups"
+        placeholder="web admin"
+        hint="Without any, all traffic passes"
+        {...field('security_groups')}
+      />
+      <TextField
+        label="Further source addresses"
+        placeholder="10.10.0.9/32"
+        hint="For routers and VRRP"
+        {...field('allowed_addresses')}
+      />
+      <TextField
+        label="Bandwidth limit"
+        type="number"
+        min={1}
+        hint="Mbit/s in each direction"
+        {...field('bandwidth_mbps')}
+      />
     </div>
   )
 }

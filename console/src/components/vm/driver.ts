@@ -6,7 +6,10 @@ export type Capability = Vm['status']['unsupported'][number]
 
 export const driverOf = ({ spec }: { spec: Partial<Vm['spec']> }): Driver => spec.driver ?? 'qemu'
 
-export function supports({ status }: { status: Partial<Vm['status']> }, capability: Capability): boolean {
+export function supports(
+  { status }: { status: Partial<Vm['status']> },
+  capability: Capability,
+): boolean {
   return !status.unsupported?.includes(capability)
 }
 

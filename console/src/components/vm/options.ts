@@ -45,5 +45,8 @@ export const HA_PORTS_HINT = 'After a failover, forwarded ports are at the new n
 /** The names of all profiles as options. `current` is included even if it was deleted. */
 export function useProfileOptions(current: string) {
   const names = (useList('profile', '').data?.items ?? []).map((profile) => profile.meta.name)
-  return (names.includes(current) ? names : [current, ...names]).map((name) => ({ value: name, label: name }))
+  return (names.includes(current) ? names : [current, ...names]).map((name) => ({
+    value: name,
+    label: name,
+  }))
 }

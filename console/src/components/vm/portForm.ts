@@ -2,11 +2,16 @@
 import type { Nic } from '../../api/types'
 import { splitList } from '../form/parse'
 
-export type PortForm = Record<'ip' | 'security_groups' | 'allowed_addresses' | 'bandwidth_mbps', string>
+export type PortForm = Record<
+  'ip' | 'security_groups' | 'allowed_addresses' | 'bandwidth_mbps',
+  string
+>
 
 export function portForm(nic: Nic = {}): PortForm {
   return {
-    ip: nic.ip ?? '', security_groups: nic.security_groups?.join(' ') ?? '', allowed_addresses: nic.allowed_addresses?.join(' ') ?? '',
+    ip: nic.ip ?? '',
+    security_groups: nic.security_groups?.join(' ') ?? '',
+    allowed_addresses: nic.allowed_addresses?.join(' ') ?? '',
     bandwidth_mbps: String(nic.bandwidth_mbps ?? ''),
   }
 }
@@ -15,7 +20,9 @@ export function portForm(nic: Nic = {}): PortForm {
 export function portSettings(form: PortForm): Pick<Nic, keyof PortForm> {
   const list = (text: string) => (text.trim() ? splitList(text) : undefined)
   return {
-    ip: form.ip.trim() || undefined, security_groups: list(form.security_groups), allowed_addresses: list(form.allowed_addresses),
+    ip: form.ip.trim() || undefined,
+    security_groups: list(form.security_groups),
+    allowed_addresses: list(form.allowed_addresses),
     bandwidth_mbps: form.bandwidth_mbps ? Number(form.bandwidth_mbps) : undefined,
   }
 }

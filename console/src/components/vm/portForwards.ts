@@ -9,8 +9,13 @@ export function readPorts(text: string): PortForward[] | string {
     const match = /^(?:(\[[0-9a-f:.]+\]|[0-9.]+):)?(\d{1,5}):(\d{1,5})(?:\/(tcp|udp))?$/i.exec(word)
     const host = Number(match?.[2])
     const guest = Number(match?.[3])
-    if (!match || !isPort(host) || !isPort(guest)) return `“${word}” is not a port forward; write HOST:GUEST, such as 8080:80`
-    const port: PortForward = { host, guest, protocol: match[4]?.toLowerCase() === 'udp' ? 'udp' : 'tcp' }
+    if (!match || !isPort(host) || !isPort(guest))
+      return `“${word}” is not a port forward; write HOST:GUEST, such as 8080:80`
+    const port: PortForward = {
+      host,
+      guest,
+      protocol: match[4]?.toLowerCase() === 'udp' ? 'udp' : 'tcp',
+    }
     if (match[1]) port.address = match[1].replace(/[[\]]/g, '')
     ports.push(port)
   }

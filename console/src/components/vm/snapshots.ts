@@ -13,12 +13,16 @@ export function takenAt(snapshot: Snapshot): string {
 /** Newest first. */
 export function snapshotsOf(vm: Vm, all: readonly Snapshot[]): Snapshot[] {
   const ofVm = all.filter((snapshot) => snapshot.spec.vm === vm.meta.name)
-  return ofVm.sort((a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name))
+  return ofVm.sort(
+    (a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name),
+  )
 }
 
 /** Short names of the snapshots that can be restored or cloned, newest first. */
 export function readyOf(vm: string | undefined, all: readonly Snapshot[]): string[] {
-  const ready = all.filter((snapshot) => snapshot.spec.vm === vm && snapshot.status.state === 'ready')
+  const ready = all.filter(
+    (snapshot) => snapshot.spec.vm === vm && snapshot.status.state === 'ready',
+  )
   return ready.sort((a, b) => takenAt(b).localeCompare(takenAt(a))).map(shortName)
 }
 

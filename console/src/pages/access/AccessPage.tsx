@@ -18,11 +18,42 @@ const called = (grant: Grant) => `${grant.spec.role} in ${scopeLabel(grant)} fro
 
 const COLUMNS: Column<Grant>[] = [
   { id: 'user', title: 'User', narrow: true, sort: userOf, cell: userOf },
-  { id: 'role', title: 'Role', width: '10rem', narrow: true, sort: (grant) => grant.spec.role, cell: (grant) => grant.spec.role },
-  { id: 'place', title: 'Scope', width: '20rem', narrow: true, narrowWidth: '9rem', sort: scopeLabel, cell: scopeLabel },
-  { id: 'owner', title: 'Granted by', width: '9rem', choice: 'shown', sort: (grant) => grant.meta.owner, cell: (grant) => grant.meta.owner },
+  {
+    id: 'role',
+    title: 'Role',
+    width: '10rem',
+    narrow: true,
+    sort: (grant) => grant.spec.role,
+    cell: (grant) => grant.spec.role,
+  },
+  {
+    id: 'place',
+    title: 'Scope',
+    width: '20rem',
+    narrow: true,
+    narrowWidth: '9rem',
+    sort: scopeLabel,
+    cell: scopeLabel,
+  },
+  {
+    id: 'owner',
+    title: 'Granted by',
+    width: '9rem',
+    choice: 'shown',
+    sort: (grant) => grant.meta.owner,
+    cell: (grant) => grant.meta.owner,
+  },
   ageColumn(),
-  { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (grant) => <RowDelete target={refOf('grant', grant)} verb="Revoke" called={called(grant)} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3.5rem',
+    narrow: true,
+    right: true,
+    cell: (grant) => (
+      <RowDelete target={refOf('grant', grant)} verb="Revoke" called={called(grant)} />
+    ),
+  },
 ]
 
 export function AccessPage() {
@@ -36,12 +67,26 @@ export function AccessPage() {
   return (
     <>
       <ListPage
-        title="Role grants" id="access" query={useList('grant', '')} columns={COLUMNS} actions={give} signature={called}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('grant', row))} verb="Revoke" onDone={clear} />}
+        title="Role grants"
+        id="access"
+        query={useList('grant', '')}
+        columns={COLUMNS}
+        actions={give}
+        signature={called}
+        bulk={(rows, clear) => (
+          <BulkDelete
+            targets={rows.map((row) => refOf('grant', row))}
+            verb="Revoke"
+            onDone={clear}
+          />
+        )}
         empty={
           <Empty
-            text="No role grants yet. Users authenticated by a cluster host need none." action={give}
-            command={<CommandLine text={`novacron role grant member --user ana --project ${project}`} />}
+            text="No role grants yet. Users authenticated by a cluster host need none."
+            action={give}
+            command={
+              <CommandLine text={`novacron role grant member --user ana --project ${project}`} />
+            }
           />
         }
       />

@@ -9,12 +9,26 @@ import { errorAt, FormDialog } from '../../components/form/FormDialog'
 export function GrantRole({ project, onClose }: { project: string; onClose: () => void }) {
   const [user, setUser] = useState('')
   const [choice, setChoice] = useState({ role: 'member', place: `project ${project}` })
-  const submit = () => createGrant({ role: choice.role, user: { name: user }, ...parseScope(choice.place) })
+  const submit = () =>
+    createGrant({ role: choice.role, user: { name: user }, ...parseScope(choice.place) })
   return (
-    <FormDialog title="Grant a role" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!user}>
+    <FormDialog
+      title="Grant a role"
+      submit="Grant"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!user}
+    >
       {(problem) => (
         <>
-          <TextField label="User" data-autofocus="" value={user} placeholder="ana" error={errorAt(problem, 'spec.user')} onChange={(event) => setUser(event.target.value)} />
+          <TextField
+            label="User"
+            data-autofocus=""
+            value={user}
+            placeholder="ana"
+            error={errorAt(problem, 'spec.user')}
+            onChange={(event) => setUser(event.target.value)}
+          />
           <RoleFields value={choice} onChange={setChoice} problem={problem} />
         </>
       )}

@@ -21,27 +21,73 @@ import { SilenceForm } from './SilenceForm'
 const STATES = ['firing', 'pending', 'silenced', 'resolved']
 
 const COLUMNS: Column<Alert>[] = [
-  { id: 'state', title: 'State', width: '7rem', narrow: true, sort: (alert) => STATES.indexOf(alertState(alert)), cell: (alert) => <StateMark state={alertState(alert)} /> },
-  { id: 'severity', title: 'Severity', width: '7rem', sort: (alert) => alert.spec.severity, cell: (alert) => <StateMark state={alert.spec.severity} /> },
-  { id: 'rule', title: 'Rule', width: '10rem', sort: (alert) => alert.spec.rule, cell: (alert) => <span className="font-medium">{alert.spec.rule}</span> },
+  {
+    id: 'state',
+    title: 'State',
+    width: '7rem',
+    narrow: true,
+    sort: (alert) => STATES.indexOf(alertState(alert)),
+    cell: (alert) => <StateMark state={alertState(alert)} />,
+  },
+  {
+    id: 'severity',
+    title: 'Severity',
+    width: '7rem',
+    sort: (alert) => alert.spec.severity,
+    cell: (alert) => <StateMark state={alert.spec.severity} />,
+  },
+  {
+    id: 'rule',
+    title: 'Rule',
+    width: '10rem',
+    sort: (alert) => alert.spec.rule,
+    cell: (alert) => <span className="font-medium">{alert.spec.rule}</span>,
+  },
   { id: 'summary', title: 'Summary', narrow: true, cell: (alert) => <Summary alert={alert} /> },
   ageColumn(),
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (alert) => alert.status.state !== 'resolved' && <SilenceButton alert={alert} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (alert) => alert.status.state !== 'resolved' && <SilenceButton alert={alert} />,
+  },
 ]
 
-const select = (list: Listing<Alert>): Listing<Alert> => ({ ...list, items: withoutCopies(list.items) })
-const texts = (alert: Alert): string[] => [alert.status.evaluation?.summary ?? '', formatLabels(alert.spec.labels)]
+const select = (list: Listing<Alert>): Listing<Alert> => ({
+  ...list,
+  items: withoutCopies(list.items),
+})
+const texts = (alert: Alert): string[] => [
+  alert.status.evaluation?.summary ?? '',
+  formatLabels(alert.spec.labels),
+]
 
 export function AlertsPage() {
   const project = useProject()
-  const query = useQuery({ queryKey: keys.list('alert', project), queryFn: ({ signal }) => fetchList('alert', project, signal), select })
+  const query = useQuery({
+    queryKey: keys.list('alert', project),
+    queryFn: ({ signal }) => fetchList('alert', project, signal),
+    select,
+  })
   return (
     <ListPage
-      title="Alerts" id="alerts" query={query} columns={COLUMNS} sort="state" texts={texts} signature={alertState}
+      title="Alerts"
+      id="alerts"
+      query={query}
+      columns={COLUMNS}
+      sort="state"
+      texts={texts}
+      signature={alertState}
       empty={
         <Empty
           text="No alerts. Rules raise them, and routes send them to you."
-          action={<Link to="/p/$project/alert-routes" params={{ project }} className="btn">Show the routes</Link>}
+          action={
+            <Link to="/p/$project/alert-routes" params={{ project }} className="btn">
+              Show the routes
+            </Link>
+          }
           command={<CommandLine text="novacron alert-route create ops --webhook URL" />}
         />
       }
@@ -52,11 +98,23 @@ export function AlertsPage() {
 function Summary({ alert }: { alert: Alert }) {
   const summary = alert.status.evaluation?.summary ?? ''
   const to = dashboardOf(alert)
-  const labels = Object.entries(alert.spec.labels).filter(([name]) => name !== 'alertname' && name !== 'severity')
+  const labels = Object.entries(alert.spec.labels).filter(
+    ([name]) => name !== 'alertname' && name !== 'severity',
+  )
   return (
     <>
-      <span className="block truncate leading-4.5" title={summary}>{to ? <Link to={to} className="link">{summary}</Link> : summary}</span>
-      <span className="block truncate text-xs leading-3.5 text-dim">{formatLabels(Object.fromEntries(labels))}</span>
+      <span className="block truncate leading-4.5" title={summary}>
+        {to ? (
+          <Link to={to} className="link">
+            {summary}
+          </Link>
+        ) : (
+          summary
+        )}
+      </span>
+      <span className="block truncate text-xs leading-3.5 text-dim">
+        {formatLabels(Object.fromEntries(labels))}
+      </span>
     </>
   )
 }
@@ -66,10 +124,18 @@ function SilenceButton({ alert }: { alert: Alert }) {
   const label = `Silence ${alert.meta.name}`
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title="Silence" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={label}
+        title="Silence"
+        onClick={() => setOpen(true)}
+      >
         <BellOff size={14} aria-hidden="true" />
       </button>
-      {open && <SilenceForm project={projectOf(alert)} alert={alert} onClose={() => setOpen(false)} />}
+      {open && (
+        <SilenceForm project={projectOf(alert)} alert={alert} onClose={() => setOpen(false)} />
+      )}
     </>
   )
 }

@@ -20,27 +20,64 @@ import { RouteForm } from './RouteForm'
 
 const COLUMNS: Column<AlertRoute>[] = [
   { ...nameColumn<AlertRoute>(), width: '9rem' },
-  { id: 'receiver', title: 'Receiver', width: '7rem', sort: (route) => route.spec.receiver ?? '', cell: (route) => route.spec.receiver },
-  { id: 'endpoint', title: 'Endpoint', width: '13rem', cell: (route) => <span title={route.status.endpoint}>{route.status.endpoint}</span> },
   {
-    id: 'matches', title: 'Alerts', width: '13rem',
-    cell: ({ spec }) => [`${spec.scope ?? ''}, from ${spec.min_severity ?? ''}`, formatLabels(spec.matchers)].filter(Boolean).join(', '),
+    id: 'receiver',
+    title: 'Receiver',
+    width: '7rem',
+    sort: (route) => route.spec.receiver ?? '',
+    cell: (route) => route.spec.receiver,
+  },
+  {
+    id: 'endpoint',
+    title: 'Endpoint',
+    width: '13rem',
+    cell: (route) => <span title={route.status.endpoint}>{route.status.endpoint}</span>,
+  },
+  {
+    id: 'matches',
+    title: 'Alerts',
+    width: '13rem',
+    cell: ({ spec }) =>
+      [`${spec.scope ?? ''}, from ${spec.min_severity ?? ''}`, formatLabels(spec.matchers)]
+        .filter(Boolean)
+        .join(', '),
   },
   { id: 'delivery', title: 'Delivery', narrow: true, cell: (route) => <Delivery route={route} /> },
-  { id: 'actions', title: '', width: '7rem', narrow: true, right: true, cell: (route) => <Actions route={route} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '7rem',
+    narrow: true,
+    right: true,
+    cell: (route) => <Actions route={route} />,
+  },
 ]
 
 export function RoutesPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
-  const create = <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>Create a route</button>
+  const create = (
+    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
+      Create a route
+    </button>
+  )
   const command = <CommandLine text="novacron alert-route create ops --webhook URL" />
   return (
     <>
       <ListPage
-        title="Alert routes" id="alert-routes" query={useList('alert-route', project)} columns={COLUMNS} actions={create}
+        title="Alert routes"
+        id="alert-routes"
+        query={useList('alert-route', project)}
+        columns={COLUMNS}
+        actions={create}
         signature={(route) => JSON.stringify(route.status.delivery)}
-        empty={<Empty text="No alert routes. A route sends alerts to a webhook, Slack, e-mail or Alertmanager." action={create} command={command} />}
+        empty={
+          <Empty
+            text="No alert routes. A route sends alerts to a webhook, Slack, e-mail or Alertmanager."
+            action={create}
+            command={command}
+          />
+        }
       />
       {creating && <RouteForm project={project} onClose={() => setCreating(false)} />}
     </>
@@ -50,23 +87,43 @@ export function RoutesPage() {
 function Delivery({ route }: { route: AlertRoute }) {
   const { test, delivery } = route.status
   if (test !== delivery?.tested) return <StateMark state="in_progress" word="sending a test" />
-  if (delivery?.error) return <StateMark state="failed" word={delivery.error} title={delivery.error} />
-  return delivery?.sent ? <StateMark state="succeeded" word={`sent ${dateTime(delivery.sent)}`} /> : <span className="text-dim">nothing sent yet</span>
+  if (delivery?.error)
+    return <StateMark state="failed" word={delivery.error} title={delivery.error} />
+  return delivery?.sent ? (
+    <StateMark state="succeeded" word={`sent ${dateTime(delivery.sent)}`} />
+  ) : (
+    <span className="text-dim">nothing sent yet</span>
+  )
 }
 
 function Actions({ route }: { route: AlertRoute }) {
   const [open, setOpen] = useState(false)
   const button = (verb: string, Icon: typeof Send, onClick: () => void) => (
-    <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`${verb} ${route.meta.name}`} title={`${verb} ${route.meta.name}`} onClick={onClick}>
+    <button
+      type="button"
+      className="btn btn-quiet btn-icon h-7 w-7"
+      aria-label={`${verb} ${route.meta.name}`}
+      title={`${verb} ${route.meta.name}`}
+      onClick={onClick}
+    >
       <Icon size={14} aria-hidden="true" />
     </button>
   )
   return (
     <span className="flex justify-end">
-      {button('Test', Send, () => void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error)))}
+      {button(
+        'Test',
+        Send,
+        () =>
+          void testRoute(route).catch((error: unknown) =>
+            notifyError('Cannot test the route', error),
+          ),
+      )}
       {button('Change', Pencil, () => setOpen(true))}
       <RowDelete target={refOf('alert-route', route)} />
-      {open && <RouteForm project={projectOf(route)} route={route} onClose={() => setOpen(false)} />}
+      {open && (
+        <RouteForm project={projectOf(route)} route={route} onClose={() => setOpen(false)} />
+      )}
     </span>
   )
 }

@@ -15,28 +15,78 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { RuleForm } from './RuleForm'
 
-const stateOf = ({ spec, status }: AlertRule): string => (spec.disabled ? 'disabled' : status.error ? 'error' : 'enabled')
+const stateOf = ({ spec, status }: AlertRule): string =>
+  spec.disabled ? 'disabled' : status.error ? 'error' : 'enabled'
 
 const COLUMNS: Column<AlertRule>[] = [
   { ...nameColumn<AlertRule>(), width: '13rem', narrowWidth: '9rem' },
-  { id: 'state', title: 'State', width: '7rem', narrow: true, sort: stateOf, cell: (rule) => <StateMark state={stateOf(rule)} title={rule.status.error} /> },
-  { id: 'severity', title: 'Severity', width: '6rem', sort: (rule) => rule.spec.severity ?? '', cell: (rule) => rule.spec.severity },
-  { id: 'for', title: 'For', width: '5rem', right: true, sort: (rule) => rule.spec.for ?? 0, cell: (rule) => (rule.spec.for ? span(rule.spec.for * 1000) : <Dash />) },
+  {
+    id: 'state',
+    title: 'State',
+    width: '7rem',
+    narrow: true,
+    sort: stateOf,
+    cell: (rule) => <StateMark state={stateOf(rule)} title={rule.status.error} />,
+  },
+  {
+    id: 'severity',
+    title: 'Severity',
+    width: '6rem',
+    sort: (rule) => rule.spec.severity ?? '',
+    cell: (rule) => rule.spec.severity,
+  },
+  {
+    id: 'for',
+    title: 'For',
+    width: '5rem',
+    right: true,
+    sort: (rule) => rule.spec.for ?? 0,
+    cell: (rule) => (rule.spec.for ? span(rule.spec.for * 1000) : <Dash />),
+  },
   { id: 'condition', title: 'Condition', cell: (rule) => <Condition rule={rule} /> },
-  { id: 'scope', title: 'Scope', width: '6rem', cell: (rule) => (rule.status.built_in ? 'built in' : rule.spec.scope) },
-  { id: 'actions', title: '', width: '5rem', narrow: true, right: true, cell: (rule) => <Actions rule={rule} /> },
+  {
+    id: 'scope',
+    title: 'Scope',
+    width: '6rem',
+    cell: (rule) => (rule.status.built_in ? 'built in' : rule.spec.scope),
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '5rem',
+    narrow: true,
+    right: true,
+    cell: (rule) => <Actions rule={rule} />,
+  },
 ]
 
 export function RulesPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
-  const create = <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>Create a rule</button>
-  const command = <CommandLine text="novacron alert-rule create busy --expr 'rate(novacron_vm_cpu_seconds_total[5m]) > 0.9' --for 10m" />
+  const create = (
+    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
+      Create a rule
+    </button>
+  )
+  const command = (
+    <CommandLine text="novacron alert-rule create busy --expr 'rate(novacron_vm_cpu_seconds_total[5m]) > 0.9' --for 10m" />
+  )
   return (
     <>
       <ListPage
-        title="Alert rules" id="alert-rules" query={useList('alert-rule', project)} columns={COLUMNS} actions={create} signature={stateOf}
-        empty={<Empty text="No alert rules. A rule raises an alert for each series that its query returns." action={create} command={command} />}
+        title="Alert rules"
+        id="alert-rules"
+        query={useList('alert-rule', project)}
+        columns={COLUMNS}
+        actions={create}
+        signature={stateOf}
+        empty={
+          <Empty
+            text="No alert rules. A rule raises an alert for each series that its query returns."
+            action={create}
+            command={command}
+          />
+        }
       />
       {creating && <RuleForm project={project} onClose={() => setCreating(false)} />}
     </>
@@ -44,8 +94,19 @@ export function RulesPage() {
 }
 
 function Condition({ rule: { spec, status } }: { rule: AlertRule }) {
-  if (status.error && !spec.disabled) return <span className="text-bad" title={status.error}>{status.error}</span>
-  return spec.expr ? <code className="text-[13px]" title={spec.expr}>{spec.expr}</code> : <span title={spec.summary}>{spec.summary}</span>
+  if (status.error && !spec.disabled)
+    return (
+      <span className="text-bad" title={status.error}>
+        {status.error}
+      </span>
+    )
+  return spec.expr ? (
+    <code className="text-[13px]" title={spec.expr}>
+      {spec.expr}
+    </code>
+  ) : (
+    <span title={spec.summary}>{spec.summary}</span>
+  )
 }
 
 function Actions({ rule }: { rule: AlertRule }) {
@@ -54,7 +115,13 @@ function Actions({ rule }: { rule: AlertRule }) {
   return (
     <span className="flex justify-end">
       {!rule.status.built_in && <RowDelete target={refOf('alert-rule', rule)} />}
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title={label} onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={label}
+        title={label}
+        onClick={() => setOpen(true)}
+      >
         <Pencil size={14} aria-hidden="true" />
       </button>
       {open && <RuleForm project={projectOf(rule)} rule={rule} onClose={() => setOpen(false)} />}

@@ -17,23 +17,64 @@ const matches = (silence: Silence): string => formatLabels(silence.spec.matchers
 const texts = (silence: Silence): string[] => [matches(silence), silence.spec.comment ?? '']
 
 const COLUMNS: Column<Silence>[] = [
-  { id: 'matches', title: 'Matches', narrow: true, sort: matches, cell: (silence) => <span title={matches(silence)}>{matches(silence)}</span> },
+  {
+    id: 'matches',
+    title: 'Matches',
+    narrow: true,
+    sort: matches,
+    cell: (silence) => <span title={matches(silence)}>{matches(silence)}</span>,
+  },
   { id: 'comment', title: 'Comment', width: '16rem', cell: (silence) => silence.spec.comment },
-  { id: 'owner', title: 'Created by', width: '8rem', sort: (silence) => silence.meta.owner, cell: (silence) => silence.meta.owner },
-  { id: 'ends', title: 'Ends', width: '11rem', sort: (silence) => Date.parse(silence.spec.ends), cell: (silence) => dateTime(silence.spec.ends) },
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (silence) => <RowDelete target={refOf('silence', silence)} verb="End" /> },
+  {
+    id: 'owner',
+    title: 'Created by',
+    width: '8rem',
+    sort: (silence) => silence.meta.owner,
+    cell: (silence) => silence.meta.owner,
+  },
+  {
+    id: 'ends',
+    title: 'Ends',
+    width: '11rem',
+    sort: (silence) => Date.parse(silence.spec.ends),
+    cell: (silence) => dateTime(silence.spec.ends),
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (silence) => <RowDelete target={refOf('silence', silence)} verb="End" />,
+  },
 ]
 
 export function SilencesPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
-  const create = <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>Create a silence</button>
+  const create = (
+    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
+      Create a silence
+    </button>
+  )
   const command = <CommandLine text="novacron alert silence --match vm=db --for 2h" />
   return (
     <>
       <ListPage
-        title="Silences" id="silences" query={useList('silence', project)} columns={COLUMNS} actions={create} sort="ends" texts={texts}
-        empty={<Empty text="No silences. A silence suppresses the notifications of matching alerts for some time." action={create} command={command} />}
+        title="Silences"
+        id="silences"
+        query={useList('silence', project)}
+        columns={COLUMNS}
+        actions={create}
+        sort="ends"
+        texts={texts}
+        empty={
+          <Empty
+            text="No silences. A silence suppresses the notifications of matching alerts for some time."
+            action={create}
+            command={command}
+          />
+        }
       />
       {creating && <SilenceForm project={project} onClose={() => setCreating(false)} />}
     </>

@@ -6,19 +6,30 @@ import type { Choice } from '../../components/form/choices'
 
 export type LabelMap = Record<string, string>
 
-export const SEVERITIES: Choice<Schemas['AlertSeverity']>[] = [{ value: 'info', label: 'Info' }, { value: 'warning', label: 'Warning' }, { value: 'critical', label: 'Critical' }]
+export const SEVERITIES: Choice<Schemas['AlertSeverity']>[] = [
+  { value: 'info', label: 'Info' },
+  { value: 'warning', label: 'Warning' },
+  { value: 'critical', label: 'Critical' },
+]
 
 export function formatLabels(labels: LabelMap | undefined): string {
-  return Object.entries(labels ?? {}).map(([name, value]) => `${name}=${value}`).join(', ')
+  return Object.entries(labels ?? {})
+    .map(([name, value]) => `${name}=${value}`)
+    .join(', ')
 }
 
 /** Parses `vm=db, node=n*`. A part without `=` becomes a label with an empty value. */
 export function parseLabels(text: string): LabelMap {
-  const parts = text.split(/,(?=\s*\w+\s*=)/).map((part) => part.trim()).filter(Boolean)
-  return Object.fromEntries(parts.map((part) => {
-    const [name = '', ...value] = part.split('=')
-    return [name.trim(), value.join('=').trim()]
-  }))
+  const parts = text
+    .split(/,(?=\s*\w+\s*=)/)
+    .map((part) => part.trim())
+    .filter(Boolean)
+  return Object.fromEntries(
+    parts.map((part) => {
+      const [name = '', ...value] = part.split('=')
+      return [name.trim(), value.join('=').trim()]
+    }),
+  )
 }
 
 /** The dashboard that shows an alert's subject, if there is one. */

@@ -6,11 +6,17 @@ import type { Form } from '../../components/form/useForm'
 import { isQuery, type GroupForm } from './forms'
 
 const METRICS = [
-  { value: 'cpu', label: 'CPU, %' }, { value: 'memory', label: 'Memory, %' }, { value: 'requests', label: 'Requests/s' },
-  { value: 'query', label: 'Query, total' }, { value: 'average_query', label: 'Query, average' },
+  { value: 'cpu', label: 'CPU, %' },
+  { value: 'memory', label: 'Memory, %' },
+  { value: 'requests', label: 'Requests/s' },
+  { value: 'query', label: 'Query, total' },
+  { value: 'average_query', label: 'Query, average' },
 ]
 
-type Bind<K extends string> = (key: K) => { value: string; onChange: (event: ChangeEvent<HTMLInputElement | HTMLSelectElement>) => void }
+type Bind<K extends string> = (key: K) => {
+  value: string
+  onChange: (event: ChangeEvent<HTMLInputElement | HTMLSelectElement>) => void
+}
 
 interface Props<K extends string> {
   noun: string
@@ -22,33 +28,61 @@ interface Props<K extends string> {
 
 function RuleList<K extends string>({ noun, rows, blank, onChange, children }: Props<K>) {
   return rows.length === 0 ? (
-    <button type="button" className="btn mr-2" onClick={() => onChange([blank])}>Add a {noun}</button>
+    <button type="button" className="btn mr-2" onClick={() => onChange([blank])}>
+      Add a {noun}
+    </button>
   ) : (
     <div className="space-y-2">
       {rows.map((row, index) => (
-        <fieldset key={index} className="flex min-w-0 items-start gap-2 rounded-md border border-line p-2" aria-label={`${noun} ${index + 1}`}>
+        <fieldset
+          key={index}
+          className="flex min-w-0 items-start gap-2 rounded-md border border-line p-2"
+          aria-label={`${noun} ${index + 1}`}
+        >
           <div className="grid min-w-0 flex-1 grid-cols-2 gap-2">
-            {children((key) => ({ value: row[key], onChange: (event) => onChange(rows.with(index, { ...row, [key]: event.target.value })) }))}
+            {children((key) => ({
+              value: row[key],
+              onChange: (event) =>
+                onChange(rows.with(index, { ...row, [key]: event.target.value })),
+            }))}
           </div>
-          <button type="button" className="btn" aria-label={`Remove ${noun} ${index + 1}`} onClick={() => onChange(rows.toSpliced(index, 1))}>
+          <button
+            type="button"
+            className="btn"
+            aria-label={`Remove ${noun} ${index + 1}`}
+            onClick={() => onChange(rows.toSpliced(index, 1))}
+          >
             <X size={14} aria-hidden="true" />
           </button>
         </fieldset>
       ))}
-      <button type="button" className="btn" onClick={() => onChange([...rows, blank])}>Add a {noun}</button>
+      <button type="button" className="btn" onClick={() => onChange([...rows, blank])}>
+        Add a {noun}
+      </button>
     </div>
   )
 }
 
 function Query({ bind }: { bind: Bind<'metric' | 'query'> }) {
-  return isQuery(bind('metric').value) && <div className="col-span-2"><TextField label="PromQL" {...bind('query')} /></div>
+  return (
+    isQuery(bind('metric').value) && (
+      <div className="col-span-2">
+        <TextField label="PromQL" {...bind('query')} />
+      </div>
+    )
+  )
 }
 
 export function Rules({ form: { values, set } }: { form: Form<GroupForm> }) {
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone
   return (
     <>
-      <RuleList<'metric' | 'value' | 'query'> noun="target" rows={values.targets} blank={{ metric: 'cpu', value: '60', query: '' }} onChange={(targets) => set({ targets })}>
+      <RuleList<'metric' | 'value' | 'query'>
+        noun="target"
+        rows={values.targets}
+        blank={{ metric: 'cpu', value: '60', query: '' }}
+        onChange={(targets) => set({ targets })}
+      >
         {(bind) => (
           <>
             <SelectField label="Metric" options={METRICS} {...bind('metric')} />
@@ -58,7 +92,10 @@ export function Rules({ form: { values, set } }: { form: Form<GroupForm> }) {
         )}
       </RuleList>
       <RuleList<'metric' | 'above' | 'below' | 'change' | 'query'>
-        noun="step" rows={values.steps} blank={{ metric: 'cpu', above: '80', below: '', change: '+1', query: '' }} onChange={(steps) => set({ steps })}
+        noun="step"
+        rows={values.steps}
+        blank={{ metric: 'cpu', above: '80', below: '', change: '+1', query: '' }}
+        onChange={(steps) => set({ steps })}
       >
         {(bind) => (
           <>
@@ -71,7 +108,10 @@ export function Rules({ form: { values, set } }: { form: Form<GroupForm> }) {
         )}
       </RuleList>
       <RuleList<'days' | 'from' | 'until' | 'zone' | 'min'>
-        noun="schedule" rows={values.schedules} blank={{ days: 'mon,tue,wed,thu,fri', from: '08:00', until: '18:00', zone, min: '2' }} onChange={(schedules) => set({ schedules })}
+        noun="schedule"
+        rows={values.schedules}
+        blank={{ days: 'mon,tue,wed,thu,fri', from: '08:00', until: '18:00', zone, min: '2' }}
+        onChange={(schedules) => set({ schedules })}
       >
         {(bind) => (
           <>

@@ -28,7 +28,11 @@ export function ScalingGroupPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('scaling-group', project, name)
   return (
-    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions group={query.data} />}>
+    <Page
+      title={name}
+      extra={query.data && <StateMark state={query.data.status.state} />}
+      actions={query.data && <Actions group={query.data} />}
+    >
       <Loaded query={query}>
         {(group) => (
           <>
@@ -48,24 +52,44 @@ export function ScalingGroupPage() {
 
 function Actions({ group }: Props) {
   const { name } = group.meta
-  const retry = () => announce(`a retry of ${name}`, request('POST', `${objectPath('scaling-group', projectOf(group), name)}/retry`, { body: {} }))
+  const retry = () =>
+    announce(
+      `a retry of ${name}`,
+      request('POST', `${objectPath('scaling-group', projectOf(group), name)}/retry`, { body: {} }),
+    )
   return (
     <>
       <RangePicker />
-      {group.status.state === 'halted' && <button type="button" className="btn btn-primary" onClick={retry}>Retry</button>}
-      <DialogButton label="Simulate">{(close) => <SimulationDialog group={group} onClose={close} />}</DialogButton>
-      <DialogButton label="Edit">{(close) => <GroupDialog project={projectOf(group)} group={group} onClose={close} />}</DialogButton>
+      {group.status.state === 'halted' && (
+        <button type="button" className="btn btn-primary" onClick={retry}>
+          Retry
+        </button>
+      )}
+      <DialogButton label="Simulate">
+        {(close) => <SimulationDialog group={group} onClose={close} />}
+      </DialogButton>
+      <DialogButton label="Edit">
+        {(close) => <GroupDialog project={projectOf(group)} group={group} onClose={close} />}
+      </DialogButton>
     </>
   )
 }
 
 function Charts({ group }: Props) {
   const chart = { range: useRange(), project: projectOf(group), unit: 'number' } as const
-  const of = (name: string, by: string) => `max by (${by}) (novacron_scaling_group_${name}{scaling_group="${group.meta.name}"})`
-  const load = [{ expr: of('load', 'metric'), legend: '{{metric}}' }, { expr: of('forecast_load', 'metric'), legend: '{{metric}}, forecast peak' }]
+  const of = (name: string, by: string) =>
+    `max by (${by}) (novacron_scaling_group_${name}{scaling_group="${group.meta.name}"})`
+  const load = [
+    { expr: of('load', 'metric'), legend: '{{metric}}' },
+    { expr: of('forecast_load', 'metric'), legend: '{{metric}}, forecast peak' },
+  ]
   return (
     <>
-      <QueryChart title="Size" {...chart} queries={[{ expr: of('members', 'size'), legend: '{{size}}' }]} />
+      <QueryChart
+        title="Size"
+        {...chart}
+        queries={[{ expr: of('members', 'size'), legend: '{{size}}' }]}
+      />
       <QueryChart title="Load of all members" {...chart} queries={load} />
     </>
   )
@@ -75,20 +99,53 @@ function Settings({ group }: Props) {
   const { spec, status } = group
   const { policy } = spec
   const { vertical } = policy
-  const bounds = [vertical?.max_cpus && `${vertical.max_cpus} CPUs`, vertical?.max_memory && bytes(vertical.max_memory)].filter(Boolean)
+  const bounds = [
+    vertical?.max_cpus && `${vertical.max_cpus} CPUs`,
+    vertical?.max_memory && bytes(vertical.max_memory),
+  ].filter(Boolean)
   const base = `/p/${projectOf(group)}`
   return (
     <Panel title="Settings">
-      <DetailList details={[
-        ['Serving', `${status.serving} of ${status.desired}, between ${policy.min} and ${policy.max}`],
-        ['Warm', spec.warm ? `${status.warm} of ${spec.warm}` : <Dash />],
-        ['Template', <><PageLink to={`${base}/templates`}>{spec.template}</PageLink>, {spec.template_version ? `version ${spec.template_version}` : 'latest version'}</>],
-        ['Policy', policyTexts(policy).map((rule, index) => <div key={index} className="wrap-anywhere">{rule}</div>)],
-        ['Forecast', words(policy.predictive)],
-        ['Vertical scaling', bounds.length > 0 ? `up to ${bounds.join(' and ')}` : 'off'],
-        ['Load balancer', spec.load_balancer ? <PageLink to={`${base}/load-balancers/${spec.load_balancer}`}>{spec.load_balancer}</PageLink> : <Dash />],
-        ['Start-up time', status.fleet.startup ? span(status.fleet.startup * 1000) : 'not measured yet'],
-      ]} />
+      <DetailList
+        details={[
+          [
+            'Serving',
+            `${status.serving} of ${status.desired}, between ${policy.min} and ${policy.max}`,
+          ],
+          ['Warm', spec.warm ? `${status.warm} of ${spec.warm}` : <Dash />],
+          [
+            'Template',
+            <>
+              <PageLink to={`${base}/templates`}>{spec.template}</PageLink>,{' '}
+              {spec.template_version ? `version ${spec.template_version}` : 'latest version'}
+            </>,
+          ],
+          [
+            'Policy',
+            policyTexts(policy).map((rule, index) => (
+              <div key={index} className="wrap-anywhere">
+                {rule}
+              </div>
+            )),
+          ],
+          ['Forecast', words(policy.predictive)],
+          ['Vertical scaling', bounds.length > 0 ? `up to ${bounds.join(' and ')}` : 'off'],
+          [
+            'Load balancer',
+            spec.load_balancer ? (
+              <PageLink to={`${base}/load-balancers/${spec.load_balancer}`}>
+                {spec.load_balancer}
+              </PageLink>
+            ) : (
+              <Dash />
+            ),
+          ],
+          [
+            'Start-up time',
+            status.fleet.startup ? span(status.fleet.startup * 1000) : 'not measured yet',
+          ],
+        ]}
+      />
     </Panel>
   )
 }
@@ -97,33 +154,66 @@ function Members({ group }: Props) {
   const { members } = group.status.fleet
   return (
     <Panel title="Members">
-      {members.length === 0 ? <p className="text-dim">The group has no members.</p> : (
+      {members.length === 0 ? (
+        <p className="text-dim">The group has no members.</p>
+      ) : (
         <Rows
-          label="Members" titles={['VM', 'State', 'Since', 'Template']}
-          rows={members.map(({ name, phase, since, template }) => [name, [
-            <PageLink to={`/p/${projectOf(group)}/vms/${name}`}>{name}</PageLink>, <StateMark state={phase} />, <Ago time={since} />, `${template.name}@${template.version}`,
-          ]])}
+          label="Members"
+          titles={['VM', 'State', 'Since', 'Template']}
+          rows={members.map(({ name, phase, since, template }) => [
+            name,
+            [
+              <PageLink to={`/p/${projectOf(group)}/vms/${name}`}>{name}</PageLink>,
+              <StateMark state={phase} />,
+              <Ago time={since} />,
+              `${template.name}@${template.version}`,
+            ],
+          ])}
         />
       )}
     </Panel>
   )
 }
 
-function inputsText({ inputs, predicted, scheduled }: ScalingGroup['status']['decisions'][number]): string {
+function inputsText({
+  inputs,
+  predicted,
+  scheduled,
+}: ScalingGroup['status']['decisions'][number]): string {
   const metrics = inputs.map(({ metric, value, complete }) =>
-    typeof value === 'number' ? `${words(metric)} ${formatValue(value, 'number')}${complete ? '' : ' (incomplete)'}` : `${words(metric)} missing`)
-  return [...metrics, predicted && `forecast size ${predicted}`, scheduled && `scheduled size ${scheduled}`].filter(Boolean).join(', ')
+    typeof value === 'number'
+      ? `${words(metric)} ${formatValue(value, 'number')}${complete ? '' : ' (incomplete)'}`
+      : `${words(metric)} missing`,
+  )
+  return [
+    ...metrics,
+    predicted && `forecast size ${predicted}`,
+    scheduled && `scheduled size ${scheduled}`,
+  ]
+    .filter(Boolean)
+    .join(', ')
 }
 
 function Decisions({ group: { status } }: Props) {
   return (
     <Panel title="Decisions" className="lg:col-span-2">
-      {status.decisions.length === 0 ? <p className="text-dim">The size has not changed yet.</p> : (
+      {status.decisions.length === 0 ? (
+        <p className="text-dim">The size has not changed yet.</p>
+      ) : (
         <Rows
-          label="Decisions" titles={['Time', 'Size', 'Reason', 'Inputs']}
-          rows={status.decisions.toReversed().map((decision) => [`${decision.time} ${decision.to}`, [
-            dateTime(decision.time), `${decision.from} → ${decision.to}`, sentence(decision.reason), inputsText(decision) || <Dash />,
-          ]])}
+          label="Decisions"
+          titles={['Time', 'Size', 'Reason', 'Inputs']}
+          rows={status.decisions
+            .toReversed()
+            .map((decision) => [
+              `${decision.time} ${decision.to}`,
+              [
+                dateTime(decision.time),
+                `${decision.from} → ${decision.to}`,
+                sentence(decision.reason),
+                inputsText(decision) || <Dash />,
+              ],
+            ])}
         />
       )}
     </Panel>

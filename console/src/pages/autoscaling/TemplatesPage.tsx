@@ -26,60 +26,198 @@ import { Rows } from '../../components/table/Rows'
 import { patchUnlessEdited } from './requests'
 
 const COLUMNS: Column<Template>[] = [
-  { id: 'state', title: 'State', width: '7rem', narrow: true, cell: ({ status }) => <StateMark state={status.reason ? 'pending' : 'ready'} title={status.reason} /> },
+  {
+    id: 'state',
+    title: 'State',
+    width: '7rem',
+    narrow: true,
+    cell: ({ status }) => (
+      <StateMark state={status.reason ? 'pending' : 'ready'} title={status.reason} />
+    ),
+  },
   nameColumn(),
-  { id: 'version', title: 'Version', width: '5rem', right: true, sort: ({ status }) => status.version, cell: ({ status }) => status.version },
-  { id: 'cpus', title: 'CPUs', width: '4rem', right: true, choice: 'shown', cell: ({ spec }) => spec.vm.cpus },
-  { id: 'memory', title: 'Memory', width: '6rem', right: true, choice: 'shown', cell: ({ spec }) => bytes(spec.vm.memory) },
-  { id: 'image', title: 'Image', width: '12rem', choice: 'shown', cell: ({ spec }) => spec.vm.image ?? <Dash /> },
-  { id: 'from', title: 'From VM', width: '8rem', choice: 'shown', cell: ({ spec }) => spec.from?.vm ?? <Dash /> },
+  {
+    id: 'version',
+    title: 'Version',
+    width: '5rem',
+    right: true,
+    sort: ({ status }) => status.version,
+    cell: ({ status }) => status.version,
+  },
+  {
+    id: 'cpus',
+    title: 'CPUs',
+    width: '4rem',
+    right: true,
+    choice: 'shown',
+    cell: ({ spec }) => spec.vm.cpus,
+  },
+  {
+    id: 'memory',
+    title: 'Memory',
+    width: '6rem',
+    right: true,
+    choice: 'shown',
+    cell: ({ spec }) => bytes(spec.vm.memory),
+  },
+  {
+    id: 'image',
+    title: 'Image',
+    width: '12rem',
+    choice: 'shown',
+    cell: ({ spec }) => spec.vm.image ?? <Dash />,
+  },
+  {
+    id: 'from',
+    title: 'From VM',
+    width: '8rem',
+    choice: 'shown',
+    cell: ({ spec }) => spec.from?.vm ?? <Dash />,
+  },
   ageColumn(),
   {
-    id: 'edit', title: '', width: '7rem', narrow: true, right: true,
-    cell: (template) => <DialogButton label="Versions">{(close) => <TemplateDialog project={projectOf(template)} template={template} onClose={close} />}</DialogButton>,
+    id: 'edit',
+    title: '',
+    width: '7rem',
+    narrow: true,
+    right: true,
+    cell: (template) => (
+      <DialogButton label="Versions">
+        {(close) => (
+          <TemplateDialog project={projectOf(template)} template={template} onClose={close} />
+        )}
+      </DialogButton>
+    ),
   },
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (template) => <RowDelete target={refOf('template', template)} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (template) => <RowDelete target={refOf('template', template)} />,
+  },
 ]
 
 export function TemplatesPage() {
   const project = useProject()
   return (
     <ListPage
-      title="Templates" id="templates" query={useList('template', project)} columns={COLUMNS}
-      actions={<DialogButton label="Create a template" className="btn btn-primary">{(close) => <TemplateDialog project={project} onClose={close} />}</DialogButton>}
-      empty={<Empty text="No templates. A template describes the members of a scaling group." command={<CommandLine text="novacron template create web-v1 --from web" />} />}
+      title="Templates"
+      id="templates"
+      query={useList('template', project)}
+      columns={COLUMNS}
+      actions={
+        <DialogButton label="Create a template" className="btn btn-primary">
+          {(close) => <TemplateDialog project={project} onClose={close} />}
+        </DialogButton>
+      }
+      empty={
+        <Empty
+          text="No templates. A template describes the members of a scaling group."
+          command={<CommandLine text="novacron template create web-v1 --from web" />}
+        />
+      }
     />
   )
 }
 
-function TemplateDialog({ project, template, onClose }: { project: string; template?: Template; onClose: () => void }) {
+function TemplateDialog({
+  project,
+  template,
+  onClose,
+}: {
+  project: string
+  template?: Template
+  onClose: () => void
+}) {
   const [old] = useState(template)
   const vms = useNames('vm', project)
   const images = useNames('image', project)
-  const { values, set, bind } = useForm({ name: old?.meta.name ?? '', from: '', copy: true, image: '', cpus: '', memory: '' })
+  const { values, set, bind } = useForm({
+    name: old?.meta.name ?? '',
+    from: '',
+    copy: true,
+    image: '',
+    cpus: '',
+    memory: '',
+  })
   const { name, from, copy, image, cpus, memory } = values
   const submit = async () => {
     const spec = from
       ? { from: { vm: from, no_disks: !copy, copied: old && null } }
-      : { vm: { image: image || undefined, cpus: numberField('spec.vm.cpus', cpus), memory: quantityField('spec.vm.memory', memory, 'memory') } }
-    await (old ? patchUnlessEdited('template', old, spec) : createObject('template', project, name, spec))
+      : {
+          vm: {
+            image: image || undefined,
+            cpus: numberField('spec.vm.cpus', cpus),
+            memory: quantityField('spec.vm.memory', memory, 'memory'),
+          },
+        }
+    await (old
+      ? patchUnlessEdited('template', old, spec)
+      : createObject('template', project, name, spec))
   }
-  const options: [string, string | boolean][] = from ? [['from', from], ['no-disks', !copy]] : [['image', image], ['cpus', cpus], ['memory', memory]]
+  const options: [string, string | boolean][] = from
+    ? [
+        ['from', from],
+        ['no-disks', !copy],
+      ]
+    : [
+        ['image', image],
+        ['cpus', cpus],
+        ['memory', memory],
+      ]
   const isComplete = name && (from || image || (old && (cpus || memory)))
   return (
-    <FormDialog title={old ? `Template ${name}` : 'Create a template'} submit={old ? 'Add a version' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!isComplete}>
+    <FormDialog
+      title={old ? `Template ${name}` : 'Create a template'}
+      submit={old ? 'Add a version' : 'Create'}
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!isComplete}
+    >
       {(problem) => (
         <>
-          {template ? <Versions template={template} /> : <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
-          <SelectField label="Copy a VM" options={choices(vms, 'No')} {...bind('from', problem, 'spec.from')} />
-          {from ? <Checkbox label="Copy its disks" checked={copy} onChange={(checked) => set({ copy: checked })} /> : (
+          {template ? (
+            <Versions template={template} />
+          ) : (
+            <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
+          )}
+          <SelectField
+            label="Copy a VM"
+            options={choices(vms, 'No')}
+            {...bind('from', problem, 'spec.from')}
+          />
+          {from ? (
+            <Checkbox
+              label="Copy its disks"
+              checked={copy}
+              onChange={(checked) => set({ copy: checked })}
+            />
+          ) : (
             <div className="grid grid-cols-3 gap-3">
-              <SelectField label="Image" options={choices(images, old ? 'Unchanged' : 'Choose')} {...bind('image', problem, 'spec.vm.image')} />
-              <TextField label="CPUs" inputMode="numeric" placeholder={old && String(old.spec.vm.cpus)} {...bind('cpus', problem, 'spec.vm.cpus')} />
-              <TextField label="Memory" placeholder={old && bytes(old.spec.vm.memory)} {...bind('memory', problem, 'spec.vm.memory')} />
+              <SelectField
+                label="Image"
+                options={choices(images, old ? 'Unchanged' : 'Choose')}
+                {...bind('image', problem, 'spec.vm.image')}
+              />
+              <TextField
+                label="CPUs"
+                inputMode="numeric"
+                placeholder={old && String(old.spec.vm.cpus)}
+                {...bind('cpus', problem, 'spec.vm.cpus')}
+              />
+              <TextField
+                label="Memory"
+                placeholder={old && bytes(old.spec.vm.memory)}
+                {...bind('memory', problem, 'spec.vm.memory')}
+              />
             </div>
           )}
-          <CommandLine text={commandLine(['template', old ? 'set' : 'create', name || 'NAME'], options)} stacked />
+          <CommandLine
+            text={commandLine(['template', old ? 'set' : 'create', name || 'NAME'], options)}
+            stacked
+          />
         </>
       )}
     </FormDialog>
@@ -91,10 +229,16 @@ function Versions({ template: { status } }: { template: Template }) {
     <>
       <Reason text={status.reason} failed={false} />
       <Rows
-        label="Versions" titles={['Version', 'Created', 'Size', 'Image']}
-        rows={status.versions.map(({ version, created, cpus, memory, image }) => [String(version), [version, dateTime(created), `${cpus} CPUs, ${bytes(memory)}`, image ?? <Dash />]])}
+        label="Versions"
+        titles={['Version', 'Created', 'Size', 'Image']}
+        rows={status.versions.map(({ version, created, cpus, memory, image }) => [
+          String(version),
+          [version, dateTime(created), `${cpus} CPUs, ${bytes(memory)}`, image ?? <Dash />],
+        ])}
       />
-      <p className="text-dim">Scaling groups that follow the latest version replace their members with a new one.</p>
+      <p className="text-dim">
+        Scaling groups that follow the latest version replace their members with a new one.
+      </p>
     </>
   )
 }

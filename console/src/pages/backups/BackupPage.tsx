@@ -22,7 +22,11 @@ export function BackupPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('backup', project, name)
   return (
-    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions backup={query.data} />}>
+    <Page
+      title={name}
+      extra={query.data && <StateMark state={query.data.status.state} />}
+      actions={query.data && <Actions backup={query.data} />}
+    >
       <Loaded query={query}>
         {(backup) => (
           <>
@@ -41,19 +45,42 @@ export function BackupPage() {
 function Actions({ backup }: { backup: Backup }) {
   const navigate = useNavigate()
   const [project, { name }] = [projectOf(backup), backup.meta]
-  const verify = () => announce(`the verification of ${name}`, startJob(project, 'verify', { repository: backup.spec.repository, backup: name }))
-  const bootTest = () => announce(`the boot test of ${name}`, createObject('boot-test', project, timestamped(backup.spec.vm), { backup: name }))
+  const verify = () =>
+    announce(
+      `the verification of ${name}`,
+      startJob(project, 'verify', { repository: backup.spec.repository, backup: name }),
+    )
+  const bootTest = () =>
+    announce(
+      `the boot test of ${name}`,
+      createObject('boot-test', project, timestamped(backup.spec.vm), { backup: name }),
+    )
   const pin = backup.spec.pinned ? 'unpin' : 'pin'
   return (
     <>
       <RestoreButton backup={backup} className="btn btn-primary" />
-      <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>Verify</button>
-      <button type="button" className="btn" disabled={!backup.status.data} onClick={bootTest}>Run a boot test</button>
-      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`${pin}ning ${name}`, startVerb('backup', backup, pin, {}))}>
+      <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>
+        Verify
+      </button>
+      <button type="button" className="btn" disabled={!backup.status.data} onClick={bootTest}>
+        Run a boot test
+      </button>
+      <button
+        type="button"
+        className="btn"
+        disabled={!backup.status.data}
+        onClick={() => announce(`${pin}ning ${name}`, startVerb('backup', backup, pin, {}))}
+      >
         {backup.spec.pinned ? 'Unpin' : 'Pin'}
       </button>
       <DialogButton label="Delete" className="btn btn-danger">
-        {(close) => <DeleteDialog targets={[refOf('backup', backup)]} onClose={close} onDone={() => void navigate({ to: '/p/$project/backups', params: { project } })} />}
+        {(close) => (
+          <DeleteDialog
+            targets={[refOf('backup', backup)]}
+            onClose={close}
+            onDone={() => void navigate({ to: '/p/$project/backups', params: { project } })}
+          />
+        )}
       </DialogButton>
     </>
   )
@@ -64,21 +91,63 @@ function Content({ backup }: { backup: Backup }) {
   const policy = backup.meta.labels?.[POLICY_LABEL]
   return (
     <Panel title="Content" className="space-y-3">
-      <DetailList details={[
-        [data?.is_archive ? 'Archived volume' : 'VM', backup.spec.vm],
-        ['Taken', data ? dateTime(data.taken) : <Dash />],
-        ['Consistency', data ? [words(data.consistency), data.crash_reason].filter(Boolean).join(': ') : <Dash />],
-        ['Repository', `${backup.spec.repository}, with key ${backup.spec.key}`],
-        ['Policy', policy ? <PageLink to={`/p/${projectOf(backup)}/backup-policies/${policy}`}>{policy}</PageLink> : 'none; it does not expire'],
-        ['Pinned', backup.spec.pinned ? 'yes; it cannot be deleted' : 'no'],
-        ['Excluded disks', listText(backup.spec.exclude_disks) || 'none'],
-        ['Transfer', data ? `read ${bytes(data.read)}, stored ${bytes(data.stored)}, in ${span(data.duration_ms)}` : <Dash />],
-        ['Verified', verification ? <>{verification.intact ? 'intact' : 'damaged'}, <Ago time={verification.time} /></> : 'never'],
-      ]} />
+      <DetailList
+        details={[
+          [data?.is_archive ? 'Archived volume' : 'VM', backup.spec.vm],
+          ['Taken', data ? dateTime(data.taken) : <Dash />],
+          [
+            'Consistency',
+            data ? (
+              [words(data.consistency), data.crash_reason].filter(Boolean).join(': ')
+            ) : (
+              <Dash />
+            ),
+          ],
+          ['Repository', `${backup.spec.repository}, with key ${backup.spec.key}`],
+          [
+            'Policy',
+            policy ? (
+              <PageLink to={`/p/${projectOf(backup)}/backup-policies/${policy}`}>{policy}</PageLink>
+            ) : (
+              'none; it does not expire'
+            ),
+          ],
+          ['Pinned', backup.spec.pinned ? 'yes; it cannot be deleted' : 'no'],
+          ['Excluded disks', listText(backup.spec.exclude_disks) || 'none'],
+          [
+            'Transfer',
+            data ? (
+              `read ${bytes(data.read)}, stored ${bytes(data.stored)}, in ${span(data.duration_ms)}`
+            ) : (
+              <Dash />
+            ),
+          ],
+          [
+            'Verified',
+            verification ? (
+              <>
+                {verification.intact ? 'intact' : 'damaged'}, <Ago time={verification.time} />
+              </>
+            ) : (
+              'never'
+            ),
+          ],
+        ]}
+      />
       {data && (
         <Rows
-          label="Disks" titles={['Disk', 'Size', 'Read']}
-          rows={data.disks.map((disk) => [disk.name, [disk.name, bytes(disk.size), disk.rescan_reason ? `in full, because ${disk.rescan_reason}` : 'only the changed blocks']])}
+          label="Disks"
+          titles={['Disk', 'Size', 'Read']}
+          rows={data.disks.map((disk) => [
+            disk.name,
+            [
+              disk.name,
+              bytes(disk.size),
+              disk.rescan_reason
+                ? `in full, because ${disk.rescan_reason}`
+                : 'only the changed blocks',
+            ],
+          ])}
         />
       )}
     </Panel>
@@ -86,7 +155,9 @@ function Content({ backup }: { backup: Backup }) {
 }
 
 function BootTestPanel({ backup }: { backup: Backup }) {
-  const tests = (useList('boot-test', projectOf(backup)).data?.items ?? []).filter((test) => test.status.source?.backup_uid === backup.meta.uid)
+  const tests = (useList('boot-test', projectOf(backup)).data?.items ?? []).filter(
+    (test) => test.status.source?.backup_uid === backup.meta.uid,
+  )
   const [test] = tests.sort((a, b) => Date.parse(b.meta.created) - Date.parse(a.meta.created))
   const result = test ? test.status.result : backup.status.boot_test
   const state = test?.status.state ?? result?.state
@@ -94,19 +165,45 @@ function BootTestPanel({ backup }: { backup: Backup }) {
   return (
     <Panel title="Boot test" className="space-y-3">
       {state ? (
-        <DetailList details={[
-          ['Result', <><StateMark state={state} /> {result?.reason}</>],
-          ['Tested', <Ago time={result?.time} />],
-          ['Boot time', typeof result?.boot_ms === 'number' ? [span(result.boot_ms), words(probe?.signal ?? '')].filter(Boolean).join(', detected by ') : <Dash />],
-        ]} />
+        <DetailList
+          details={[
+            [
+              'Result',
+              <>
+                <StateMark state={state} /> {result?.reason}
+              </>,
+            ],
+            ['Tested', <Ago time={result?.time} />],
+            [
+              'Boot time',
+              typeof result?.boot_ms === 'number' ? (
+                [span(result.boot_ms), words(probe?.signal ?? '')]
+                  .filter(Boolean)
+                  .join(', detected by ')
+              ) : (
+                <Dash />
+              ),
+            ],
+          ]}
+        />
       ) : (
         <>
-          <p className="text-dim">This backup has never been booted. A test starts a temporary copy without a network.</p>
+          <p className="text-dim">
+            This backup has never been booted. A test starts a temporary copy without a network.
+          </p>
           <CommandLine text={`novacron backup boot-test run ${backup.meta.name}`} />
         </>
       )}
-      {probe?.screenshot && <img className="max-w-full rounded border border-line" alt="The guest's screen at the end of the test" src={`data:image/png;base64,${probe.screenshot}`} />}
-      {result && !test && <p className="text-dim">Only the latest test of each VM keeps its screenshot.</p>}
+      {probe?.screenshot && (
+        <img
+          className="max-w-full rounded border border-line"
+          alt="The guest's screen at the end of the test"
+          src={`data:image/png;base64,${probe.screenshot}`}
+        />
+      )}
+      {result && !test && (
+        <p className="text-dim">Only the latest test of each VM keeps its screenshot.</p>
+      )}
     </Panel>
   )
 }

@@ -21,77 +21,193 @@ export const POLICY_LABEL = 'novacron/backup-policy'
 
 const href = (backup: Backup): string => `/p/${projectOf(backup)}/backups/${backup.meta.name}`
 const stateOf = ({ status }: Backup) => <StateMark state={status.state} title={status.reason} />
-const bootTestOf = ({ status: { boot_test: test } }: Backup) => (test ? <StateMark state={test.state} title={test.reason} /> : <Dash />)
+const bootTestOf = ({ status: { boot_test: test } }: Backup) =>
+  test ? <StateMark state={test.state} title={test.reason} /> : <Dash />
 
-export function RestoreButton({ backup, className = 'btn btn-quiet h-7' }: { backup: Backup; className?: string }) {
+export function RestoreButton({
+  backup,
+  className = 'btn btn-quiet h-7',
+}: {
+  backup: Backup
+  className?: string
+}) {
   return (
-    <DialogButton label="Restore" className={className} disabled={!backup.status.data || backup.status.state === 'deleting'}>
+    <DialogButton
+      label="Restore"
+      className={className}
+      disabled={!backup.status.data || backup.status.state === 'deleting'}
+    >
       {(close) => <RestoreBackup backup={backup} onClose={close} />}
     </DialogButton>
   )
 }
 
 const COLUMNS: Column<Backup>[] = [
-  { id: 'state', title: 'State', width: '6.5rem', narrow: true, sort: (backup) => backup.status.state, cell: stateOf },
   {
-    id: 'name', title: 'Name', narrow: true, sort: (backup) => backup.meta.name,
-    cell: (backup) => <span className="block truncate font-medium"><PageLink to={href(backup)}>{backup.meta.name}</PageLink></span>,
+    id: 'state',
+    title: 'State',
+    width: '6.5rem',
+    narrow: true,
+    sort: (backup) => backup.status.state,
+    cell: stateOf,
   },
-  { id: 'vm', title: 'VM', width: '7rem', choice: 'shown', sort: (backup) => backup.spec.vm, cell: (backup) => backup.spec.vm },
-  { id: 'taken', title: 'Taken', width: '10.5rem', choice: 'shown', sort: (backup) => -Date.parse(takenAt(backup)), cell: (backup) => dateTime(takenAt(backup)) },
-  { id: 'repository', title: 'Repository', width: '7rem', choice: 'shown', sort: (backup) => backup.spec.repository, cell: (backup) => backup.spec.repository },
-  { id: 'policy', title: 'Policy', width: '7rem', choice: 'hidden', cell: (backup) => backup.meta.labels?.[POLICY_LABEL] ?? <Dash /> },
-  { id: 'pinned', title: 'Pinned', width: '5rem', choice: 'hidden', cell: (backup) => (backup.spec.pinned ? 'yes' : <Dash />) },
-  { id: 'boot', title: 'Boot test', width: '6.5rem', choice: 'shown', sort: (backup) => backup.status.boot_test?.state ?? '', cell: bootTestOf },
   {
-    id: 'stored', title: 'Stored', width: '6rem', right: true, choice: 'shown', sort: (backup) => backup.status.data?.stored ?? 0,
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: (backup) => backup.meta.name,
+    cell: (backup) => (
+      <span className="block truncate font-medium">
+        <PageLink to={href(backup)}>{backup.meta.name}</PageLink>
+      </span>
+    ),
+  },
+  {
+    id: 'vm',
+    title: 'VM',
+    width: '7rem',
+    choice: 'shown',
+    sort: (backup) => backup.spec.vm,
+    cell: (backup) => backup.spec.vm,
+  },
+  {
+    id: 'taken',
+    title: 'Taken',
+    width: '10.5rem',
+    choice: 'shown',
+    sort: (backup) => -Date.parse(takenAt(backup)),
+    cell: (backup) => dateTime(takenAt(backup)),
+  },
+  {
+    id: 'repository',
+    title: 'Repository',
+    width: '7rem',
+    choice: 'shown',
+    sort: (backup) => backup.spec.repository,
+    cell: (backup) => backup.spec.repository,
+  },
+  {
+    id: 'policy',
+    title: 'Policy',
+    width: '7rem',
+    choice: 'hidden',
+    cell: (backup) => backup.meta.labels?.[POLICY_LABEL] ?? <Dash />,
+  },
+  {
+    id: 'pinned',
+    title: 'Pinned',
+    width: '5rem',
+    choice: 'hidden',
+    cell: (backup) => (backup.spec.pinned ? 'yes' : <Dash />),
+  },
+  {
+    id: 'boot',
+    title: 'Boot test',
+    width: '6.5rem',
+    choice: 'shown',
+    sort: (backup) => backup.status.boot_test?.state ?? '',
+    cell: bootTestOf,
+  },
+  {
+    id: 'stored',
+    title: 'Stored',
+    width: '6rem',
+    right: true,
+    choice: 'shown',
+    sort: (backup) => backup.status.data?.stored ?? 0,
     cell: ({ status: { data } }) => (data ? bytes(data.stored) : <Dash />),
   },
   {
-    id: 'actions', title: '', width: '8rem', narrow: true, right: true,
-    cell: (backup) => <span className="flex justify-end"><RestoreButton backup={backup} /><RowDelete target={refOf('backup', backup)} /></span>,
+    id: 'actions',
+    title: '',
+    width: '8rem',
+    narrow: true,
+    right: true,
+    cell: (backup) => (
+      <span className="flex justify-end">
+        <RestoreButton backup={backup} />
+        <RowDelete target={refOf('backup', backup)} />
+      </span>
+    ),
   },
 ]
 
 function CreateButton({ project, vm }: { project: string; vm?: string }) {
-  return <DialogButton label="Create a backup" className="btn btn-primary">{(close) => <CreateBackup project={project} vm={vm} onClose={close} />}</DialogButton>
+  return (
+    <DialogButton label="Create a backup" className="btn btn-primary">
+      {(close) => <CreateBackup project={project} vm={vm} onClose={close} />}
+    </DialogButton>
+  )
 }
 
 export function BackupsPage() {
   const project = useProject()
   return (
     <ListPage
-      title="Backups" id="backups" query={useList('backup', project)} columns={COLUMNS} sort="taken" href={href} actions={<CreateButton project={project} />}
+      title="Backups"
+      id="backups"
+      query={useList('backup', project)}
+      columns={COLUMNS}
+      sort="taken"
+      href={href}
+      actions={<CreateButton project={project} />}
       texts={(backup) => [backup.status.state, backup.spec.vm, backup.spec.repository]}
       signature={({ status }) => `${status.state}|${status.boot_test?.state ?? ''}`}
-      bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('backup', row))} onDone={clear} />}
-      empty={<Empty text="No backups yet. Create one now, or let a policy create them." command={<CommandLine text="novacron backup create web --repository vault" />} />}
+      bulk={(rows, clear) => (
+        <BulkDelete targets={rows.map((row) => refOf('backup', row))} onDone={clear} />
+      )}
+      empty={
+        <Empty
+          text="No backups yet. Create one now, or let a policy create them."
+          command={<CommandLine text="novacron backup create web --repository vault" />}
+        />
+      }
     />
   )
 }
 
 export function VmBackups({ vm }: { vm: Vm }) {
   const project = projectOf(vm)
-  const policies = (useList('backup-policy', project).data?.items ?? [])
-    .filter(({ spec }) => Object.entries(spec.selector).every(([key, value]) => vm.meta.labels?.[key] === value))
-  const isOwn = (backup: Backup): boolean => backup.spec.vm === vm.meta.name || backup.status.data?.vm_uid === vm.meta.uid
+  const policies = (useList('backup-policy', project).data?.items ?? []).filter(({ spec }) =>
+    Object.entries(spec.selector).every(([key, value]) => vm.meta.labels?.[key] === value),
+  )
+  const isOwn = (backup: Backup): boolean =>
+    backup.spec.vm === vm.meta.name || backup.status.data?.vm_uid === vm.meta.uid
   return (
     <Loaded query={useList('backup', project)}>
       {({ items }) => {
-        const backups = items.filter(isOwn).sort((a, b) => Date.parse(takenAt(b)) - Date.parse(takenAt(a)))
+        const backups = items
+          .filter(isOwn)
+          .sort((a, b) => Date.parse(takenAt(b)) - Date.parse(takenAt(a)))
         return (
-          <Panel title="Backups" actions={<CreateButton project={project} vm={vm.meta.name} />} className="space-y-4">
+          <Panel
+            title="Backups"
+            actions={<CreateButton project={project} vm={vm.meta.name} />}
+            className="space-y-4"
+          >
             <p className="flex flex-wrap gap-x-2">
               {policies.length === 0 ? 'No policy backs up this VM.' : 'Policies:'}
-              {policies.map(({ meta }) => <PageLink key={meta.uid} to={`/p/${project}/backup-policies/${meta.name}`}>{meta.name}</PageLink>)}
+              {policies.map(({ meta }) => (
+                <PageLink key={meta.uid} to={`/p/${project}/backup-policies/${meta.name}`}>
+                  {meta.name}
+                </PageLink>
+              ))}
             </p>
             <Timeline backups={backups} />
             {backups.length > 0 && (
               <Rows
-                label="Backups" titles={['Taken', 'Repository', 'State', 'Boot test', 'Actions']}
-                rows={backups.map((backup) => [backup.meta.name, [
-                  <PageLink to={href(backup)}>{dateTime(takenAt(backup))}</PageLink>, backup.spec.repository, stateOf(backup), bootTestOf(backup), <RestoreButton backup={backup} />,
-                ]])}
+                label="Backups"
+                titles={['Taken', 'Repository', 'State', 'Boot test', 'Actions']}
+                rows={backups.map((backup) => [
+                  backup.meta.name,
+                  [
+                    <PageLink to={href(backup)}>{dateTime(takenAt(backup))}</PageLink>,
+                    backup.spec.repository,
+                    stateOf(backup),
+                    bootTestOf(backup),
+                    <RestoreButton backup={backup} />,
+                  ],
+                ])}
               />
             )}
           </Panel>

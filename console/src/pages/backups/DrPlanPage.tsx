@@ -26,7 +26,11 @@ export function DrPlanPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('dr-plan', project, name)
   return (
-    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions plan={query.data} />}>
+    <Page
+      title={name}
+      extra={query.data && <StateMark state={query.data.status.state} />}
+      actions={query.data && <Actions plan={query.data} />}
+    >
       <Loaded query={query}>
         {(plan) => (
           <>
@@ -34,9 +38,19 @@ export function DrPlanPage() {
             <div className="grid items-start gap-4 lg:grid-cols-2">
               <Objectives plan={plan} />
               <RecoveryPoints plan={plan} />
-              {plan.status.run && <RunPanel title={`Running ${plan.status.run.mode}`} project={project} run={plan.status.run} />}
-              {plan.status.last_failover && <RunPanel title="Last failover" project={project} run={plan.status.last_failover} />}
-              {plan.status.last_test && <RunPanel title="Last test" project={project} run={plan.status.last_test} />}
+              {plan.status.run && (
+                <RunPanel
+                  title={`Running ${plan.status.run.mode}`}
+                  project={project}
+                  run={plan.status.run}
+                />
+              )}
+              {plan.status.last_failover && (
+                <RunPanel title="Last failover" project={project} run={plan.status.last_failover} />
+              )}
+              {plan.status.last_test && (
+                <RunPanel title="Last test" project={project} run={plan.status.last_test} />
+              )}
             </div>
           </>
         )}
@@ -49,14 +63,28 @@ function Actions({ plan }: { plan: DrPlan }) {
   const running = Boolean(plan.status.run)
   return (
     <>
-      <DialogButton label="Test" className="btn btn-primary" disabled={running}>{(close) => <RunDialog plan={plan} verb="test" onClose={close} />}</DialogButton>
-      <DialogButton label="Edit" disabled={running}>{(close) => <PlanDialog project={projectOf(plan)} plan={plan} onClose={close} />}</DialogButton>
-      <DialogButton label="Fail over" className="btn btn-danger" disabled={running}>{(close) => <RunDialog plan={plan} verb="failover" onClose={close} />}</DialogButton>
+      <DialogButton label="Test" className="btn btn-primary" disabled={running}>
+        {(close) => <RunDialog plan={plan} verb="test" onClose={close} />}
+      </DialogButton>
+      <DialogButton label="Edit" disabled={running}>
+        {(close) => <PlanDialog project={projectOf(plan)} plan={plan} onClose={close} />}
+      </DialogButton>
+      <DialogButton label="Fail over" className="btn btn-danger" disabled={running}>
+        {(close) => <RunDialog plan={plan} verb="failover" onClose={close} />}
+      </DialogButton>
     </>
   )
 }
 
-function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'failover'; onClose: () => void }) {
+function RunDialog({
+  plan,
+  verb,
+  onClose,
+}: {
+  plan: DrPlan
+  verb: 'test' | 'failover'
+  onClose: () => void
+}) {
   const { values, bind } = useForm({ before: '', confirmation: '' })
   const { name } = plan.meta
   const isFailover = verb === 'failover'
@@ -69,8 +97,12 @@ function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'fail
   }
   return (
     <FormDialog
-      title={isFailover ? `Fail over ${name}?` : `Test ${name}`} submit={isFailover ? 'Fail over' : 'Start the test'} danger={isFailover}
-      disabled={isFailover && values.confirmation.trim() !== name} onSubmit={submit} onClose={onClose}
+      title={isFailover ? `Fail over ${name}?` : `Test ${name}`}
+      submit={isFailover ? 'Fail over' : 'Start the test'}
+      danger={isFailover}
+      disabled={isFailover && values.confirmation.trim() !== name}
+      onSubmit={submit}
+      onClose={onClose}
     >
       {(problem) => (
         <>
@@ -79,8 +111,15 @@ function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'fail
               ? `This restores ${vms} and starts them on their networks. The original VMs must be off, or both will run.`
               : `This boots copies of ${vms} without NICs, measures the RTO, and deletes the copies.`}
           </p>
-          <TextField label="Use backups from before" type="datetime-local" hint="The newest backups if empty" {...bind('before', problem, 'before')} />
-          {isFailover && <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />}
+          <TextField
+            label="Use backups from before"
+            type="datetime-local"
+            hint="The newest backups if empty"
+            {...bind('before', problem, 'before')}
+          />
+          {isFailover && (
+            <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />
+          )}
           <CommandLine text={commandLine(['dr', verb, name], [['before', before]])} />
         </>
       )}
@@ -88,7 +127,15 @@ function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'fail
   )
 }
 
-function Objective({ title, note, children }: { title: string; note: ReactNode; children: ReactNode }) {
+function Objective({
+  title,
+  note,
+  children,
+}: {
+  title: string
+  note: ReactNode
+  children: ReactNode
+}) {
   return (
     <div role="group" aria-label={title}>
       <div className="text-dim">{title}</div>
@@ -99,19 +146,57 @@ function Objective({ title, note, children }: { title: string; note: ReactNode; 
 }
 
 function Objectives({ plan }: { plan: DrPlan }) {
-  const { spec, status: { rto, readiness } } = plan
+  const {
+    spec,
+    status: { rto, readiness },
+  } = plan
   return (
     <Panel className="space-y-4">
       <div className="grid grid-cols-2 gap-4">
-        <Objective title="Current RPO" note={spec.rpo_target ? `target ${interval(spec.rpo_target)}` : 'data lost in a failover now'}><Rpo plan={plan} /></Objective>
-        <Objective title="Measured RTO" note={rto ? <>in a {rto.mode}, <Ago time={rto.measured} /></> : 'run a test to measure it'}>{rto ? span(rto.duration_ms) : <Dash />}</Objective>
+        <Objective
+          title="Current RPO"
+          note={
+            spec.rpo_target ? `target ${interval(spec.rpo_target)}` : 'data lost in a failover now'
+          }
+        >
+          <Rpo plan={plan} />
+        </Objective>
+        <Objective
+          title="Measured RTO"
+          note={
+            rto ? (
+              <>
+                in a {rto.mode}, <Ago time={rto.measured} />
+              </>
+            ) : (
+              'run a test to measure it'
+            )
+          }
+        >
+          {rto ? span(rto.duration_ms) : <Dash />}
+        </Objective>
       </div>
-      <DetailList details={[
-        ['Repository', <>{spec.repository}{readiness?.scanned && <>, scanned <Ago time={readiness.scanned} /></>}</>],
-        ['Networks', spec.networks.map(({ from, to }) => `${from} → ${to}`).join(', ') || 'keep their names'],
-        ['Pool', spec.pool ?? 'the original pools'],
-        ['Restore', spec.instant ? 'instant' : 'complete disks before each start'],
-      ]} />
+      <DetailList
+        details={[
+          [
+            'Repository',
+            <>
+              {spec.repository}
+              {readiness?.scanned && (
+                <>
+                  , scanned <Ago time={readiness.scanned} />
+                </>
+              )}
+            </>,
+          ],
+          [
+            'Networks',
+            spec.networks.map(({ from, to }) => `${from} → ${to}`).join(', ') || 'keep their names',
+          ],
+          ['Pool', spec.pool ?? 'the original pools'],
+          ['Restore', spec.instant ? 'instant' : 'complete disks before each start'],
+        ]}
+      />
     </Panel>
   )
 }
@@ -121,12 +206,21 @@ function RecoveryPoints({ plan }: { plan: DrPlan }) {
   return (
     <Panel title="Recovery points">
       <Rows
-        label="Recovery points" titles={['Order', 'VM', 'Newest backup']}
-        rows={plan.spec.vms.toSorted((a, b) => a.order - b.order).map(({ name, order }) => {
-          const point = points.get(name)
-          const backup = point?.backup ? <PageLink to={`/p/${projectOf(plan)}/backups/${point.backup}`}><Ago time={point.taken} /></PageLink> : <StateMark state="warning" word="none" />
-          return [name, [order, name, backup]]
-        })}
+        label="Recovery points"
+        titles={['Order', 'VM', 'Newest backup']}
+        rows={plan.spec.vms
+          .toSorted((a, b) => a.order - b.order)
+          .map(({ name, order }) => {
+            const point = points.get(name)
+            const backup = point?.backup ? (
+              <PageLink to={`/p/${projectOf(plan)}/backups/${point.backup}`}>
+                <Ago time={point.taken} />
+              </PageLink>
+            ) : (
+              <StateMark state="warning" word="none" />
+            )
+            return [name, [order, name, backup]]
+          })}
       />
     </Panel>
   )
@@ -135,17 +229,45 @@ function RecoveryPoints({ plan }: { plan: DrPlan }) {
 function RunPanel({ title, project, run }: { title: string; project: string; run: Run }) {
   const longest = Math.max(1, ...run.vms.map((vm) => vm.up_after_ms ?? 0))
   const progress = ({ up_after_ms: time, error }: Run['vms'][number]): ReactNode => {
-    if (typeof time !== 'number') return error ? <span className="text-bad">{error}</span> : <Dash />
-    return <span className="flex items-center gap-2 whitespace-nowrap"><span className="h-2 rounded-full bg-accent" style={{ width: `${(time / longest) * 10}rem` }} />{span(time)}</span>
+    if (typeof time !== 'number')
+      return error ? <span className="text-bad">{error}</span> : <Dash />
+    return (
+      <span className="flex items-center gap-2 whitespace-nowrap">
+        <span
+          className="h-2 rounded-full bg-accent"
+          style={{ width: `${(time / longest) * 10}rem` }}
+        />
+        {span(time)}
+      </span>
+    )
   }
   return (
-    <Panel title={title} className="lg:col-span-2" actions={<PageLink to={`/p/${project}/tasks/${run.task}`}>{dateTime(run.started)}</PageLink>}>
+    <Panel
+      title={title}
+      className="lg:col-span-2"
+      actions={<PageLink to={`/p/${project}/tasks/${run.task}`}>{dateTime(run.started)}</PageLink>}
+    >
       <Rows
-        label={title} titles={['Order', 'VM', 'State', 'Backup', 'Up after']}
-        rows={run.vms.map((vm) => [vm.name, [
-          vm.order, run.mode === 'failover' && vm.restored_as ? <PageLink to={`/p/${project}/vms/${vm.restored_as}`}>{vm.name}</PageLink> : vm.name,
-          <StateMark state={vm.state} />, vm.backup && vm.taken ? <PageLink to={`/p/${project}/backups/${vm.backup}`}>{dateTime(vm.taken)}</PageLink> : <Dash />, progress(vm),
-        ]])}
+        label={title}
+        titles={['Order', 'VM', 'State', 'Backup', 'Up after']}
+        rows={run.vms.map((vm) => [
+          vm.name,
+          [
+            vm.order,
+            run.mode === 'failover' && vm.restored_as ? (
+              <PageLink to={`/p/${project}/vms/${vm.restored_as}`}>{vm.name}</PageLink>
+            ) : (
+              vm.name
+            ),
+            <StateMark state={vm.state} />,
+            vm.backup && vm.taken ? (
+              <PageLink to={`/p/${project}/backups/${vm.backup}`}>{dateTime(vm.taken)}</PageLink>
+            ) : (
+              <Dash />
+            ),
+            progress(vm),
+          ],
+        ])}
       />
     </Panel>
   )

@@ -27,52 +27,160 @@ import { planCommand, planForm, planSpec } from './forms'
 const href = (plan: DrPlan): string => `/p/${projectOf(plan)}/dr-plans/${plan.meta.name}`
 
 /** The age of the oldest backup that a failover would use. */
-export function Rpo({ plan: { status: { readiness } } }: { plan: DrPlan }) {
+export function Rpo({
+  plan: {
+    status: { readiness },
+  },
+}: {
+  plan: DrPlan
+}) {
   const now = useNow()
   if (!readiness?.recovery_point) return <Dash />
-  return <span className={readiness.rpo_missed ? 'text-warn' : ''}>{span(now - Date.parse(readiness.recovery_point))}</span>
+  return (
+    <span className={readiness.rpo_missed ? 'text-warn' : ''}>
+      {span(now - Date.parse(readiness.recovery_point))}
+    </span>
+  )
 }
 
 const COLUMNS: Column<DrPlan>[] = [
-  { id: 'state', title: 'State', width: '8rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
-  { id: 'name', title: 'Name', narrow: true, sort: ({ meta }) => meta.name, cell: (plan) => <PageLink to={href(plan)}>{plan.meta.name}</PageLink> },
-  { id: 'repository', title: 'Repository', width: '8rem', choice: 'shown', cell: ({ spec }) => spec.repository },
+  {
+    id: 'state',
+    title: 'State',
+    width: '8rem',
+    narrow: true,
+    sort: ({ status }) => status.state,
+    cell: ({ status }) => <StateMark state={status.state} title={status.reason} />,
+  },
+  {
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: ({ meta }) => meta.name,
+    cell: (plan) => <PageLink to={href(plan)}>{plan.meta.name}</PageLink>,
+  },
+  {
+    id: 'repository',
+    title: 'Repository',
+    width: '8rem',
+    choice: 'shown',
+    cell: ({ spec }) => spec.repository,
+  },
   { id: 'vms', title: 'VMs', width: '4rem', right: true, cell: ({ spec }) => spec.vms.length },
-  { id: 'rpo', title: 'Current RPO', width: '8rem', right: true, cell: (plan) => <Rpo plan={plan} /> },
-  { id: 'rto', title: 'Measured RTO', width: '8rem', right: true, cell: ({ status }) => (status.rto ? span(status.rto.duration_ms) : <Dash />) },
-  { id: 'tested', title: 'Last test', width: '9rem', right: true, choice: 'shown', cell: ({ status }) => <Ago time={status.last_test?.started} /> },
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (plan) => <RowDelete target={refOf('dr-plan', plan)} /> },
+  {
+    id: 'rpo',
+    title: 'Current RPO',
+    width: '8rem',
+    right: true,
+    cell: (plan) => <Rpo plan={plan} />,
+  },
+  {
+    id: 'rto',
+    title: 'Measured RTO',
+    width: '8rem',
+    right: true,
+    cell: ({ status }) => (status.rto ? span(status.rto.duration_ms) : <Dash />),
+  },
+  {
+    id: 'tested',
+    title: 'Last test',
+    width: '9rem',
+    right: true,
+    choice: 'shown',
+    cell: ({ status }) => <Ago time={status.last_test?.started} />,
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (plan) => <RowDelete target={refOf('dr-plan', plan)} />,
+  },
 ]
 
-export function PlanDialog({ project, plan, onClose }: { project: string; plan?: DrPlan; onClose: () => void }) {
+export function PlanDialog({
+  project,
+  plan,
+  onClose,
+}: {
+  project: string
+  plan?: DrPlan
+  onClose: () => void
+}) {
   // Saving fails if another client changes the plan while the form is open.
   const [old] = useState(plan)
   const [repositories, pools] = [useNames('repository'), useNames('pool')]
   const { values, set, bind } = useForm(planForm(old))
   const form = { ...values, repository: values.repository || (repositories[0] ?? '') }
-  const backups = (useList('backup', project).data?.items ?? []).filter(({ spec }) => spec.repository === form.repository)
+  const backups = (useList('backup', project).data?.items ?? []).filter(
+    ({ spec }) => spec.repository === form.repository,
+  )
   const known = [...new Set(backups.map(({ spec }) => spec.vm))].sort().slice(0, 20)
-  const submit = () => (old ? patchSpec('dr-plan', old, resetUndefined(planSpec(form))) : createObject('dr-plan', project, form.name, planSpec(form)))
+  const submit = () =>
+    old
+      ? patchSpec('dr-plan', old, resetUndefined(planSpec(form)))
+      : createObject('dr-plan', project, form.name, planSpec(form))
   return (
-    <FormDialog title={old ? `Edit DR plan ${form.name}` : 'Create a DR plan'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!form.name || !form.repository}>
-      {(problem) => repositories.length === 0 ? <NoRepository project={project} /> : (
-        <>
-          {!old && <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
-          <SelectField label="Repository" options={choices(repositories)} {...bind('repository', problem, 'spec.repository')} value={form.repository} />
-          <TextArea
-            label="VMs in start order" placeholder={'db\nweb1, web2'} {...bind('vms', problem, 'spec.vms')}
-            hint={`The VMs of one line start together.${known.length > 0 ? ` With backups: ${known.join(', ')}` : ''}`}
-          />
-          <TextField label="Network mapping" placeholder="lan=dr-lan" hint="Other networks keep their names" {...bind('networks', problem, 'spec.networks')} />
-          <div className="grid grid-cols-3 gap-3">
-            <SelectField label="Pool" options={choices(pools, 'Original')} {...bind('pool', problem, 'spec.pool')} />
-            <TextField label="RPO target" placeholder="None" {...bind('rpoTarget', problem, 'spec.rpo_target')} />
-            <TextField label="Boot timeout" placeholder="5m" {...bind('bootTimeout', problem, 'spec.boot_timeout')} />
-          </div>
-          <Checkbox label="Instant: boot from the repository while the disks fill in" checked={form.instant} onChange={(instant) => set({ instant })} />
-          {!old && <CommandLine text={planCommand(form)} stacked />}
-        </>
-      )}
+    <FormDialog
+      title={old ? `Edit DR plan ${form.name}` : 'Create a DR plan'}
+      submit={old ? 'Save' : 'Create'}
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!form.name || !form.repository}
+    >
+      {(problem) =>
+        repositories.length === 0 ? (
+          <NoRepository project={project} />
+        ) : (
+          <>
+            {!old && (
+              <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
+            )}
+            <SelectField
+              label="Repository"
+              options={choices(repositories)}
+              {...bind('repository', problem, 'spec.repository')}
+              value={form.repository}
+            />
+            <TextArea
+              label="VMs in start order"
+              placeholder={'db\nweb1, web2'}
+              {...bind('vms', problem, 'spec.vms')}
+              hint={`The VMs of one line start together.${known.length > 0 ? ` With backups: ${known.join(', ')}` : ''}`}
+            />
+            <TextField
+              label="Network mapping"
+              placeholder="lan=dr-lan"
+              hint="Other networks keep their names"
+              {...bind('networks', problem, 'spec.networks')}
+            />
+            <div className="grid grid-cols-3 gap-3">
+              <SelectField
+                label="Pool"
+                options={choices(pools, 'Original')}
+                {...bind('pool', problem, 'spec.pool')}
+              />
+              <TextField
+                label="RPO target"
+                placeholder="None"
+                {...bind('rpoTarget', problem, 'spec.rpo_target')}
+              />
+              <TextField
+                label="Boot timeout"
+                placeholder="5m"
+                {...bind('bootTimeout', problem, 'spec.boot_timeout')}
+              />
+            </div>
+            <Checkbox
+              label="Instant: boot from the repository while the disks fill in"
+              checked={form.instant}
+              onChange={(instant) => set({ instant })}
+            />
+            {!old && <CommandLine text={planCommand(form)} stacked />}
+          </>
+        )
+      }
     </FormDialog>
   )
 }
@@ -81,13 +189,28 @@ export function DrPlansPage() {
   const project = useProject()
   return (
     <ListPage
-      title="Disaster recovery" id="dr-plans" query={useList('dr-plan', project)} columns={COLUMNS} href={href}
-      texts={({ spec, status }) => [status.state, spec.repository, ...spec.vms.map((vm) => vm.name)]} signature={({ status }) => status.state}
-      actions={<DialogButton label="Create a DR plan" className="btn btn-primary">{(close) => <PlanDialog project={project} onClose={close} />}</DialogButton>}
+      title="Disaster recovery"
+      id="dr-plans"
+      query={useList('dr-plan', project)}
+      columns={COLUMNS}
+      href={href}
+      texts={({ spec, status }) => [
+        status.state,
+        spec.repository,
+        ...spec.vms.map((vm) => vm.name),
+      ]}
+      signature={({ status }) => status.state}
+      actions={
+        <DialogButton label="Create a DR plan" className="btn btn-primary">
+          {(close) => <PlanDialog project={project} onClose={close} />}
+        </DialogButton>
+      }
       empty={
         <Empty
           text="No DR plans. A plan on the standby cluster restores another cluster's VMs from their backups, in order."
-          command={<CommandLine text="novacron dr create shop --repository offsite --vm db --vm web1,web2" />}
+          command={
+            <CommandLine text="novacron dr create shop --repository offsite --vm db --vm web1,web2" />
+          }
         />
       }
     />

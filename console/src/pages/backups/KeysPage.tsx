@@ -22,17 +22,42 @@ import { downloadKey, startJob } from './requests'
 
 const COLUMNS: Column<BackupKey>[] = [
   nameColumn(),
-  { id: 'fingerprint', title: 'Fingerprint', width: '18rem', choice: 'shown', cell: ({ spec }) => <code className="font-mono text-[13px]">{spec.fingerprint}</code> },
   {
-    id: 'exported', title: 'Exported', width: '20rem',
-    cell: ({ status }) => (status.exported ? <Ago time={status.exported} /> : <StateMark state="warning" word="never: backups are lost with the cluster" />),
+    id: 'fingerprint',
+    title: 'Fingerprint',
+    width: '18rem',
+    choice: 'shown',
+    cell: ({ spec }) => <code className="font-mono text-[13px]">{spec.fingerprint}</code>,
+  },
+  {
+    id: 'exported',
+    title: 'Exported',
+    width: '20rem',
+    cell: ({ status }) =>
+      status.exported ? (
+        <Ago time={status.exported} />
+      ) : (
+        <StateMark state="warning" word="never: backups are lost with the cluster" />
+      ),
   },
   ageColumn(),
   {
-    id: 'actions', title: '', width: '8rem', narrow: true, right: true,
+    id: 'actions',
+    title: '',
+    width: '8rem',
+    narrow: true,
+    right: true,
     cell: (key) => (
       <span className="flex justify-end">
-        <button type="button" className="btn btn-quiet h-7" onClick={() => void downloadKey(key).catch((error: unknown) => notifyError(`Cannot export ${key.meta.name}`, error))}>
+        <button
+          type="button"
+          className="btn btn-quiet h-7"
+          onClick={() =>
+            void downloadKey(key).catch((error: unknown) =>
+              notifyError(`Cannot export ${key.meta.name}`, error),
+            )
+          }
+        >
           Export
         </button>
         <RowDelete target={refOf('backup-key', key)} />
@@ -43,19 +68,47 @@ const COLUMNS: Column<BackupKey>[] = [
 
 function ImportKey({ project, onClose }: { project: string; onClose: () => void }) {
   const repositories = useNames('repository')
-  const { values: { name, key, repository }, bind } = useForm({ name: 'default', key: '', repository: '' })
+  const {
+    values: { name, key, repository },
+    bind,
+  } = useForm({ name: 'default', key: '', repository: '' })
   const submit = async () => {
     await createObject('backup-key', project, name, { key: key.trim() })
     if (repository) announce(`the scan of ${repository}`, startJob(project, 'scan', { repository }))
   }
   return (
-    <FormDialog title="Import a backup key" submit="Import" onSubmit={submit} onClose={onClose} disabled={!name || !key.trim()}>
+    <FormDialog
+      title="Import a backup key"
+      submit="Import"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!name || !key.trim()}
+    >
       {(problem) => (
         <>
-          <TextField label="Key" type="password" autoComplete="new-password" data-autofocus="" hint="The content of an exported key file" {...bind('key', problem, 'spec.key')} />
+          <TextField
+            label="Key"
+            type="password"
+            autoComplete="new-password"
+            data-autofocus=""
+            hint="The content of an exported key file"
+            {...bind('key', problem, 'spec.key')}
+          />
           <TextField label="Name" {...bind('name', problem, 'meta.name')} />
-          <SelectField label="Scan for its backups in" options={choices(repositories, 'No repository')} {...bind('repository')} />
-          <CommandLine text={commandLine(['backup', 'key', 'import', 'backup.key'], [['name', name], ['repository', repository]])} />
+          <SelectField
+            label="Scan for its backups in"
+            options={choices(repositories, 'No repository')}
+            {...bind('repository')}
+          />
+          <CommandLine
+            text={commandLine(
+              ['backup', 'key', 'import', 'backup.key'],
+              [
+                ['name', name],
+                ['repository', repository],
+              ],
+            )}
+          />
         </>
       )}
     </FormDialog>
@@ -66,8 +119,16 @@ export function KeysPage() {
   const project = useProject()
   return (
     <ListPage
-      title="Backup keys" id="backup-keys" query={useList('backup-key', project)} columns={COLUMNS} signature={({ status }) => status.exported ?? ''}
-      actions={<DialogButton label="Import a key" className="btn btn-primary">{(close) => <ImportKey project={project} onClose={close} />}</DialogButton>}
+      title="Backup keys"
+      id="backup-keys"
+      query={useList('backup-key', project)}
+      columns={COLUMNS}
+      signature={({ status }) => status.exported ?? ''}
+      actions={
+        <DialogButton label="Import a key" className="btn btn-primary">
+          {(close) => <ImportKey project={project} onClose={close} />}
+        </DialogButton>
+      }
       empty={
         <Empty
           text="No backup keys. The first backup generates one. To restore the backups of another cluster, import its key."

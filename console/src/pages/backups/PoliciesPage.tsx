@@ -15,30 +15,80 @@ import { ListPage } from '../../components/table/ListPage'
 import { retentionText, scheduleText } from './forms'
 import { PolicyDialog } from './PolicyDialog'
 
-const href = (policy: BackupPolicy): string => `/p/${projectOf(policy)}/backup-policies/${policy.meta.name}`
+const href = (policy: BackupPolicy): string =>
+  `/p/${projectOf(policy)}/backup-policies/${policy.meta.name}`
 
 const COLUMNS: Column<BackupPolicy>[] = [
-  { id: 'state', title: 'State', width: '7rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
-  { id: 'name', title: 'Name', narrow: true, sort: ({ meta }) => meta.name, cell: (policy) => <PageLink to={href(policy)}>{policy.meta.name}</PageLink> },
-  { id: 'vms', title: 'VMs', width: '4rem', right: true, cell: ({ status }) => status.coverage?.vms.length ?? <Dash /> },
+  {
+    id: 'state',
+    title: 'State',
+    width: '7rem',
+    narrow: true,
+    sort: ({ status }) => status.state,
+    cell: ({ status }) => <StateMark state={status.state} title={status.reason} />,
+  },
+  {
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: ({ meta }) => meta.name,
+    cell: (policy) => <PageLink to={href(policy)}>{policy.meta.name}</PageLink>,
+  },
+  {
+    id: 'vms',
+    title: 'VMs',
+    width: '4rem',
+    right: true,
+    cell: ({ status }) => status.coverage?.vms.length ?? <Dash />,
+  },
   { id: 'schedule', title: 'Schedule', width: '15rem', choice: 'shown', cell: scheduleText },
-  { id: 'next', title: 'Next run', width: '10.5rem', choice: 'shown', cell: ({ status }) => (status.coverage?.next ? dateTime(status.coverage.next) : <Dash />) },
+  {
+    id: 'next',
+    title: 'Next run',
+    width: '10.5rem',
+    choice: 'shown',
+    cell: ({ status }) => (status.coverage?.next ? dateTime(status.coverage.next) : <Dash />),
+  },
   { id: 'keep', title: 'Keeps', width: '10rem', choice: 'shown', cell: retentionText },
-  { id: 'repository', title: 'Repository', width: '9rem', choice: 'shown', cell: ({ spec }) => [spec.repository, spec.replicate_to].filter(Boolean).join(' → ') },
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (policy) => <RowDelete target={refOf('backup-policy', policy)} /> },
+  {
+    id: 'repository',
+    title: 'Repository',
+    width: '9rem',
+    choice: 'shown',
+    cell: ({ spec }) => [spec.repository, spec.replicate_to].filter(Boolean).join(' → '),
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (policy) => <RowDelete target={refOf('backup-policy', policy)} />,
+  },
 ]
 
 export function PoliciesPage() {
   const project = useProject()
   return (
     <ListPage
-      title="Backup policies" id="backup-policies" query={useList('backup-policy', project)} columns={COLUMNS} href={href}
-      texts={({ spec, status }) => [status.state, spec.repository]} signature={({ status }) => status.state}
-      actions={<DialogButton label="Create a policy" className="btn btn-primary">{(close) => <PolicyDialog project={project} onClose={close} />}</DialogButton>}
+      title="Backup policies"
+      id="backup-policies"
+      query={useList('backup-policy', project)}
+      columns={COLUMNS}
+      href={href}
+      texts={({ spec, status }) => [status.state, spec.repository]}
+      signature={({ status }) => status.state}
+      actions={
+        <DialogButton label="Create a policy" className="btn btn-primary">
+          {(close) => <PolicyDialog project={project} onClose={close} />}
+        </DialogButton>
+      }
       empty={
         <Empty
           text="No backup policies. A policy backs up VMs on a schedule, checks that the backups boot, and deletes old ones."
-          command={<CommandLine text="novacron backup policy create nightly --label tier=db --at 02:00 --keep-daily 7 --keep-weekly 4" />}
+          command={
+            <CommandLine text="novacron backup policy create nightly --label tier=db --at 02:00 --keep-daily 7 --keep-weekly 4" />
+          }
         />
       }
     />

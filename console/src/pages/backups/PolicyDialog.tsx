@@ -13,43 +13,133 @@ import { DAYS, policyCommand, policyForm, policyPatch, policySpec, RULES } from 
 
 const capitalized = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1)
 
-export function PolicyDialog({ project, policy, onClose }: { project: string; policy?: BackupPolicy; onClose: () => void }) {
+export function PolicyDialog({
+  project,
+  policy,
+  onClose,
+}: {
+  project: string
+  policy?: BackupPolicy
+  onClose: () => void
+}) {
   // Saving fails if another client changes the policy while the form is open.
   const [old] = useState(policy)
   const repositories = useNames('repository')
   const { values, set, bind } = useForm(policyForm(old))
   const form = { ...values, repository: values.repository || (repositories[0] ?? '') }
-  const submit = () => (old ? patchSpec('backup-policy', old, policyPatch(form, old)) : createObject('backup-policy', project, form.name, policySpec(form)))
-  const toggleDay = (day: string, on: boolean) => set({ days: DAYS.filter((other) => (other === day ? on : form.days.includes(other))) })
+  const submit = () =>
+    old
+      ? patchSpec('backup-policy', old, policyPatch(form, old))
+      : createObject('backup-policy', project, form.name, policySpec(form))
+  const toggleDay = (day: string, on: boolean) =>
+    set({ days: DAYS.filter((other) => (other === day ? on : form.days.includes(other))) })
   return (
-    <FormDialog title={old ? `Edit policy ${form.name}` : 'Create a backup policy'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!form.name || !form.repository}>
-      {(problem) => repositories.length === 0 ? <NoRepository project={project} /> : (
-        <>
-          {!old && <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
-          <TextField label="VM labels" placeholder="tier=db" hint="Selects the VMs with all these labels; all VMs if empty" {...bind('labels', problem, 'spec.selector')} />
-          <div className="grid grid-cols-2 gap-3">
-            <SelectField label="Repository" options={choices(repositories)} {...bind('repository', problem, 'spec.repository')} value={form.repository} />
-            <SelectField label="Replicate to" options={choices(repositories, 'No replica')} {...bind('replica', problem, 'spec.replicate_to')} />
-            <TextField label="Time of day" placeholder="02:00" {...bind('at', problem, 'spec.schedule.at')} />
-            <TextField label="Time zone" placeholder="Europe/Berlin" {...bind('timeZone', problem, 'spec.schedule.time_zone')} />
-          </div>
-          <TextField label="Excluded disks" placeholder="None" hint="Disks with these names are left out of every VM" {...bind('excludeDisks', problem, 'spec.exclude_disks')} />
-          <TextField label="Repeat every" placeholder="Once a day" hint="From 1m to 12h" {...bind('every', problem, 'spec.schedule.every')} />
-          <fieldset className="flex flex-wrap gap-x-3">
-            <legend className="mb-1 font-medium">Only on</legend>
-            {DAYS.map((day) => <Checkbox key={day} label={capitalized(day)} checked={form.days.includes(day)} onChange={(on) => toggleDay(day, on)} />)}
-          </fieldset>
-          <div className="grid grid-cols-3 gap-3">
-            {RULES.map((rule) => <TextField key={rule} label={`Keep ${rule}`} inputMode="numeric" {...bind(rule, problem, `spec.keep.${rule}`)} />)}
-            <TextField label="Bandwidth" placeholder="Unlimited" {...bind('bandwidth', problem, 'spec.bandwidth')} />
-            <TextField label="Quota" placeholder="Unlimited" {...bind('quota', problem, 'spec.quota')} />
-            <TextField label="Boot timeout" placeholder="5m" {...bind('bootTimeout', problem, 'spec.boot_timeout')} />
-          </div>
-          <Checkbox label="Scrub: read all data back at intervals" checked={form.scrub} onChange={(scrub) => set({ scrub })} />
-          <Checkbox label="Boot new backups without a network" checked={form.bootTest} onChange={(bootTest) => set({ bootTest })} />
-          {!old && <CommandLine text={policyCommand(form)} stacked />}
-        </>
-      )}
+    <FormDialog
+      title={old ? `Edit policy ${form.name}` : 'Create a backup policy'}
+      submit={old ? 'Save' : 'Create'}
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!form.name || !form.repository}
+    >
+      {(problem) =>
+        repositories.length === 0 ? (
+          <NoRepository project={project} />
+        ) : (
+          <>
+            {!old && (
+              <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
+            )}
+            <TextField
+              label="VM labels"
+              placeholder="tier=db"
+              hint="Selects the VMs with all these labels; all VMs if empty"
+              {...bind('labels', problem, 'spec.selector')}
+            />
+            <div className="grid grid-cols-2 gap-3">
+              <SelectField
+                label="Repository"
+                options={choices(repositories)}
+                {...bind('repository', problem, 'spec.repository')}
+                value={form.repository}
+              />
+              <SelectField
+                label="Replicate to"
+                options={choices(repositories, 'No replica')}
+                {...bind('replica', problem, 'spec.replicate_to')}
+              />
+              <TextField
+                label="Time of day"
+                placeholder="02:00"
+                {...bind('at', problem, 'spec.schedule.at')}
+              />
+              <TextField
+                label="Time zone"
+                placeholder="Europe/Berlin"
+                {...bind('timeZone', problem, 'spec.schedule.time_zone')}
+              />
+            </div>
+            <TextField
+              label="Excluded disks"
+              placeholder="None"
+              hint="Disks with these names are left out of every VM"
+              {...bind('excludeDisks', problem, 'spec.exclude_disks')}
+            />
+            <TextField
+              label="Repeat every"
+              placeholder="Once a day"
+              hint="From 1m to 12h"
+              {...bind('every', problem, 'spec.schedule.every')}
+            />
+            <fieldset className="flex flex-wrap gap-x-3">
+              <legend className="mb-1 font-medium">Only on</legend>
+              {DAYS.map((day) => (
+                <Checkbox
+                  key={day}
+                  label={capitalized(day)}
+                  checked={form.days.includes(day)}
+                  onChange={(on) => toggleDay(day, on)}
+                />
+              ))}
+            </fieldset>
+            <div className="grid grid-cols-3 gap-3">
+              {RULES.map((rule) => (
+                <TextField
+                  key={rule}
+                  label={`Keep ${rule}`}
+                  inputMode="numeric"
+                  {...bind(rule, problem, `spec.keep.${rule}`)}
+                />
+              ))}
+              <TextField
+                label="Bandwidth"
+                placeholder="Unlimited"
+                {...bind('bandwidth', problem, 'spec.bandwidth')}
+              />
+              <TextField
+                label="Quota"
+                placeholder="Unlimited"
+                {...bind('quota', problem, 'spec.quota')}
+              />
+              <TextField
+                label="Boot timeout"
+                placeholder="5m"
+                {...bind('bootTimeout', problem, 'spec.boot_timeout')}
+              />
+            </div>
+            <Checkbox
+              label="Scrub: read all data back at intervals"
+              checked={form.scrub}
+              onChange={(scrub) => set({ scrub })}
+            />
+            <Checkbox
+              label="Boot new backups without a network"
+              checked={form.bootTest}
+              onChange={(bootTest) => set({ bootTest })}
+            />
+            {!old && <CommandLine text={policyCommand(form)} stacked />}
+          </>
+        )
+      }
     </FormDialog>
   )
 }

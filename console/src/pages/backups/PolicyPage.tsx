@@ -22,15 +22,24 @@ export function PolicyPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('backup-policy', project, name)
   const uid = query.data?.meta.uid
-  const backups = (useList('backup', project).data?.items ?? []).filter(({ meta: { labels } }) => labels?.[POLICY_LABEL] === name && (labels[`${POLICY_LABEL}-uid`] ?? uid) === uid)
+  const backups = (useList('backup', project).data?.items ?? []).filter(
+    ({ meta: { labels } }) =>
+      labels?.[POLICY_LABEL] === name && (labels[`${POLICY_LABEL}-uid`] ?? uid) === uid,
+  )
   return (
-    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions policy={query.data} />}>
+    <Page
+      title={name}
+      extra={query.data && <StateMark state={query.data.status.state} />}
+      actions={query.data && <Actions policy={query.data} />}
+    >
       <Loaded query={query}>
         {(policy) => (
           <>
             <Reason text={policy.status.reason} failed={policy.status.state === 'failed'} />
             <div className="grid items-start gap-4 lg:grid-cols-2">
-              <Panel title="Timeline" className="lg:col-span-2"><Timeline backups={backups} /></Panel>
+              <Panel title="Timeline" className="lg:col-span-2">
+                <Timeline backups={backups} />
+              </Panel>
               <Settings policy={policy} />
               <Run policy={policy} />
               <Vms policy={policy} />
@@ -45,15 +54,29 @@ export function PolicyPage() {
 function Actions({ policy }: { policy: BackupPolicy }) {
   const { name } = policy.meta
   const { paused } = policy.spec
-  const toggle = () => void patchSpec('backup-policy', policy, { paused: !paused }).catch((error: unknown) => notifyError(`Cannot change ${name}`, error))
+  const toggle = () =>
+    void patchSpec('backup-policy', policy, { paused: !paused }).catch((error: unknown) =>
+      notifyError(`Cannot change ${name}`, error),
+    )
   return (
     <>
-      <button type="button" className="btn btn-primary" disabled={Boolean(policy.status.run)} onClick={() => announce(`a run of ${name}`, startVerb('backup-policy', policy, 'run', {}))}>
+      <button
+        type="button"
+        className="btn btn-primary"
+        disabled={Boolean(policy.status.run)}
+        onClick={() => announce(`a run of ${name}`, startVerb('backup-policy', policy, 'run', {}))}
+      >
         Run now
       </button>
-      <button type="button" className="btn" onClick={toggle}>{paused ? 'Resume' : 'Pause'}</button>
-      <DialogButton label="Prune" disabled={Boolean(policy.status.run)}>{(close) => <PruneDialog policy={policy} onClose={close} />}</DialogButton>
-      <DialogButton label="Edit">{(close) => <PolicyDialog project={projectOf(policy)} policy={policy} onClose={close} />}</DialogButton>
+      <button type="button" className="btn" onClick={toggle}>
+        {paused ? 'Resume' : 'Pause'}
+      </button>
+      <DialogButton label="Prune" disabled={Boolean(policy.status.run)}>
+        {(close) => <PruneDialog policy={policy} onClose={close} />}
+      </DialogButton>
+      <DialogButton label="Edit">
+        {(close) => <PolicyDialog project={projectOf(policy)} policy={policy} onClose={close} />}
+      </DialogButton>
     </>
   )
 }
@@ -63,37 +86,93 @@ function Settings({ policy }: { policy: BackupPolicy }) {
   const { usage, scrubbed } = status.maintenance
   return (
     <Panel title="Settings" className="space-y-3">
-      <DetailList details={[
-        ['Selects', pairsText(Object.entries(spec.selector)) || 'all VMs'],
-        ['Excluded disks', listText(spec.exclude_disks) || 'none'],
-        ['Schedule', scheduleText(policy)],
-        ['Next run', status.coverage?.next ? dateTime(status.coverage.next) : <Dash />],
-        ['Keeps', retentionText(policy)],
-        ['Repository', spec.replicate_to ? `${spec.repository}, replicated to ${spec.replicate_to}` : spec.repository],
-        ['Bandwidth', spec.bandwidth ? `${bytes(spec.bandwidth)}/s` : 'unlimited'],
-        ['Scrub', spec.scrub ? <>every {interval(spec.scrub_interval) || 'run'}{scrubbed && <>, last <Ago time={scrubbed} /></>}</> : 'off'],
-        ['Boot test', spec.boot_test ? `every ${interval(spec.boot_test_interval) || 'backup'}` : 'off'],
-        ['Space used', bytes(usage)],
-      ]} />
-      {spec.quota ? <Meter label="Quota" used={usage} total={spec.quota} text={`${bytes(usage)} of ${bytes(spec.quota)}`} /> : null}
+      <DetailList
+        details={[
+          ['Selects', pairsText(Object.entries(spec.selector)) || 'all VMs'],
+          ['Excluded disks', listText(spec.exclude_disks) || 'none'],
+          ['Schedule', scheduleText(policy)],
+          ['Next run', status.coverage?.next ? dateTime(status.coverage.next) : <Dash />],
+          ['Keeps', retentionText(policy)],
+          [
+            'Repository',
+            spec.replicate_to
+              ? `${spec.repository}, replicated to ${spec.replicate_to}`
+              : spec.repository,
+          ],
+          ['Bandwidth', spec.bandwidth ? `${bytes(spec.bandwidth)}/s` : 'unlimited'],
+          [
+            'Scrub',
+            spec.scrub ? (
+              <>
+                every {interval(spec.scrub_interval) || 'run'}
+                {scrubbed && (
+                  <>
+                    , last <Ago time={scrubbed} />
+                  </>
+                )}
+              </>
+            ) : (
+              'off'
+            ),
+          ],
+          [
+            'Boot test',
+            spec.boot_test ? `every ${interval(spec.boot_test_interval) || 'backup'}` : 'off',
+          ],
+          ['Space used', bytes(usage)],
+        ]}
+      />
+      {spec.quota ? (
+        <Meter
+          label="Quota"
+          used={usage}
+          total={spec.quota}
+          text={`${bytes(usage)} of ${bytes(spec.quota)}`}
+        />
+      ) : null}
     </Panel>
   )
 }
 
 function Run({ policy: { status } }: { policy: BackupPolicy }) {
   const run = status.run ?? status.last_run
-  if (!run) return <Panel title="Last run"><p className="text-dim">The policy has not run yet.</p></Panel>
+  if (!run)
+    return (
+      <Panel title="Last run">
+        <p className="text-dim">The policy has not run yet.</p>
+      </Panel>
+    )
   const succeeded = run.vms.filter((vm) => vm.state === 'succeeded').length
-  const retries = run.vms.flatMap((vm) => (vm.retry_at ? [`VM "${vm.name}" is retried at ${dateTime(vm.retry_at)}: ${vm.error ?? ''}`] : []))
+  const retries = run.vms.flatMap((vm) =>
+    vm.retry_at
+      ? [`VM "${vm.name}" is retried at ${dateTime(vm.retry_at)}: ${vm.error ?? ''}`]
+      : [],
+  )
   return (
     <Panel title={status.run ? 'Current run' : 'Last run'} className="space-y-3">
-      <DetailList details={[
-        ['Result', run.finished ? <StateMark state={run.errors.length > 0 ? 'failed' : 'succeeded'} /> : <StateMark state="in_progress" word={words(run.step)} />],
-        ['Started', dateTime(run.started)],
-        ['Duration', run.finished ? span(Date.parse(run.finished) - Date.parse(run.started)) : <Dash />],
-        ['Backed up', `${succeeded} of ${count(run.vms.length, 'VM')}`],
-      ]} />
-      {[...run.errors, ...retries].map((text, index) => <p key={index} className="wrap-anywhere text-bad">{sentence(text)}</p>)}
+      <DetailList
+        details={[
+          [
+            'Result',
+            run.finished ? (
+              <StateMark state={run.errors.length > 0 ? 'failed' : 'succeeded'} />
+            ) : (
+              <StateMark state="in_progress" word={words(run.step)} />
+            ),
+          ],
+          ['Started', dateTime(run.started)],
+          [
+            'Duration',
+            run.finished ? span(Date.parse(run.finished) - Date.parse(run.started)) : <Dash />,
+          ],
+          ['Backed up', `${succeeded} of ${count(run.vms.length, 'VM')}`],
+        ]}
+      />
+      {[...run.errors, ...retries].map((text, index) => (
+        <p key={index} className="wrap-anywhere text-bad">
+          {sentence(text)}
+        </p>
+      ))}
     </Panel>
   )
 }
@@ -104,12 +183,24 @@ function Vms({ policy }: { policy: BackupPolicy }) {
   return (
     <Panel title="VMs" className="lg:col-span-2">
       <Rows
-        label="VMs" titles={['VM', 'State', 'Last backup', 'Last replica', 'Last boot test']}
-        rows={vms.map((vm) => [vm.name, [
-          <PageLink to={`/p/${projectOf(policy)}/vms/${vm.name}/backups`}>{vm.name}</PageLink>,
-          vm.overdue ? <StateMark state="overdue" /> : vm.last_backup ? <StateMark state="succeeded" word="backed up" /> : <StateMark state="pending" />,
-          <Ago time={vm.last_backup} />, <Ago time={vm.last_replica} />, <Ago time={vm.last_boot_test} />,
-        ]])}
+        label="VMs"
+        titles={['VM', 'State', 'Last backup', 'Last replica', 'Last boot test']}
+        rows={vms.map((vm) => [
+          vm.name,
+          [
+            <PageLink to={`/p/${projectOf(policy)}/vms/${vm.name}/backups`}>{vm.name}</PageLink>,
+            vm.overdue ? (
+              <StateMark state="overdue" />
+            ) : vm.last_backup ? (
+              <StateMark state="succeeded" word="backed up" />
+            ) : (
+              <StateMark state="pending" />
+            ),
+            <Ago time={vm.last_backup} />,
+            <Ago time={vm.last_replica} />,
+            <Ago time={vm.last_boot_test} />,
+          ],
+        ])}
       />
     </Panel>
   )

@@ -14,20 +14,43 @@ import { Rows } from '../../components/table/Rows'
 export function PruneDialog({ policy, onClose }: { policy: BackupPolicy; onClose: () => void }) {
   const { name, uid } = policy.meta
   const preview = useQuery({
-    queryKey: ['prune-preview', uid], gcTime: 0,
-    queryFn: ({ signal }) => request<PrunePreview>('POST', `${objectPath('backup-policy', projectOf(policy), name)}/preview-prune`, { body: {}, signal }),
+    queryKey: ['prune-preview', uid],
+    gcTime: 0,
+    queryFn: ({ signal }) =>
+      request<PrunePreview>(
+        'POST',
+        `${objectPath('backup-policy', projectOf(policy), name)}/preview-prune`,
+        { body: {}, signal },
+      ),
   })
   return (
-    <FormDialog title={`Prune ${name}`} submit="Prune" danger disabled={!preview.data} onSubmit={() => startVerb('backup-policy', policy, 'prune', {})} onClose={onClose}>
+    <FormDialog
+      title={`Prune ${name}`}
+      submit="Prune"
+      danger
+      disabled={!preview.data}
+      onSubmit={() => startVerb('backup-policy', policy, 'prune', {})}
+      onClose={onClose}
+    >
       {() => (
         <>
           <Loaded query={preview} rows={2}>
             {({ backups }) => (
               <>
-                <p>This deletes {backups.filter(({ kept_by: rules }) => rules.length === 0).length} of {count(backups.length, 'backup')}, and frees their space.</p>
+                <p>
+                  This deletes {backups.filter(({ kept_by: rules }) => rules.length === 0).length}{' '}
+                  of {count(backups.length, 'backup')}, and frees their space.
+                </p>
                 <Rows
-                  label="Backups" titles={['Backup', 'Kept by']}
-                  rows={backups.map(({ backup, kept_by: rules }) => [backup, [backup, rules.join(', ') || <span className="text-bad">nothing; it is deleted</span>]])}
+                  label="Backups"
+                  titles={['Backup', 'Kept by']}
+                  rows={backups.map(({ backup, kept_by: rules }) => [
+                    backup,
+                    [
+                      backup,
+                      rules.join(', ') || <span className="text-bad">nothing; it is deleted</span>,
+                    ],
+                  ])}
                 />
               </>
             )}

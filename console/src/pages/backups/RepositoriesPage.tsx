@@ -17,36 +17,96 @@ import { RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { PruneRepositoryDialog, RepairDialog, RepositoryDialog, SyncDialog } from './RepositoryDialogs'
+import {
+  PruneRepositoryDialog,
+  RepairDialog,
+  RepositoryDialog,
+  SyncDialog,
+} from './RepositoryDialogs'
 import { startJob } from './requests'
 
 const COLUMNS: Column<Repository>[] = [
-  { id: 'state', title: 'State', width: '6rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
+  {
+    id: 'state',
+    title: 'State',
+    width: '6rem',
+    narrow: true,
+    sort: ({ status }) => status.state,
+    cell: ({ status }) => <StateMark state={status.state} title={status.reason} />,
+  },
   nameColumn(),
   {
-    id: 'location', title: 'Location', width: '22rem', choice: 'shown',
-    cell: ({ spec, status }) => (status.reason ? <span className="text-bad" title={status.reason}>{status.reason}</span> : (spec.path ?? spec.s3?.url ?? <Dash />)),
+    id: 'location',
+    title: 'Location',
+    width: '22rem',
+    choice: 'shown',
+    cell: ({ spec, status }) =>
+      status.reason ? (
+        <span className="text-bad" title={status.reason}>
+          {status.reason}
+        </span>
+      ) : (
+        (spec.path ?? spec.s3?.url ?? <Dash />)
+      ),
   },
-  { id: 'backups', title: 'Backups', width: '6rem', right: true, cell: (repository) => <BackupCount name={repository.meta.name} /> },
-  { id: 'job', title: 'Last job', width: '15rem', choice: 'shown', cell: (repository) => <LastJob name={repository.meta.name} /> },
-  { id: 'actions', title: '', width: '5rem', narrow: true, right: true, cell: (repository) => <Actions repository={repository} /> },
+  {
+    id: 'backups',
+    title: 'Backups',
+    width: '6rem',
+    right: true,
+    cell: (repository) => <BackupCount name={repository.meta.name} />,
+  },
+  {
+    id: 'job',
+    title: 'Last job',
+    width: '15rem',
+    choice: 'shown',
+    cell: (repository) => <LastJob name={repository.meta.name} />,
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '5rem',
+    narrow: true,
+    right: true,
+    cell: (repository) => <Actions repository={repository} />,
+  },
 ]
 
 function BackupCount({ name }: { name: string }) {
-  return <>{(useList('backup', useProject()).data?.items ?? []).filter(({ spec }) => spec.repository === name).length}</>
+  return (
+    <>
+      {
+        (useList('backup', useProject()).data?.items ?? []).filter(
+          ({ spec }) => spec.repository === name,
+        ).length
+      }
+    </>
+  )
 }
 
 function LastJob({ name }: { name: string }) {
-  const jobs = (useList('backup-job', useProject()).data?.items ?? []).filter(({ spec }) => spec.repository === name)
+  const jobs = (useList('backup-job', useProject()).data?.items ?? []).filter(
+    ({ spec }) => spec.repository === name,
+  )
   const [job] = jobs.sort((a, b) => Date.parse(b.meta.created) - Date.parse(a.meta.created))
   if (!job) return <Dash />
   const { state, result } = job.status
   const summaries = result && {
-    verify: `read ${bytes(result.verified)}`, prune: `${bytes(result.usage)} in use`, scan: `found ${result.backups}`, sync: `copied ${result.copied}`,
+    verify: `read ${bytes(result.verified)}`,
+    prune: `${bytes(result.usage)} in use`,
+    scan: `found ${result.backups}`,
+    sync: `copied ${result.copied}`,
     repair: `repaired ${'repaired_backups' in result ? result.repaired_backups.length : 0}`,
   }
   const summary = state === 'succeeded' ? summaries?.[job.spec.operation] : state
-  return <StateMark state={state === 'running' ? 'in_progress' : state} word={`${job.spec.operation}: ${summary ?? ''}`} title={result?.error?.message} />
+  return (
+    <StateMark
+      state={state === 'running' ? 'in_progress' : state}
+      word={`${job.spec.operation}: ${summary ?? ''}`}
+      title={result?.error?.message}
+    />
+  )
 }
 
 function Actions({ repository }: { repository: Repository }) {
@@ -54,10 +114,13 @@ function Actions({ repository }: { repository: Repository }) {
   const [dialog, setDialog] = useState<'prune' | 'sync' | 'repair' | 'edit'>()
   const { name } = repository.meta
   const job = (label: string, operation: Schemas['BackupOperation'], noun: string): MenuItem => ({
-    label, onSelect: () => announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
+    label,
+    onSelect: () =>
+      announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
   })
   const items: MenuItem[] = [
-    job('Verify all data', 'verify', 'verification'), job('Scan for backups', 'scan', 'scan'),
+    job('Verify all data', 'verify', 'verification'),
+    job('Scan for backups', 'scan', 'scan'),
     { label: 'Prune unused data …', onSelect: () => setDialog('prune') },
     { label: 'Copy backups to …', onSelect: () => setDialog('sync') },
     { label: 'Repair from a replica …', onSelect: () => setDialog('repair') },
@@ -65,12 +128,29 @@ function Actions({ repository }: { repository: Repository }) {
   ]
   return (
     <span className="flex justify-end">
-      <Menu label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />} items={items} />
+      <Menu
+        label={`More for ${name}`}
+        className="btn btn-quiet btn-icon h-7 w-7"
+        button={<Ellipsis size={14} aria-hidden="true" />}
+        items={items}
+      />
       {system && <RowDelete target={refOf('repository', repository)} />}
-      {dialog === 'prune' && <PruneRepositoryDialog project={project} repository={name} onClose={() => setDialog(undefined)} />}
-      {dialog === 'sync' && <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />}
-      {dialog === 'repair' && <RepairDialog project={project} repository={name} onClose={() => setDialog(undefined)} />}
-      {dialog === 'edit' && <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />}
+      {dialog === 'prune' && (
+        <PruneRepositoryDialog
+          project={project}
+          repository={name}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+      {dialog === 'sync' && (
+        <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />
+      )}
+      {dialog === 'repair' && (
+        <RepairDialog project={project} repository={name} onClose={() => setDialog(undefined)} />
+      )}
+      {dialog === 'edit' && (
+        <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />
+      )}
     </span>
   )
 }
@@ -79,8 +159,18 @@ export function RepositoriesPage() {
   const system = useSystemRole()
   return (
     <ListPage
-      title="Repositories" id="repositories" query={useList('repository', '')} columns={COLUMNS} signature={({ status }) => status.state}
-      actions={system && <DialogButton label="Create a repository" className="btn btn-primary">{(close) => <RepositoryDialog onClose={close} />}</DialogButton>}
+      title="Repositories"
+      id="repositories"
+      query={useList('repository', '')}
+      columns={COLUMNS}
+      signature={({ status }) => status.state}
+      actions={
+        system && (
+          <DialogButton label="Create a repository" className="btn btn-primary">
+            {(close) => <RepositoryDialog onClose={close} />}
+          </DialogButton>
+        )
+      }
       empty={
         <Empty
           text="No backup repositories. An administrator creates one in a directory or an S3 bucket, and all projects share it."

@@ -27,65 +27,175 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
   const disks = (backup.status.data?.disks ?? []).map((disk) => disk.name)
   const original = backup.spec.vm
   // The VM that was backed up may have been renamed, and another one may have its name.
-  const own = useList('vm', projectOf(backup)).data?.items.find(({ meta }) => meta.uid === backup.status.data?.vm_uid)?.meta.name
+  const own = useList('vm', projectOf(backup)).data?.items.find(
+    ({ meta }) => meta.uid === backup.status.data?.vm_uid,
+  )?.meta.name
   const modes = MODES.filter(({ value }) => value === 'volume' || !backup.status.data?.is_archive)
   const { values, set, bind } = useForm({
-    mode: modes[0]?.value ?? '', name: '', target: '', disk: '', pool: '', networks: '', start: true, instant: false, disconnected: false, confirmation: '',
-    keepIdentity: false, noLabels: false, skipDamaged: false,
+    mode: modes[0]?.value ?? '',
+    name: '',
+    target: '',
+    disk: '',
+    pool: '',
+    networks: '',
+    start: true,
+    instant: false,
+    disconnected: false,
+    confirmation: '',
+    keepIdentity: false,
+    noLabels: false,
+    skipDamaged: false,
   })
   const { mode, pool, keepIdentity, noLabels, skipDamaged } = values
   const [isVm, inPlace, attaches] = [mode === 'vm', mode === 'in-place', mode === 'attach']
   const disk = isVm ? '' : values.disk || (inPlace ? '' : (disks[0] ?? ''))
-  const suggested = isVm ? (vms.includes(original) ? `${original}-restored` : original) : `${original}-${disk}-restored`
+  const suggested = isVm
+    ? vms.includes(original)
+      ? `${original}-restored`
+      : original
+    : `${original}-${disk}-restored`
   const target = values.target || (own ?? '')
   const name = inPlace || attaches ? target : values.name || suggested
   // Only a named VM may be overwritten with the disks of another.
   const named = inPlace && name === own ? undefined : name
   const submit = () => {
     if (attaches) return startVerb('backup', backup, 'attach', { vm: name, disk })
-    if (inPlace) return startVerb('backup', backup, 'restore', { name: named, disk: disk || undefined, in_place: true })
-    if (!isVm) return startVerb('backup', backup, 'restore', { name, disk, pool: pool || undefined, skip_damaged: skipDamaged })
+    if (inPlace)
+      return startVerb('backup', backup, 'restore', {
+        name: named,
+        disk: disk || undefined,
+        in_place: true,
+      })
+    if (!isVm)
+      return startVerb('backup', backup, 'restore', {
+        name,
+        disk,
+        pool: pool || undefined,
+        skip_damaged: skipDamaged,
+      })
     const networks = readPairs('networks', values.networks).map(([from, to]) => ({ from, to }))
     const { start, instant, disconnected } = values
     return startVerb('backup', backup, 'restore', {
-      name, pool: pool || undefined, run: start || instant ? 'running' : 'stopped', instant, disconnected, networks,
-      keep_identity: keepIdentity, no_labels: noLabels, skip_damaged: skipDamaged,
+      name,
+      pool: pool || undefined,
+      run: start || instant ? 'running' : 'stopped',
+      instant,
+      disconnected,
+      networks,
+      keep_identity: keepIdentity,
+      no_labels: noLabels,
+      skip_damaged: skipDamaged,
     })
   }
   const command = attaches
-    ? commandLine(['backup', 'attach', backup.meta.name], [['to', name], ['disk', disk]])
-    : commandLine(['backup', 'restore', backup.meta.name], [
-      ['as', named ?? ''], ['disk', disk], ['in-place', inPlace], ['pool', !inPlace && pool], ['start', isVm && values.start], ['instant', isVm && values.instant],
-      ['disconnected', isVm && values.disconnected], ...repeated('network', isVm ? values.networks : ''),
-      ['keep-identity', isVm && keepIdentity], ['no-labels', isVm && noLabels], ['skip-damaged', !inPlace && skipDamaged],
-    ])
+    ? commandLine(
+        ['backup', 'attach', backup.meta.name],
+        [
+          ['to', name],
+          ['disk', disk],
+        ],
+      )
+    : commandLine(
+        ['backup', 'restore', backup.meta.name],
+        [
+          ['as', named ?? ''],
+          ['disk', disk],
+          ['in-place', inPlace],
+          ['pool', !inPlace && pool],
+          ['start', isVm && values.start],
+          ['instant', isVm && values.instant],
+          ['disconnected', isVm && values.disconnected],
+          ...repeated('network', isVm ? values.networks : ''),
+          ['keep-identity', isVm && keepIdentity],
+          ['no-labels', isVm && noLabels],
+          ['skip-damaged', !inPlace && skipDamaged],
+        ],
+      )
   return (
     <FormDialog
-      title={`Restore ${original} from ${dateTime(takenAt(backup))}`} submit={attaches ? 'Attach' : 'Restore'} danger={inPlace}
-      disabled={!name || (inPlace && values.confirmation.trim() !== name)} onSubmit={submit} onClose={onClose}
+      title={`Restore ${original} from ${dateTime(takenAt(backup))}`}
+      submit={attaches ? 'Attach' : 'Restore'}
+      danger={inPlace}
+      disabled={!name || (inPlace && values.confirmation.trim() !== name)}
+      onSubmit={submit}
+      onClose={onClose}
     >
       {(problem) => (
         <>
           <SelectField label="Restore" data-autofocus="" options={modes} {...bind('mode')} />
-          {inPlace || attaches
-            ? <SelectField label="VM" options={choices(vms, 'Choose a VM')} {...bind('target', problem, 'name', 'vm')} value={target} />
-            : <TextField label="Name" placeholder={suggested} {...bind('name', problem, 'name')} />}
-          {!isVm && <SelectField label="Disk" options={choices(disks, inPlace ? 'All disks' : undefined)} {...bind('disk', problem, 'disk')} value={disk} />}
-          {!inPlace && !attaches && <SelectField label="Pool" options={choices(pools, 'The original pool')} {...bind('pool', problem, 'pool')} />}
+          {inPlace || attaches ? (
+            <SelectField
+              label="VM"
+              options={choices(vms, 'Choose a VM')}
+              {...bind('target', problem, 'name', 'vm')}
+              value={target}
+            />
+          ) : (
+            <TextField label="Name" placeholder={suggested} {...bind('name', problem, 'name')} />
+          )}
+          {!isVm && (
+            <SelectField
+              label="Disk"
+              options={choices(disks, inPlace ? 'All disks' : undefined)}
+              {...bind('disk', problem, 'disk')}
+              value={disk}
+            />
+          )}
+          {!inPlace && !attaches && (
+            <SelectField
+              label="Pool"
+              options={choices(pools, 'The original pool')}
+              {...bind('pool', problem, 'pool')}
+            />
+          )}
           {isVm && (
             <>
-              <TextField label="Network mapping" placeholder="lan=lab" hint="Other NICs keep their networks" {...bind('networks', problem, 'networks')} />
-              <Checkbox label="Without NICs" checked={values.disconnected} onChange={(disconnected) => set({ disconnected })} />
-              <Checkbox label="Start the VM" checked={values.start || values.instant} onChange={(start) => set({ start, instant: start && values.instant })} />
-              <Checkbox label="Instant: boot from the repository while the disks fill in" checked={values.instant} onChange={(instant) => set({ instant })} />
-              {!own && <Checkbox label="Keep the MAC addresses, SMBIOS UUID and cloud-init instance" checked={keepIdentity} onChange={(on) => set({ keepIdentity: on })} />}
+              <TextField
+                label="Network mapping"
+                placeholder="lan=lab"
+                hint="Other NICs keep their networks"
+                {...bind('networks', problem, 'networks')}
+              />
+              <Checkbox
+                label="Without NICs"
+                checked={values.disconnected}
+                onChange={(disconnected) => set({ disconnected })}
+              />
+              <Checkbox
+                label="Start the VM"
+                checked={values.start || values.instant}
+                onChange={(start) => set({ start, instant: start && values.instant })}
+              />
+              <Checkbox
+                label="Instant: boot from the repository while the disks fill in"
+                checked={values.instant}
+                onChange={(instant) => set({ instant })}
+              />
+              {!own && (
+                <Checkbox
+                  label="Keep the MAC addresses, SMBIOS UUID and cloud-init instance"
+                  checked={keepIdentity}
+                  onChange={(on) => set({ keepIdentity: on })}
+                />
+              )}
               <NoLabels checked={noLabels} onChange={(on) => set({ noLabels: on })} />
             </>
           )}
-          {!inPlace && !attaches && <SkipDamaged checked={skipDamaged} onChange={(on) => set({ skipDamaged: on })} />}
-          {attaches && <p className="text-dim">Mount the new disk in the guest to copy files. Afterwards, detach and delete its volume.</p>}
+          {!inPlace && !attaches && (
+            <SkipDamaged checked={skipDamaged} onChange={(on) => set({ skipDamaged: on })} />
+          )}
+          {attaches && (
+            <p className="text-dim">
+              Mount the new disk in the guest to copy files. Afterwards, detach and delete its
+              volume.
+            </p>
+          )}
           {inPlace && name && (
-            <TextField label={`Type “${name}” to confirm`} hint="The VM loses all data written since the backup" {...bind('confirmation')} />
+            <TextField
+              label={`Type “${name}” to confirm`}
+              hint="The VM loses all data written since the backup"
+              {...bind('confirmation')}
+            />
           )}
           <CommandLine text={command} />
         </>

@@ -16,7 +16,11 @@ const MARKS = {
 }
 
 function markOf({ status }: Backup): keyof typeof MARKS {
-  if (['failed', 'damaged', 'missing'].includes(status.state) || status.boot_test?.state === 'failed') return 'bad'
+  if (
+    ['failed', 'damaged', 'missing'].includes(status.state) ||
+    status.boot_test?.state === 'failed'
+  )
+    return 'bad'
   if (status.state !== 'ready') return 'busy'
   return status.boot_test ? 'booted' : 'ready'
 }
@@ -27,10 +31,15 @@ export function Timeline({ backups }: { backups: Backup[] }) {
   const times = backups.map((backup) => Date.parse(takenAt(backup)))
   const end = times.reduce((a, b) => Math.max(a, b), useNow())
   const start = times.reduce((a, b) => Math.min(a, b), end - HOUR_MS)
-  const lines = [...Map.groupBy(backups, ({ spec }) => `${spec.vm} in ${spec.repository}`)].sort(([a], [b]) => a.localeCompare(b))
+  const lines = [...Map.groupBy(backups, ({ spec }) => `${spec.vm} in ${spec.repository}`)].sort(
+    ([a], [b]) => a.localeCompare(b),
+  )
   if (lines.length === 0) return <p className="text-dim">No backups yet.</p>
   return (
-    <figure aria-label="Backup timeline" className="grid grid-cols-[minmax(0,auto)_minmax(50%,1fr)] items-center gap-x-5 pr-3">
+    <figure
+      aria-label="Backup timeline"
+      className="grid grid-cols-[minmax(0,auto)_minmax(50%,1fr)] items-center gap-x-5 pr-3"
+    >
       {lines.slice(0, LINES_MAX).map(([name, line]) => (
         <div key={name} className="contents">
           <span className="truncate">{name}</span>
@@ -42,8 +51,13 @@ export function Timeline({ backups }: { backups: Backup[] }) {
               const left = `${((Date.parse(takenAt(backup)) - start) / (end - start)) * 100}%`
               return (
                 <Link
-                  key={backup.meta.uid} to="/p/$project/backups/$name" params={{ project: projectOf(backup), name: backup.meta.name }}
-                  title={label} aria-label={label} className={`absolute top-2 -ml-1.5 size-3 ${style}`} style={{ left }}
+                  key={backup.meta.uid}
+                  to="/p/$project/backups/$name"
+                  params={{ project: projectOf(backup), name: backup.meta.name }}
+                  title={label}
+                  aria-label={label}
+                  className={`absolute top-2 -ml-1.5 size-3 ${style}`}
+                  style={{ left }}
                 />
               )
             })}
@@ -56,9 +70,13 @@ export function Timeline({ backups }: { backups: Backup[] }) {
       </div>
       <figcaption className="col-span-2 mt-2 flex flex-wrap gap-x-4 text-xs text-dim">
         {Object.values(MARKS).map(({ text, style }) => (
-          <span key={text} className="inline-flex items-center gap-1.5"><span className={`size-2.5 ${style}`} /> {text}</span>
+          <span key={text} className="inline-flex items-center gap-1.5">
+            <span className={`size-2.5 ${style}`} /> {text}
+          </span>
         ))}
-        {lines.length > LINES_MAX && <span>{lines.length - LINES_MAX} more lines are not shown</span>}
+        {lines.length > LINES_MAX && (
+          <span>{lines.length - LINES_MAX} more lines are not shown</span>
+        )}
       </figcaption>
     </figure>
   )

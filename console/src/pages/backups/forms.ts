@@ -41,34 +41,60 @@ export interface PlanForm {
 /** The API leaves an empty list out. */
 export const listText = (names: string[] | undefined): string => names?.join(', ') ?? ''
 
-export const pairsText = (pairs: [string, string][]): string => pairs.map((pair) => pair.join('=')).join(', ')
+export const pairsText = (pairs: [string, string][]): string =>
+  pairs.map((pair) => pair.join('=')).join(', ')
 
 export function policyForm(policy?: BackupPolicy): PolicyForm {
   const spec = policy?.spec
-  const keep = (rule: (typeof RULES)[number], initial = ''): string => (spec ? String(spec.keep[rule] || '') : initial)
+  const keep = (rule: (typeof RULES)[number], initial = ''): string =>
+    spec ? String(spec.keep[rule] || '') : initial
   return {
-    name: policy?.meta.name ?? '', labels: pairsText(Object.entries(spec?.selector ?? {})),
-    repository: spec?.repository ?? '', replica: spec?.replicate_to ?? '', excludeDisks: listText(spec?.exclude_disks),
-    at: spec?.schedule.at ?? '02:00', every: interval(spec?.schedule.every), days: spec?.schedule.days ?? [],
+    name: policy?.meta.name ?? '',
+    labels: pairsText(Object.entries(spec?.selector ?? {})),
+    repository: spec?.repository ?? '',
+    replica: spec?.replicate_to ?? '',
+    excludeDisks: listText(spec?.exclude_disks),
+    at: spec?.schedule.at ?? '02:00',
+    every: interval(spec?.schedule.every),
+    days: spec?.schedule.days ?? [],
     timeZone: spec?.schedule.time_zone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
-    last: keep('last'), hourly: keep('hourly'), daily: keep('daily', '7'), weekly: keep('weekly', '4'), monthly: keep('monthly'), yearly: keep('yearly'),
-    bandwidth: spec?.bandwidth ? bytesFlag(spec.bandwidth) : '', quota: spec?.quota ? bytesFlag(spec.quota) : '',
-    scrub: spec?.scrub ?? true, bootTest: spec?.boot_test ?? true, bootTimeout: interval(spec?.boot_timeout),
+    last: keep('last'),
+    hourly: keep('hourly'),
+    daily: keep('daily', '7'),
+    weekly: keep('weekly', '4'),
+    monthly: keep('monthly'),
+    yearly: keep('yearly'),
+    bandwidth: spec?.bandwidth ? bytesFlag(spec.bandwidth) : '',
+    quota: spec?.quota ? bytesFlag(spec.quota) : '',
+    scrub: spec?.scrub ?? true,
+    bootTest: spec?.boot_test ?? true,
+    bootTimeout: interval(spec?.boot_timeout),
   }
 }
 
 export function policySpec(form: PolicyForm): Spec<'backup-policy'> {
   const count = (rule: (typeof RULES)[number]): [string, number] => {
-    if (!/^\d{0,9}$/.test(form[rule].trim())) throw validationError(`spec.keep.${rule}`, 'enter a whole number')
+    if (!/^\d{0,9}$/.test(form[rule].trim()))
+      throw validationError(`spec.keep.${rule}`, 'enter a whole number')
     return [rule, Number(form[rule])]
   }
   return {
     selector: Object.fromEntries(readPairs('spec.selector', form.labels)),
-    repository: form.repository, replicate_to: form.replica || undefined, exclude_disks: splitList(form.excludeDisks),
-    schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration'), days: form.days, time_zone: form.timeZone.trim() },
+    repository: form.repository,
+    replicate_to: form.replica || undefined,
+    exclude_disks: splitList(form.excludeDisks),
+    schedule: {
+      at: form.at,
+      every: quantityField('spec.schedule.every', form.every, 'duration'),
+      days: form.days,
+      time_zone: form.timeZone.trim(),
+    },
     keep: Object.fromEntries(RULES.map(count)),
-    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth'), quota: quantityField('spec.quota', form.quota, 'storage'),
-    scrub: form.scrub, boot_test: form.bootTest, boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
+    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth'),
+    quota: quantityField('spec.quota', form.quota, 'storage'),
+    scrub: form.scrub,
+    boot_test: form.bootTest,
+    boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
   }
 }
 
@@ -79,46 +105,91 @@ export function policyPatch(form: PolicyForm, old: BackupPolicy): SpecPatch<'bac
 }
 
 export function policyCommand(form: PolicyForm): string {
-  return commandLine(['backup', 'policy', 'create', form.name || 'NAME'], [
-    ...repeated('label', form.labels), ['repository', form.repository], ['replicate-to', form.replica], ['at', form.at], ['every', form.every],
-    ['days', form.days.join(',')], ['time-zone', form.timeZone !== 'UTC' && form.timeZone], ...RULES.map((rule): [string, string] => [`keep-${rule}`, form[rule]]),
-    ...repeated('exclude-disk', form.excludeDisks), ['bandwidth', form.bandwidth], ['quota', form.quota], ['scrub', !form.scrub && 'false'], ['boot-test', !form.bootTest && 'false'], ['boot-timeout', form.bootTimeout],
-  ])
+  return commandLine(
+    ['backup', 'policy', 'create', form.name || 'NAME'],
+    [
+      ...repeated('label', form.labels),
+      ['repository', form.repository],
+      ['replicate-to', form.replica],
+      ['at', form.at],
+      ['every', form.every],
+      ['days', form.days.join(',')],
+      ['time-zone', form.timeZone !== 'UTC' && form.timeZone],
+      ...RULES.map((rule): [string, string] => [`keep-${rule}`, form[rule]]),
+      ...repeated('exclude-disk', form.excludeDisks),
+      ['bandwidth', form.bandwidth],
+      ['quota', form.quota],
+      ['scrub', !form.scrub && 'false'],
+      ['boot-test', !form.bootTest && 'false'],
+      ['boot-timeout', form.bootTimeout],
+    ],
+  )
 }
 
 export function scheduleText({ spec: { schedule } }: BackupPolicy): string {
-  const time = schedule.every ? `every ${interval(schedule.every)} from ${schedule.at}` : `at ${schedule.at}`
-  return `${schedule.days.length > 0 ? schedule.days.join(', ') : 'daily'} ${time} ${schedule.time_zone}`.replace('daily every', 'every')
+  const time = schedule.every
+    ? `every ${interval(schedule.every)} from ${schedule.at}`
+    : `at ${schedule.at}`
+  return `${schedule.days.length > 0 ? schedule.days.join(', ') : 'daily'} ${time} ${schedule.time_zone}`.replace(
+    'daily every',
+    'every',
+  )
 }
 
 export function retentionText({ spec: { keep } }: BackupPolicy): string {
-  return RULES.filter((rule) => keep[rule] > 0).map((rule) => `${keep[rule]} ${rule}`).join(', ') || 'all backups'
+  return (
+    RULES.filter((rule) => keep[rule] > 0)
+      .map((rule) => `${keep[rule]} ${rule}`)
+      .join(', ') || 'all backups'
+  )
 }
 
 export function planForm(plan?: DrPlan): PlanForm {
   const spec = plan?.spec
   const steps = [...Map.groupBy(spec?.vms ?? [], (vm) => vm.order)].sort(([a], [b]) => a - b)
   return {
-    name: plan?.meta.name ?? '', repository: spec?.repository ?? '', vms: steps.map(([, vms]) => vms.map((vm) => vm.name).join(', ')).join('\n'),
-    networks: pairsText((spec?.networks ?? []).map(({ from, to }) => [from, to])), pool: spec?.pool ?? '',
-    rpoTarget: interval(spec?.rpo_target), bootTimeout: interval(spec?.boot_timeout), instant: spec?.instant ?? false,
+    name: plan?.meta.name ?? '',
+    repository: spec?.repository ?? '',
+    vms: steps.map(([, vms]) => vms.map((vm) => vm.name).join(', ')).join('\n'),
+    networks: pairsText((spec?.networks ?? []).map(({ from, to }) => [from, to])),
+    pool: spec?.pool ?? '',
+    rpoTarget: interval(spec?.rpo_target),
+    bootTimeout: interval(spec?.boot_timeout),
+    instant: spec?.instant ?? false,
   }
 }
 
-const startSteps = (form: PlanForm): string[][] => form.vms.split('\n').map(splitList).filter((names) => names.length > 0)
+const startSteps = (form: PlanForm): string[][] =>
+  form.vms
+    .split('\n')
+    .map(splitList)
+    .filter((names) => names.length > 0)
 
 export function planSpec(form: PlanForm): Spec<'dr-plan'> {
   return {
-    repository: form.repository, vms: startSteps(form).flatMap((names, step) => names.map((name) => ({ name, order: step + 1 }))),
-    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })), pool: form.pool || undefined, instant: form.instant,
+    repository: form.repository,
+    vms: startSteps(form).flatMap((names, step) =>
+      names.map((name) => ({ name, order: step + 1 })),
+    ),
+    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })),
+    pool: form.pool || undefined,
+    instant: form.instant,
     rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration'),
     boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
   }
 }
 
 export function planCommand(form: PlanForm): string {
-  return commandLine(['dr', 'create', form.name || 'NAME'], [
-    ['repository', form.repository], ...startSteps(form).map((names): [string, string] => ['vm', names.join(',')]), ...repeated('network', form.networks),
-    ['pool', form.pool], ['rpo-target', form.rpoTarget], ['boot-timeout', form.bootTimeout], ['instant', form.instant],
-  ])
+  return commandLine(
+    ['dr', 'create', form.name || 'NAME'],
+    [
+      ['repository', form.repository],
+      ...startSteps(form).map((names): [string, string] => ['vm', names.join(',')]),
+      ...repeated('network', form.networks),
+      ['pool', form.pool],
+      ['rpo-target', form.rpoTarget],
+      ['boot-timeout', form.bootTimeout],
+      ['instant', form.instant],
+    ],
+  )
 }

@@ -12,13 +12,21 @@ export function timestamped(stem: string): string {
   return `${stem.slice(0, 42)}-${digits.slice(0, 8)}-${digits.slice(8, 14)}-${crypto.randomUUID().slice(0, 4)}`
 }
 
-export function startJob(project: string, operation: Schemas['BackupOperation'], spec: Omit<Spec<'backup-job'>, 'operation'>): Promise<void> {
+export function startJob(
+  project: string,
+  operation: Schemas['BackupOperation'],
+  spec: Omit<Spec<'backup-job'>, 'operation'>,
+): Promise<void> {
   return createObject('backup-job', project, timestamped(operation), { operation, ...spec })
 }
 
 /** Saves the key as a file. */
 export async function downloadKey(key: BackupKey): Promise<void> {
-  const exported = await request<{ key: string }>('POST', `${objectPath('backup-key', projectOf(key), key.meta.name)}/export`, { body: {} })
+  const exported = await request<{ key: string }>(
+    'POST',
+    `${objectPath('backup-key', projectOf(key), key.meta.name)}/export`,
+    { body: {} },
+  )
   const link = document.createElement('a')
   link.href = URL.createObjectURL(new Blob([`${exported.key}\n`], { type: 'text/plain' }))
   link.download = `${projectOf(key)}-${key.meta.name}.key`

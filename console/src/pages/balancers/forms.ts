@@ -25,15 +25,31 @@ export interface BalancerForm {
 }
 
 export const EMPTY_FORM: BalancerForm = {
-  name: '', protocol: 'http', port: '8080', labels: '', targetPort: '80', healthPath: '', algorithm: 'round_robin', floatingIp: '', chain: '', key: '',
-  healthHost: '', targetTls: 'off', serverName: '', targetCa: '', trustedProxies: '',
+  name: '',
+  protocol: 'http',
+  port: '8080',
+  labels: '',
+  targetPort: '80',
+  healthPath: '',
+  algorithm: 'round_robin',
+  floatingIp: '',
+  chain: '',
+  key: '',
+  healthHost: '',
+  targetTls: 'off',
+  serverName: '',
+  targetCa: '',
+  trustedProxies: '',
 }
 
-export const isHttp = (form: BalancerForm): boolean => form.protocol === 'http' || form.protocol === 'https'
+export const isHttp = (form: BalancerForm): boolean =>
+  form.protocol === 'http' || form.protocol === 'https'
 
-export const needsCertificate = (form: BalancerForm): boolean => form.protocol === 'https' || form.protocol === 'tls'
+export const needsCertificate = (form: BalancerForm): boolean =>
+  form.protocol === 'https' || form.protocol === 'tls'
 
-export const allowsTargetTls = (form: BalancerForm): boolean => form.protocol !== 'udp' && form.protocol !== 'tls_passthrough'
+export const allowsTargetTls = (form: BalancerForm): boolean =>
+  form.protocol !== 'udp' && form.protocol !== 'tls_passthrough'
 
 /** The form without the values of its hidden fields. */
 function visible(form: BalancerForm): BalancerForm {
@@ -53,7 +69,11 @@ function visible(form: BalancerForm): BalancerForm {
 
 function targetTls(form: BalancerForm): Backend['tls'] {
   if (form.targetTls === 'off') return undefined
-  return { server_name: form.serverName || undefined, ca_certificate: form.targetCa || undefined, insecure_skip_verify: form.targetTls === 'skip' }
+  return {
+    server_name: form.serverName || undefined,
+    ca_certificate: form.targetCa || undefined,
+    insecure_skip_verify: form.targetTls === 'skip',
+  }
 }
 
 export function balancerSpec(values: BalancerForm): Spec<'load-balancer'> {
@@ -64,7 +84,9 @@ export function balancerSpec(values: BalancerForm): Spec<'load-balancer'> {
     port: Number(form.targetPort),
     protocol: isHttp(form) ? 'http' : form.protocol === 'udp' ? 'udp' : 'tcp',
     algorithm: form.algorithm,
-    health: form.healthPath ? { kind: 'http', path: form.healthPath, host: form.healthHost || undefined } : {},
+    health: form.healthPath
+      ? { kind: 'http', path: form.healthPath, host: form.healthHost || undefined }
+      : {},
     tls: targetTls(form),
   }
   return {
@@ -78,18 +100,27 @@ export function balancerSpec(values: BalancerForm): Spec<'load-balancer'> {
 
 export function balancerCommand(values: BalancerForm): string {
   const form = visible(values)
-  return commandLine(['lb', 'create', form.name], [
-    ['listen', `${form.protocol.replace('_', '-')}:${form.port}`],
-    ...repeated('target-label', form.labels),
-    ['target-port', form.targetPort],
-    ['health', form.healthPath && `http:${form.healthHost && `//${form.healthHost}`}${form.healthPath}`],
-    ['target-server-name', form.serverName],
-    ['target-ca', form.targetCa && 'ca.pem'],
-    ['target-tls-skip-verify', form.targetTls === 'skip'],
-    ...repeated('xff-trusted-cidr', form.trustedProxies),
-    ['algorithm', form.algorithm === EMPTY_FORM.algorithm ? '' : form.algorithm.replace('_', '-')],
-    ['floating-ip', form.floatingIp.trim()],
-    ['certificate', needsCertificate(form) ? 'chain.pem' : ''],
-    ['key', needsCertificate(form) ? 'key.pem' : ''],
-  ])
+  return commandLine(
+    ['lb', 'create', form.name],
+    [
+      ['listen', `${form.protocol.replace('_', '-')}:${form.port}`],
+      ...repeated('target-label', form.labels),
+      ['target-port', form.targetPort],
+      [
+        'health',
+        form.healthPath && `http:${form.healthHost && `//${form.healthHost}`}${form.healthPath}`,
+      ],
+      ['target-server-name', form.serverName],
+      ['target-ca', form.targetCa && 'ca.pem'],
+      ['target-tls-skip-verify', form.targetTls === 'skip'],
+      ...repeated('xff-trusted-cidr', form.trustedProxies),
+      [
+        'algorithm',
+        form.algorithm === EMPTY_FORM.algorithm ? '' : form.algorithm.replace('_', '-'),
+      ],
+      ['floating-ip', form.floatingIp.trim()],
+      ['certificate', needsCertificate(form) ? 'chain.pem' : ''],
+      ['key', needsCertificate(form) ? 'key.pem' : ''],
+    ],
+  )
 }

@@ -4,7 +4,8 @@ import type { Point } from '../../components/chart/data'
 /** How much live traffic the page shows. */
 export const WINDOW_MS = 120_000
 
-export type Counter = 'requests' | 'errors' | 'rejected' | 'connections' | 'received_bytes' | 'sent_bytes'
+export type Counter =
+  'requests' | 'errors' | 'rejected' | 'connections' | 'received_bytes' | 'sent_bytes'
 export type Sample = { time: number } & Record<Counter, number>
 
 /** Per second. A counter that has fallen belongs to a new proxy process, which leaves a gap. */

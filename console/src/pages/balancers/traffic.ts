@@ -25,8 +25,16 @@ export function useTraffic(balancer: LoadBalancer) {
       const latest = await request<LoadBalancerTraffic>('GET', path, { signal })
       const { requests, errors, rejected, connections, received_bytes, sent_bytes } = latest
       const time = Date.parse(latest.time)
-      const earlier = (queryClient.getQueryData<LiveTraffic>(queryKey)?.samples ?? []).filter((sample) => sample.time > time - WINDOW_MS)
-      return { latest, samples: [...earlier, { time, requests, errors, rejected, connections, received_bytes, sent_bytes }] }
+      const earlier = (queryClient.getQueryData<LiveTraffic>(queryKey)?.samples ?? []).filter(
+        (sample) => sample.time > time - WINDOW_MS,
+      )
+      return {
+        latest,
+        samples: [
+          ...earlier,
+          { time, requests, errors, rejected, connections, received_bytes, sent_bytes },
+        ],
+      }
     },
     refetchInterval: REFRESH_MS,
     enabled: Boolean(balancer.status.proxy),

@@ -24,23 +24,46 @@ export function AddNode({ onClose }: { onClose: () => void }) {
   const [token, setToken] = useState<NewJoinToken>()
   const [nodes, setNodes] = useState('1')
   const uses = parseNodeCount(nodes)
-  const submit = async () => setToken(await createJoinToken(joinTokenSpec(role, loopback, uses ?? 1)))
+  const submit = async () =>
+    setToken(await createJoinToken(joinTokenSpec(role, loopback, uses ?? 1)))
   if (token) return <JoinLine token={token} onClose={onClose} />
   return (
-    <FormDialog title="Add a node" submit="Continue" stays disabled={uses === undefined} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title="Add a node"
+      submit="Continue"
+      stays
+      disabled={uses === undefined}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <SelectField
-            label="Role" data-autofocus="" value={role} options={ROLES} hint="You can change the role later"
+            label="Role"
+            data-autofocus=""
+            value={role}
+            options={ROLES}
+            hint="You can change the role later"
             onChange={(event) => setRole(event.target.value as MemberRole)}
           />
           <TextField
-            label="Number of nodes" inputMode="numeric" value={nodes} hint="How many nodes can join with this token"
-            error={uses === undefined ? `Enter a whole number from 1 to ${MAX_NODES}` : errorAt(problem, 'spec.uses')}
+            label="Number of nodes"
+            inputMode="numeric"
+            value={nodes}
+            hint="How many nodes can join with this token"
+            error={
+              uses === undefined
+                ? `Enter a whole number from 1 to ${MAX_NODES}`
+                : errorAt(problem, 'spec.uses')
+            }
             onChange={(event) => setNodes(event.target.value)}
           />
           {(loopback || errorAt(problem, 'loopback', 'spec.loopback')) && (
-            <Checkbox label="All nodes run on this machine" checked={loopback} onChange={setLoopback} />
+            <Checkbox
+              label="All nodes run on this machine"
+              checked={loopback}
+              onChange={setLoopback}
+            />
           )}
         </>
       )}
@@ -55,9 +78,13 @@ function JoinLine({ token, onClose }: { token: NewJoinToken; onClose: () => void
   return (
     <Dialog title="Add a node" onClose={onClose}>
       <p className="mb-3">
-        Run this command on {uses > 1 ? 'each' : 'the'} new machine. The token is shown only once and is valid for {count(uses, 'node')}{expires && ` until ${dateTime(expires)}`}.
+        Run this command on {uses > 1 ? 'each' : 'the'} new machine. The token is shown only once
+        and is valid for {count(uses, 'node')}
+        {expires && ` until ${dateTime(expires)}`}.
       </p>
-      <code className="mb-3 block rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{line}</code>
+      <code className="mb-3 block rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">
+        {line}
+      </code>
       <CopyButton text={line} />
     </Dialog>
   )

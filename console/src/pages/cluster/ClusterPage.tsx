@@ -43,7 +43,9 @@ function Members({ view }: { view: ClusterView }) {
   const nodes = new Set((useList('node', '').data?.items ?? []).map((node) => node.meta.name))
   return (
     <Panel title={sentence(view.summary)}>
-      <p className="mb-3 text-dim">Changes require a quorum: more than half of the voters. Without quorum, guests keep running.</p>
+      <p className="mb-3 text-dim">
+        Changes require a quorum: more than half of the voters. Without quorum, guests keep running.
+      </p>
       <table className="mb-4 w-full text-left" aria-label="Members">
         <thead className="text-dim">
           <tr>
@@ -51,7 +53,10 @@ function Members({ view }: { view: ClusterView }) {
             <th className="py-1 pr-4 font-medium">State</th>
             <th className="py-1 pr-4 font-medium">Voter</th>
             <th className="py-1 pr-4 font-medium max-md:hidden">Role</th>
-            <th className="py-1 pr-4 text-right font-medium" title="Replication lag in Raft log entries">
+            <th
+              className="py-1 pr-4 text-right font-medium"
+              title="Replication lag in Raft log entries"
+            >
               Lag
             </th>
             <th className="w-full py-1 font-medium max-md:hidden">Address</th>
@@ -90,7 +95,9 @@ function MemberRow({ member, hasNode }: { member: MemberView; hasNode: boolean }
       </td>
       <td className="py-1.5 pr-4">{voter ? 'yes' : 'no'}</td>
       <td className="py-1.5 pr-4 max-md:hidden">{role}</td>
-      <td className="py-1.5 pr-4 text-right tabular-nums">{leader || lag == null ? <Dash /> : lag}</td>
+      <td className="py-1.5 pr-4 text-right tabular-nums">
+        {leader || lag == null ? <Dash /> : lag}
+      </td>
       <td className="py-1.5 max-md:hidden">{address || <Dash />}</td>
       <td>
         <MemberMenu member={member} />

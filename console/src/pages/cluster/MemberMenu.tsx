@@ -20,7 +20,9 @@ export function MemberMenu({ member: { name, role } }: { member: MemberView }) {
   return (
     <>
       <Menu
-        label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />}
+        label={`More for ${name}`}
+        className="btn btn-quiet btn-icon h-7 w-7"
+        button={<Ellipsis size={14} aria-hidden="true" />}
         items={[
           { label: 'Promote to voter', disabled: role === 'voter', onSelect: vote('promote') },
           { label: 'Demote to worker', disabled: role === 'worker', onSelect: vote('demote') },
@@ -39,11 +41,24 @@ function RemoveMember({ name, onClose }: { name: string; onClose: () => void }) 
     notify({ tone: 'ok', title: `${name} was removed` })
   }
   return (
-    <FormDialog title={`Remove ${name}?`} submit="Remove" danger onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Remove ${name}?`}
+      submit="Remove"
+      danger
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {() => (
         <>
-          <p>Drain its node first. Its daemon stops and can rejoin only with an empty data directory.</p>
-          <Checkbox multiline label="The machine is permanently offline: remove it even if it holds VMs or files." checked={force} onChange={setForce} />
+          <p>
+            Drain its node first. Its daemon stops and can rejoin only with an empty data directory.
+          </p>
+          <Checkbox
+            multiline
+            label="The machine is permanently offline: remove it even if it holds VMs or files."
+            checked={force}
+            onChange={setForce}
+          />
           <CommandLine text={`novacron cluster remove ${name}${force ? ' --force' : ''}`} stacked />
         </>
       )}

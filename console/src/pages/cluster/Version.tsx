@@ -7,7 +7,11 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { notify } from '../../components/notices'
 import { sentence } from '../../components/Problem'
 
-export function Version({ version: { active, newest, behind, summary } }: { version: ClusterVersion }) {
+export function Version({
+  version: { active, newest, behind, summary },
+}: {
+  version: ClusterVersion
+}) {
   const [confirming, setConfirming] = useState(false)
   const submit = async () => {
     await activateVersion()
@@ -17,12 +21,22 @@ export function Version({ version: { active, newest, behind, summary } }: { vers
     <div className="mb-4 flex flex-wrap items-center gap-3">
       <p className="text-dim">{sentence(summary)}</p>
       {newest > active && (
-        <button type="button" className="btn" disabled={behind.length > 0} onClick={() => setConfirming(true)}>
+        <button
+          type="button"
+          className="btn"
+          disabled={behind.length > 0}
+          onClick={() => setConfirming(true)}
+        >
           Activate …
         </button>
       )}
       {confirming && (
-        <FormDialog title={`Activate version ${newest}?`} submit="Activate" onSubmit={submit} onClose={() => setConfirming(false)}>
+        <FormDialog
+          title={`Activate version ${newest}?`}
+          submit="Activate"
+          onSubmit={submit}
+          onClose={() => setConfirming(false)}
+        >
           {() => (
             <>
               <p>After activation, nodes cannot be downgraded to an older release.</p>

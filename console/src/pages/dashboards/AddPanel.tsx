@@ -21,25 +21,50 @@ export function AddPanel({ project, dashboard = '', expr = '', unit = 'number', 
   const dashboards = useList('dashboard', project).data?.items ?? []
   const navigate = useNavigate()
   const save = async () => {
-    const panel = { title: form.title, expr: form.expr, unit: UNITS.find((each) => each.value === form.unit)?.saved }
+    const panel = {
+      title: form.title,
+      expr: form.expr,
+      unit: UNITS.find((each) => each.value === form.unit)?.saved,
+    }
     const existing = dashboards.find((each) => each.meta.name === form.dashboard)
-    if (existing) await patchSpec('dashboard', existing, { panels: [...existing.spec.panels, panel] })
+    if (existing)
+      await patchSpec('dashboard', existing, { panels: [...existing.spec.panels, panel] })
     else await createObject('dashboard', project, form.dashboard, { panels: [panel] })
-    await navigate({ to: '/p/$project/saved-dashboards/$name', params: { project, name: form.dashboard } })
+    await navigate({
+      to: '/p/$project/saved-dashboards/$name',
+      params: { project, name: form.dashboard },
+    })
   }
   return (
-    <FormDialog title="Add a panel" submit="Add" onSubmit={save} onClose={onClose} disabled={!form.dashboard || !form.title || !form.expr}>
+    <FormDialog
+      title="Add a panel"
+      submit="Add"
+      onSubmit={save}
+      onClose={onClose}
+      disabled={!form.dashboard || !form.title || !form.expr}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Dashboard" data-autofocus="" list="saved-dashboards" hint="A new name creates a dashboard." {...bind('dashboard', problem, 'meta.name')}
+            label="Dashboard"
+            data-autofocus=""
+            list="saved-dashboards"
+            hint="A new name creates a dashboard."
+            {...bind('dashboard', problem, 'meta.name')}
           />
           <datalist id="saved-dashboards">
-            {dashboards.map((each) => <option key={each.meta.uid}>{each.meta.name}</option>)}
+            {dashboards.map((each) => (
+              <option key={each.meta.uid}>{each.meta.name}</option>
+            ))}
           </datalist>
           <TextField label="Title" {...bind('title')} />
           <TextArea label="Query" rows={3} {...bind('expr')} />
-          <SelectField label="Panel unit" value={form.unit} options={UNITS} onChange={(event) => set({ unit: chartUnit(event.target.value) })} />
+          <SelectField
+            label="Panel unit"
+            value={form.unit}
+            options={UNITS}
+            onChange={(event) => set({ unit: chartUnit(event.target.value) })}
+          />
         </>
       )}
     </FormDialog>

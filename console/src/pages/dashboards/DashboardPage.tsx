@@ -16,7 +16,13 @@ import PANELS from './panels.json'
 
 type Name = keyof typeof PANELS
 
-const TITLES: Record<Name, string> = { project: 'Project', vm: 'VM', cluster: 'Cluster', node: 'Node', storage: 'Storage' }
+const TITLES: Record<Name, string> = {
+  project: 'Project',
+  vm: 'VM',
+  cluster: 'Cluster',
+  node: 'Node',
+  storage: 'Storage',
+}
 const EVENTS_SHOWN = 20
 
 export function DashboardPage() {
@@ -37,7 +43,12 @@ function ObjectDashboard({ kind }: { kind: 'vm' | 'node' }) {
   const names = (query.data?.items ?? []).map((item) => item.meta.name).sort()
   const object = useParameters()[kind] ?? names[0]
   const picker = object !== undefined && (
-    <select className="input w-48" aria-label={TITLES[kind]} value={object} onChange={(event) => set({ [kind]: event.target.value })}>
+    <select
+      className="input w-48"
+      aria-label={TITLES[kind]}
+      value={object}
+      onChange={(event) => set({ [kind]: event.target.value })}
+    >
       {[...new Set([...names, object])].map((each) => (
         <option key={each}>{each}</option>
       ))}
@@ -45,7 +56,15 @@ function ObjectDashboard({ kind }: { kind: 'vm' | 'node' }) {
   )
   return (
     <Page title={`${TITLES[kind]} dashboard`} extra={picker} actions={<RangePicker />}>
-      <Loaded query={query}>{() => (object === undefined ? <Empty text={`No ${kind === 'vm' ? 'VM' : 'node'}s to show.`} /> : <Charts name={kind} object={object} />)}</Loaded>
+      <Loaded query={query}>
+        {() =>
+          object === undefined ? (
+            <Empty text={`No ${kind === 'vm' ? 'VM' : 'node'}s to show.`} />
+          ) : (
+            <Charts name={kind} object={object} />
+          )
+        }
+      </Loaded>
     </Page>
   )
 }
@@ -59,19 +78,34 @@ function Charts({ name, object }: { name: Name; object?: string }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       {PANELS[name].map((panel) => {
-        const queries = panel.queries.map(({ expr, legend }) => ({ legend, expr: substitute(expr, { project, vm: object, node: object }) }))
+        const queries = panel.queries.map(({ expr, legend }) => ({
+          legend,
+          expr: substitute(expr, { project, vm: object, node: object }),
+        }))
         const label = `Open “${panel.title}” in the query explorer`
         const explore = (
           <Link
-            to="/p/$project/explore" params={{ project: current }} search={{ query: queries[0]?.expr ?? '', unit: panel.unit, range: span, from, to }}
-            className="btn btn-quiet btn-icon h-7 w-7 text-dim" aria-label={label} title={label}
+            to="/p/$project/explore"
+            params={{ project: current }}
+            search={{ query: queries[0]?.expr ?? '', unit: panel.unit, range: span, from, to }}
+            className="btn btn-quiet btn-icon h-7 w-7 text-dim"
+            aria-label={label}
+            title={label}
           >
             <Search size={14} aria-hidden="true" />
           </Link>
         )
         return (
           <Panel key={panel.title}>
-            <QueryChart title={panel.title} unit={panel.unit as Unit} queries={queries} range={range} marks={marks} project={project} actions={explore} />
+            <QueryChart
+              title={panel.title}
+              unit={panel.unit as Unit}
+              queries={queries}
+              range={range}
+              marks={marks}
+              project={project}
+              actions={explore}
+            />
           </Panel>
         )
       })}
@@ -92,7 +126,9 @@ export function MarkList({ marks }: { marks: Mark[] }) {
             <span className="min-w-0 break-words">{mark.label}</span>
           </li>
         ))}
-        {marks.length > EVENTS_SHOWN && <li className="text-dim">and {marks.length - EVENTS_SHOWN} earlier</li>}
+        {marks.length > EVENTS_SHOWN && (
+          <li className="text-dim">and {marks.length - EVENTS_SHOWN} earlier</li>
+        )}
       </ul>
     </Panel>
   )

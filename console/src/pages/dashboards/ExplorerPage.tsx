@@ -36,11 +36,19 @@ export function ExplorerPage() {
         </Panel>
         <Panel>
           <QueryChart
-            title="Result" unit={unit} queries={[{ expr: query }]} range={range} tall
+            title="Result"
+            unit={unit}
+            queries={[{ expr: query }]}
+            range={range}
+            tall
             actions={
               <>
-                <button type="button" className="link shrink-0" onClick={() => setDialog('panel')}>Add to a dashboard</button>
-                <button type="button" className="link shrink-0" onClick={() => setDialog('rule')}>Create a rule</button>
+                <button type="button" className="link shrink-0" onClick={() => setDialog('panel')}>
+                  Add to a dashboard
+                </button>
+                <button type="button" className="link shrink-0" onClick={() => setDialog('rule')}>
+                  Create a rule
+                </button>
               </>
             }
           />
@@ -48,8 +56,12 @@ export function ExplorerPage() {
         </Panel>
         <CommandLine text={`novacron metrics query ${shellQuote(fixedWindow)}`} />
       </div>
-      {dialog === 'panel' && <AddPanel project={project} expr={query} unit={unit} onClose={() => setDialog(undefined)} />}
-      {dialog === 'rule' && <RuleForm project={project} expr={fixedWindow} onClose={() => setDialog(undefined)} />}
+      {dialog === 'panel' && (
+        <AddPanel project={project} expr={query} unit={unit} onClose={() => setDialog(undefined)} />
+      )}
+      {dialog === 'rule' && (
+        <RuleForm project={project} expr={fixedWindow} onClose={() => setDialog(undefined)} />
+      )}
     </Page>
   )
 }
@@ -59,11 +71,15 @@ function Editor({ query, unit }: { query: string; unit: Unit }) {
   const { set } = useListState()
   const names = useQuery({
     queryKey: ['metric-names'],
-    queryFn: async ({ signal }) => (await request<{ data: string[] }>('GET', '/api/v1/label/__name__/values', { signal })).data,
+    queryFn: async ({ signal }) =>
+      (await request<{ data: string[] }>('GET', '/api/v1/label/__name__/values', { signal })).data,
     staleTime: 60_000,
   })
   const word = /\w*$/.exec(text)?.[0] ?? ''
-  const completions = word.length < 2 ? [] : (names.data ?? []).filter((name) => name.includes(word) && name !== word).slice(0, 12)
+  const completions =
+    word.length < 2
+      ? []
+      : (names.data ?? []).filter((name) => name.includes(word) && name !== word).slice(0, 12)
   return (
     <form
       className="space-y-3"
@@ -73,7 +89,10 @@ function Editor({ query, unit }: { query: string; unit: Unit }) {
       }}
     >
       <TextArea
-        label="PromQL query" rows={2} value={text} onChange={(event) => setText(event.target.value)}
+        label="PromQL query"
+        rows={2}
+        value={text}
+        onChange={(event) => setText(event.target.value)}
         hint="Type part of a metric’s name for suggestions. Enter runs the query, and Shift-Enter starts a new line."
         onKeyDown={(event) => {
           if (event.key !== 'Enter' || event.shiftKey) return
@@ -84,15 +103,27 @@ function Editor({ query, unit }: { query: string; unit: Unit }) {
       {completions.length > 0 && (
         <div className="flex flex-wrap gap-1.5" role="group" aria-label="Matching metrics">
           {completions.map((name) => (
-            <button key={name} type="button" className="chip h-6 font-mono hover:text-ink" onClick={() => setText(text.slice(0, -word.length) + name)}>
+            <button
+              key={name}
+              type="button"
+              className="chip h-6 font-mono hover:text-ink"
+              onClick={() => setText(text.slice(0, -word.length) + name)}
+            >
               {name}
             </button>
           ))}
         </div>
       )}
       <div className="flex items-end gap-3">
-        <SelectField label="Unit" value={unit} options={UNITS} onChange={(event) => set({ unit: event.target.value })} />
-        <button type="submit" className="btn btn-primary">Run</button>
+        <SelectField
+          label="Unit"
+          value={unit}
+          options={UNITS}
+          onChange={(event) => set({ unit: event.target.value })}
+        />
+        <button type="submit" className="btn btn-primary">
+          Run
+        </button>
       </div>
     </form>
   )
@@ -101,14 +132,21 @@ function Editor({ query, unit }: { query: string; unit: Unit }) {
 function Values({ query, range, unit }: { query: string; range: Range; unit: Unit }) {
   const series = useSeries([{ expr: query }], range).data?.series ?? []
   if (series.length === 0) return null
-  const format = (value: number | null) => (value !== null && Number.isFinite(value) ? formatValue(value, unit) : '–')
+  const format = (value: number | null) =>
+    value !== null && Number.isFinite(value) ? formatValue(value, unit) : '–'
   return (
     <table className="mt-4 w-full table-fixed text-left" aria-label="Series">
       <thead className="text-dim">
         <tr>
-          <th scope="col" className="h-9 font-medium">Series{series.length > ROWS_MAX && ` (${ROWS_MAX} of ${series.length})`}</th>
-          <th scope="col" className="w-24 text-right font-medium">Latest</th>
-          <th scope="col" className="w-24 text-right font-medium">Highest</th>
+          <th scope="col" className="h-9 font-medium">
+            Series{series.length > ROWS_MAX && ` (${ROWS_MAX} of ${series.length})`}
+          </th>
+          <th scope="col" className="w-24 text-right font-medium">
+            Latest
+          </th>
+          <th scope="col" className="w-24 text-right font-medium">
+            Highest
+          </th>
         </tr>
       </thead>
       <tbody>

@@ -21,26 +21,74 @@ import { AddPanel } from './AddPanel'
 import { MarkList } from './DashboardPage'
 import { chartUnit } from './units'
 
-const hrefOf = (dashboard: Dashboard): string => `/p/${projectOf(dashboard)}/saved-dashboards/${dashboard.meta.name}`
+const hrefOf = (dashboard: Dashboard): string =>
+  `/p/${projectOf(dashboard)}/saved-dashboards/${dashboard.meta.name}`
 
 const COLUMNS: Column<Dashboard>[] = [
-  { id: 'name', title: 'Name', narrow: true, sort: (row) => row.meta.name, cell: (row) => <Link to={hrefOf(row)} className="link font-medium">{row.meta.name}</Link> },
-  { id: 'panels', title: 'Panels', width: '6rem', right: true, sort: (row) => row.spec.panels.length, cell: (row) => row.spec.panels.length },
-  { id: 'owner', title: 'Created by', width: '10rem', sort: (row) => row.meta.owner, cell: (row) => row.meta.owner },
+  {
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: (row) => row.meta.name,
+    cell: (row) => (
+      <Link to={hrefOf(row)} className="link font-medium">
+        {row.meta.name}
+      </Link>
+    ),
+  },
+  {
+    id: 'panels',
+    title: 'Panels',
+    width: '6rem',
+    right: true,
+    sort: (row) => row.spec.panels.length,
+    cell: (row) => row.spec.panels.length,
+  },
+  {
+    id: 'owner',
+    title: 'Created by',
+    width: '10rem',
+    sort: (row) => row.meta.owner,
+    cell: (row) => row.meta.owner,
+  },
   ageColumn(),
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (row) => <RowDelete target={refOf('dashboard', row)} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (row) => <RowDelete target={refOf('dashboard', row)} />,
+  },
 ]
 
 export function SavedDashboardsPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
-  const create = <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>Create a dashboard</button>
-  const command = <CommandLine text="novacron dashboard create web --panel 'Memory=novacron_vm_memory_bytes'" />
+  const create = (
+    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
+      Create a dashboard
+    </button>
+  )
+  const command = (
+    <CommandLine text="novacron dashboard create web --panel 'Memory=novacron_vm_memory_bytes'" />
+  )
   return (
     <>
       <ListPage
-        title="Saved dashboards" id="dashboards" query={useList('dashboard', project)} columns={COLUMNS} actions={create} href={hrefOf}
-        empty={<Empty text="No saved dashboards. A dashboard shows charts of your own queries to the whole project." action={create} command={command} />}
+        title="Saved dashboards"
+        id="dashboards"
+        query={useList('dashboard', project)}
+        columns={COLUMNS}
+        actions={create}
+        href={hrefOf}
+        empty={
+          <Empty
+            text="No saved dashboards. A dashboard shows charts of your own queries to the whole project."
+            action={create}
+            command={command}
+          />
+        }
       />
       {creating && <AddPanel project={project} onClose={() => setCreating(false)} />}
     </>
@@ -52,11 +100,29 @@ export function SavedDashboardPage() {
   const { name = '' } = useParams({ strict: false })
   const query = useObject('dashboard', project, name)
   const [adding, setAdding] = useState(false)
-  const add = <button type="button" className="btn" onClick={() => setAdding(true)}>Add a panel</button>
+  const add = (
+    <button type="button" className="btn" onClick={() => setAdding(true)}>
+      Add a panel
+    </button>
+  )
   return (
-    <Page title={name} actions={<>{add}<RangePicker /></>}>
+    <Page
+      title={name}
+      actions={
+        <>
+          {add}
+          <RangePicker />
+        </>
+      }
+    >
       <Loaded query={query}>
-        {(dashboard) => (dashboard.spec.panels.length === 0 ? <Empty text="This dashboard has no panels." /> : <Panels dashboard={dashboard} project={project} />)}
+        {(dashboard) =>
+          dashboard.spec.panels.length === 0 ? (
+            <Empty text="This dashboard has no panels." />
+          ) : (
+            <Panels dashboard={dashboard} project={project} />
+          )
+        }
       </Loaded>
       {adding && <AddPanel project={project} dashboard={name} onClose={() => setAdding(false)} />}
     </Page>
@@ -69,8 +135,15 @@ function Panels({ dashboard, project }: { dashboard: Dashboard; project: string 
   const { panels } = dashboard.spec
   const button = (label: string, Icon: typeof Trash2, next: DashboardPanel[]) => (
     <button
-      type="button" className="btn btn-quiet btn-icon h-7 w-7 text-dim" aria-label={label} title={label}
-      onClick={() => void patchSpec('dashboard', dashboard, { panels: next }).catch((error: unknown) => notifyError('Cannot change the dashboard', error))}
+      type="button"
+      className="btn btn-quiet btn-icon h-7 w-7 text-dim"
+      aria-label={label}
+      title={label}
+      onClick={() =>
+        void patchSpec('dashboard', dashboard, { panels: next }).catch((error: unknown) =>
+          notifyError('Cannot change the dashboard', error),
+        )
+      }
     >
       <Icon size={14} aria-hidden="true" />
     </button>
@@ -81,13 +154,21 @@ function Panels({ dashboard, project }: { dashboard: Dashboard; project: string 
         const others = panels.toSpliced(index, 1)
         const actions = (
           <>
-            {index > 0 && button(`Move “${panel.title}” up`, ArrowUp, others.toSpliced(index - 1, 0, panel))}
+            {index > 0 &&
+              button(`Move “${panel.title}” up`, ArrowUp, others.toSpliced(index - 1, 0, panel))}
             {button(`Remove “${panel.title}”`, Trash2, others)}
           </>
         )
         return (
           <Panel key={index}>
-            <QueryChart title={panel.title} unit={chartUnit(panel.unit)} queries={[{ expr: panel.expr }]} range={range} marks={marks} actions={actions} />
+            <QueryChart
+              title={panel.title}
+              unit={chartUnit(panel.unit)}
+              queries={[{ expr: panel.expr }]}
+              range={range}
+              marks={marks}
+              actions={actions}
+            />
           </Panel>
         )
       })}

@@ -17,7 +17,12 @@ function Actions({ item }: { item: DeviceClass }) {
   const [editing, setEditing] = useState(false)
   return (
     <span className="inline-flex items-center gap-1">
-      <button type="button" className="btn btn-quiet h-7 px-2" aria-label={`Edit ${item.meta.name}`} onClick={() => setEditing(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet h-7 px-2"
+        aria-label={`Edit ${item.meta.name}`}
+        onClick={() => setEditing(true)}
+      >
         Edit
       </button>
       <RowDelete target={refOf('device-class', item)} />
@@ -29,9 +34,30 @@ function Actions({ item }: { item: DeviceClass }) {
 const COLUMNS: Column<DeviceClass>[] = [
   nameColumn(),
   { id: 'match', title: 'Match', width: '24rem', sort: patternsOf, cell: patternsOf },
-  { id: 'total', title: 'Devices', width: '7rem', right: true, sort: ({ status }) => status.total, cell: ({ status }) => status.total },
-  { id: 'free', title: 'Free', width: '7rem', right: true, sort: ({ status }) => status.free, cell: ({ status }) => status.free },
-  { id: 'actions', title: '', width: '7rem', narrow: true, right: true, cell: (item) => <Actions item={item} /> },
+  {
+    id: 'total',
+    title: 'Devices',
+    width: '7rem',
+    right: true,
+    sort: ({ status }) => status.total,
+    cell: ({ status }) => status.total,
+  },
+  {
+    id: 'free',
+    title: 'Free',
+    width: '7rem',
+    right: true,
+    sort: ({ status }) => status.free,
+    cell: ({ status }) => status.free,
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '7rem',
+    narrow: true,
+    right: true,
+    cell: (item) => <Actions item={item} />,
+  },
 ]
 
 export function DeviceClassesPage() {
@@ -45,9 +71,18 @@ export function DeviceClassesPage() {
   return (
     <>
       <ListPage
-        title="Device classes" id="device-classes" query={query} columns={COLUMNS} actions={create}
+        title="Device classes"
+        id="device-classes"
+        query={query}
+        columns={COLUMNS}
+        actions={create}
         signature={({ meta, status }) => `${meta.generation} ${status.total} ${status.free}`}
-        empty={<Empty text="A device class names the GPUs or other host devices that VMs can request." command={<CommandLine text="novacron device-class create gpu --match 10de:2236" />} />}
+        empty={
+          <Empty
+            text="A device class names the GPUs or other host devices that VMs can request."
+            command={<CommandLine text="novacron device-class create gpu --match 10de:2236" />}
+          />
+        }
       />
       {creating && <DeviceClassDialog onClose={() => setCreating(false)} />}
     </>

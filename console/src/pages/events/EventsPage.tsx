@@ -18,13 +18,20 @@ export function EventsPage() {
     <Page
       title="Events"
       actions={
-        <Checkbox label="Follow" checked={!held} onChange={(checked) => setHeld(checked ? undefined : query.data)} />
+        <Checkbox
+          label="Follow"
+          checked={!held}
+          onChange={(checked) => setHeld(checked ? undefined : query.data)}
+        />
       }
     >
       <Loaded query={query} rows={10}>
         {(events) =>
           events.length === 0 ? (
-            <Empty text="No events yet." command={<CommandLine text="novacron events --follow" />} />
+            <Empty
+              text="No events yet."
+              command={<CommandLine text="novacron events --follow" />}
+            />
           ) : (
             <FilteredEvents events={held ?? events} />
           )
@@ -41,13 +48,27 @@ export function FilteredEvents({ events }: { events: ClusterEvent[] }) {
     <>
       <div className="mb-2 flex flex-wrap items-center gap-2">
         <div className="relative w-full sm:w-64">
-          <Search size={14} className="pointer-events-none absolute top-2.5 left-2.5 text-dim" aria-hidden="true" />
+          <Search
+            size={14}
+            className="pointer-events-none absolute top-2.5 left-2.5 text-dim"
+            aria-hidden="true"
+          />
           <input
-            type="search" className="input pl-8" placeholder="Filter" aria-label="Filter by text" data-filter="" value={state.q}
+            type="search"
+            className="input pl-8"
+            placeholder="Filter"
+            aria-label="Filter by text"
+            data-filter=""
+            value={state.q}
             onChange={(event) => state.set({ q: event.target.value })}
           />
         </div>
-        <select className="input w-auto" aria-label="Filter by level" value={state.level} onChange={(event) => state.set({ level: event.target.value })}>
+        <select
+          className="input w-auto"
+          aria-label="Filter by level"
+          value={state.level}
+          onChange={(event) => state.set({ level: event.target.value })}
+        >
           <option value="">Any level</option>
           <option value="warning">warning and error</option>
           <option value="error">error</option>

@@ -9,5 +9,8 @@ export function eventMatches(event: ClusterEvent, text: string, level: string): 
   if (least > ORDER.indexOf(event.level)) return false
   const object = event.object ? `${event.object.kind}/${event.object.name}` : ''
   const haystack = [event.text, event.kind, object, event.actor].join('\n').toLowerCase()
-  return text.toLowerCase().split(/\s+/).every((word) => haystack.includes(word))
+  return text
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => haystack.includes(word))
 }

@@ -16,19 +16,34 @@ interface Props {
   children?: ReactNode
 }
 
-export function ExportDialog({ title, exportSources, holder, path, command, onClose, children }: Props) {
+export function ExportDialog({
+  title,
+  exportSources,
+  holder,
+  path,
+  command,
+  onClose,
+  children,
+}: Props) {
   const [chosen, setChosen] = useState<string>()
   const moment = exportSources.find((item) => item.label === chosen) ?? exportSources[0]
   return (
     <Dialog
-      title={title} onClose={onClose}
+      title={title}
+      onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" onClick={onClose}>
             Cancel
           </button>
           {moment && (
-            <a className="btn btn-primary" data-autofocus="" href={path(moment.snapshot)} download="" onClick={onClose}>
+            <a
+              className="btn btn-primary"
+              data-autofocus=""
+              href={path(moment.snapshot)}
+              download=""
+              onClick={onClose}
+            >
               Download
             </a>
           )}
@@ -38,7 +53,9 @@ export function ExportDialog({ title, exportSources, holder, path, command, onCl
       {moment ? (
         <div className="space-y-4">
           <SelectField
-            label="As of" value={moment.label} onChange={(event) => setChosen(event.target.value)}
+            label="As of"
+            value={moment.label}
+            onChange={(event) => setChosen(event.target.value)}
             options={exportSources.map(({ label }) => ({ value: label, label }))}
           />
           {children}

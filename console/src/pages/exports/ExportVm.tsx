@@ -14,11 +14,19 @@ export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const { name } = vm.meta
   return (
     <ExportDialog
-      title={`Export VM ${name}`} exportSources={exportSources(vm, snapshotsOf(vm, snapshots))} holder={name} onClose={onClose}
+      title={`Export VM ${name}`}
+      exportSources={exportSources(vm, snapshotsOf(vm, snapshots))}
+      holder={name}
+      onClose={onClose}
       path={(snapshot) => exportPath(objectPath('vm', project, name), { snapshot })}
-      command={(snapshot) => `novacron export ${name} ${name}.tar${snapshot ? ` --snapshot ${snapshot}` : ''}`}
+      command={(snapshot) =>
+        `novacron export ${name} ${name}.tar${snapshot ? ` --snapshot ${snapshot}` : ''}`
+      }
     >
-      <p className="text-dim">The file contains all disks and the VM’s configuration, without passwords. Upload it as an image to create VMs from it.</p>
+      <p className="text-dim">
+        The file contains all disks and the VM’s configuration, without passwords. Upload it as an
+        image to create VMs from it.
+      </p>
     </ExportDialog>
   )
 }

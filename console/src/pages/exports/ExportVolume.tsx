@@ -15,7 +15,13 @@ export function ExportVolumeButton({ volume }: { volume: Volume }) {
   const { name } = volume.meta
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Export ${name}`} title="Export" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Export ${name}`}
+        title="Export"
+        onClick={() => setOpen(true)}
+      >
         <Download size={14} aria-hidden="true" />
       </button>
       {open && <ExportVolume volume={volume} onClose={() => setOpen(false)} />}
@@ -27,18 +33,30 @@ function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void
   const project = projectOf(volume)
   const holder = volume.status.attachment?.vm
   const vm = useList('vm', project).data?.items.find((item) => item.meta.name === holder)
-  const snapshots = (useList('snapshot', project).data?.items ?? []).filter((item) => item.status.data?.volumes.includes(volume.meta.name))
+  const snapshots = (useList('snapshot', project).data?.items ?? []).filter((item) =>
+    item.status.data?.volumes.includes(volume.meta.name),
+  )
   const [format, setFormat] = useState('qcow2')
   const { name } = volume.meta
   return (
     <ExportDialog
-      title={`Export volume ${name}`} exportSources={exportSources(vm, snapshots)} holder={holder} onClose={onClose}
+      title={`Export volume ${name}`}
+      exportSources={exportSources(vm, snapshots)}
+      holder={holder}
+      onClose={onClose}
       path={(snapshot) => exportPath(objectPath('volume', project, name), { format, snapshot })}
-      command={(snapshot) => `novacron volume export ${name} ${name}.${format}${format === 'raw' ? ' --format raw' : ''}${snapshot ? ` --snapshot ${snapshot}` : ''}`}
+      command={(snapshot) =>
+        `novacron volume export ${name} ${name}.${format}${format === 'raw' ? ' --format raw' : ''}${snapshot ? ` --snapshot ${snapshot}` : ''}`
+      }
     >
       <SelectField
-        label="Format" value={format} onChange={(event) => setFormat(event.target.value)}
-        options={[{ value: 'qcow2', label: 'qcow2 (small)' }, { value: 'raw', label: 'raw (full disk size)' }]}
+        label="Format"
+        value={format}
+        onChange={(event) => setFormat(event.target.value)}
+        options={[
+          { value: 'qcow2', label: 'qcow2 (small)' },
+          { value: 'raw', label: 'raw (full disk size)' },
+        ]}
       />
     </ExportDialog>
   )

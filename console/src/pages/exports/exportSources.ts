@@ -13,6 +13,9 @@ export function exportSources(vm: Vm | undefined, snapshots: readonly Snapshot[]
   const isStopped = !vm || ['stopped', 'failed', 'pending'].includes(vm.status.state)
   const ready = snapshots.filter((item) => item.status.state === 'ready')
   const newest = [...ready].sort((a, b) => takenAt(b).localeCompare(takenAt(a)))
-  const past = newest.map((item) => ({ label: `Snapshot ${shortName(item)}`, snapshot: item.meta.name }))
+  const past = newest.map((item) => ({
+    label: `Snapshot ${shortName(item)}`,
+    snapshot: item.meta.name,
+  }))
   return isStopped ? [{ label: 'Now' }, ...past] : past
 }

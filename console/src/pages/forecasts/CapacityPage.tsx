@@ -27,23 +27,49 @@ export function CapacityPage() {
 
 function Outlooks({ plan }: { plan: CapacityPlan }) {
   const now = useNow()
-  const until = (time?: string | null): string => (time ? `in ${span(Date.parse(time) - now)}` : 'not expected')
+  const until = (time?: string | null): string =>
+    time ? `in ${span(Date.parse(time) - now)}` : 'not expected'
   return (
     <Panel>
-      <p className="mb-3 text-dim">The growth of the last 14 days, extrapolated. CPU and memory count allocations; pools count used space.</p>
+      <p className="mb-3 text-dim">
+        The growth of the last 14 days, extrapolated. CPU and memory count allocations; pools count
+        used space.
+      </p>
       <Rows
-        label="Capacity" titles={['Resource', 'Growth a day', 'Runs out', 'Earliest', 'Latest']}
-        rows={plan.items.map(({ name, unit, used, limit, growth_per_day: growth, runs_out, earliest, latest }) => [name, [
-          <div key="use" className="max-w-md"><Meter label={name} used={used} total={limit} text={`${format(used, unit)} of ${format(limit, unit)}`} /></div>,
-          ...(typeof growth === 'number' ? [
-            format(growth, unit),
-            <StateMark key="end" state={runs_out && Date.parse(runs_out) - now < WEEK_MS ? 'warning' : 'up'} word={until(runs_out)} />,
-            until(earliest), until(latest),
-          ] : ['–', 'needs 12 hours of history', '–', '–']),
-        ]])}
+        label="Capacity"
+        titles={['Resource', 'Growth a day', 'Runs out', 'Earliest', 'Latest']}
+        rows={plan.items.map(
+          ({ name, unit, used, limit, growth_per_day: growth, runs_out, earliest, latest }) => [
+            name,
+            [
+              <div key="use" className="max-w-md">
+                <Meter
+                  label={name}
+                  used={used}
+                  total={limit}
+                  text={`${format(used, unit)} of ${format(limit, unit)}`}
+                />
+              </div>,
+              ...(typeof growth === 'number'
+                ? [
+                    format(growth, unit),
+                    <StateMark
+                      key="end"
+                      state={runs_out && Date.parse(runs_out) - now < WEEK_MS ? 'warning' : 'up'}
+                      word={until(runs_out)}
+                    />,
+                    until(earliest),
+                    until(latest),
+                  ]
+                : ['–', 'needs 12 hours of history', '–', '–']),
+            ],
+          ],
+        )}
       />
       {plan.warnings.length > 0 && <p className="mt-2 text-warn">{plan.warnings.join('; ')}</p>}
-      <div className="mt-3"><CommandLine text="novacron forecast capacity" /></div>
+      <div className="mt-3">
+        <CommandLine text="novacron forecast capacity" />
+      </div>
     </Panel>
   )
 }

@@ -18,7 +18,13 @@ export function ModelsPage() {
   return (
     <Page title="Models">
       <Loaded query={query}>
-        {({ items }) => <div className="mb-4 grid gap-4 lg:grid-cols-2">{items.map((model) => <ModelPanel key={model.meta.uid} model={model} />)}</div>}
+        {({ items }) => (
+          <div className="mb-4 grid gap-4 lg:grid-cols-2">
+            {items.map((model) => (
+              <ModelPanel key={model.meta.uid} model={model} />
+            ))}
+          </div>
+        )}
       </Loaded>
       <CommandLine text="novacron model list" />
     </Page>
@@ -26,16 +32,29 @@ export function ModelsPage() {
 }
 
 function detailsOf({ status: { training, attempt } }: Model): [string, string][] {
-  const failure: [string, string][] = attempt?.error ? [['Last failure', attempt.error.message]] : []
+  const failure: [string, string][] = attempt?.error
+    ? [['Last failure', attempt.error.message]]
+    : []
   if (!training) return [['Version', 'not trained yet'], ...failure]
-  const { version, from, to, measure, held_out: score, inputs, inputs_using_model: using } = training
+  const {
+    version,
+    from,
+    to,
+    measure,
+    held_out: score,
+    inputs,
+    inputs_using_model: using,
+  } = training
   return [
     ['Version', String(version)],
     ['Window', `${dateTime(from)} to ${dateTime(to)}`],
     ['Measure', measure],
     ['Held-out error', score ? format(score.error, 'ratio') : 'too little data'],
     ['Baseline', score ? `${format(score.baseline_error, 'ratio')} (${score.baseline})` : '–'],
-    ['Used for', `${using} of ${inputs}${using < inputs ? '; the baseline serves the others' : ''}`],
+    [
+      'Used for',
+      `${using} of ${inputs}${using < inputs ? '; the baseline serves the others' : ''}`,
+    ],
     ...failure,
   ]
 }
@@ -44,11 +63,18 @@ function ModelPanel({ model }: { model: Model }) {
   const { name } = model.meta
   const path = objectPath('model', '', name)
   const schedule = (interval: number): void => {
-    patchLatestSpec('model', '', name, { interval }).catch((error: unknown) => notifyError(`Cannot change model ${name}`, error))
+    patchLatestSpec('model', '', name, { interval }).catch((error: unknown) =>
+      notifyError(`Cannot change model ${name}`, error),
+    )
   }
   const intervals = [...new Set([...INTERVALS, model.spec.interval])].toSorted((a, b) => a - b)
   const train = (
-    <button type="button" className="btn" aria-label={`Train ${name}`} onClick={() => announce(`training ${name}`, request('POST', `${path}/train`, { body: {} }))}>
+    <button
+      type="button"
+      className="btn"
+      aria-label={`Train ${name}`}
+      onClick={() => announce(`training ${name}`, request('POST', `${path}/train`, { body: {} }))}
+    >
       Train
     </button>
   )
@@ -57,8 +83,13 @@ function ModelPanel({ model }: { model: Model }) {
       <DetailList details={detailsOf(model)} />
       <div className="mt-3 w-48">
         <SelectField
-          label="Training" value={String(model.spec.interval)} onChange={(event) => schedule(Number(event.target.value))}
-          options={intervals.map((seconds) => ({ value: String(seconds), label: seconds === 0 ? 'on demand' : `every ${span(seconds * 1000)}` }))}
+          label="Training"
+          value={String(model.spec.interval)}
+          onChange={(event) => schedule(Number(event.target.value))}
+          options={intervals.map((seconds) => ({
+            value: String(seconds),
+            label: seconds === 0 ? 'on demand' : `every ${span(seconds * 1000)}`,
+          }))}
         />
       </div>
     </Panel>

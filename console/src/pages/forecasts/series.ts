@@ -14,18 +14,38 @@ export type ResourceMetric = S['ResourceMetric']
 type SeriesUnit = S['SeriesUnit']
 
 export const METRICS: Record<ResourceMetric, string> = {
-  cpu: 'CPU use', cpu_steal: 'CPU steal', memory: 'Memory use', disk_latency: 'Disk latency', disk_read: 'Disk reads', disk_write: 'Disk writes', network: 'Network traffic',
+  cpu: 'CPU use',
+  cpu_steal: 'CPU steal',
+  memory: 'Memory use',
+  disk_latency: 'Disk latency',
+  disk_read: 'Disk reads',
+  disk_write: 'Disk writes',
+  network: 'Network traffic',
 }
 
-const UNITS: Record<SeriesUnit, Unit> = { number: 'number', ratio: 'ratio', seconds: 'seconds', bytes: 'bytes', bytes_per_second: 'bytes/s', cpus: 'number' }
+const UNITS: Record<SeriesUnit, Unit> = {
+  number: 'number',
+  ratio: 'ratio',
+  seconds: 'seconds',
+  bytes: 'bytes',
+  bytes_per_second: 'bytes/s',
+  cpus: 'number',
+}
 
 export const chartUnit = (unit: SeriesUnit): Unit => UNITS[unit]
 
 export const format = (value: number, unit: SeriesUnit): string => formatValue(value, UNITS[unit])
 
 /** The measured values, then the forecast with its interval. Missing steps are gaps. */
-export function forecastChart({ history, points, step }: Forecast): { series: Series[]; band: Band[]; from: number; to: number } {
-  const later = points.flatMap(({ time, actual }) => (actual === null || actual === undefined ? [] : [{ time, value: actual }]))
+export function forecastChart({ history, points, step }: Forecast): {
+  series: Series[]
+  band: Band[]
+  from: number
+  to: number
+} {
+  const later = points.flatMap(({ time, actual }) =>
+    actual === null || actual === undefined ? [] : [{ time, value: actual }],
+  )
   const measured: Point[] = []
   for (const { time, value } of [...history, ...later]) {
     const [now, last] = [Date.parse(time), measured.at(-1)]
@@ -34,6 +54,14 @@ export function forecastChart({ history, points, step }: Forecast): { series: Se
   }
   const band = points.map(({ time, lower, upper }): Band => [Date.parse(time), lower, upper])
   const predicted = points.map(({ time, value }): Point => [Date.parse(time), value])
-  const series: Series[] = [{ name: 'Measured', points: measured }, { name: 'Forecast', points: predicted, dashed: true }]
-  return { series, band, from: (measured[0] ?? predicted[0])?.[0] ?? 0, to: predicted.at(-1)?.[0] ?? 0 }
+  const series: Series[] = [
+    { name: 'Measured', points: measured },
+    { name: 'Forecast', points: predicted, dashed: true },
+  ]
+  return {
+    series,
+    band,
+    from: (measured[0] ?? predicted[0])?.[0] ?? 0,
+    to: predicted.at(-1)?.[0] ?? 0,
+  }
 }

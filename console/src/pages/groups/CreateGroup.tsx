@@ -19,15 +19,45 @@ const FAILURE_DOMAINS = [
 
 export function CreateGroup({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('')
-  const { values: spec, set } = useForm<Required<GroupSpec>>({ policy: 'anti_affinity', over: 'node', preferred: false })
+  const { values: spec, set } = useForm<Required<GroupSpec>>({
+    policy: 'anti_affinity',
+    over: 'node',
+    preferred: false,
+  })
   return (
-    <FormDialog title="Create a placement group" submit="Create" onSubmit={() => createObject('group', project, name, spec)} onClose={onClose} disabled={!name}>
+    <FormDialog
+      title="Create a placement group"
+      submit="Create"
+      onSubmit={() => createObject('group', project, name, spec)}
+      onClose={onClose}
+      disabled={!name}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <SelectField label="Policy" value={spec.policy} options={POLICIES} onChange={(event) => set({ policy: event.target.value as GroupSpec['policy'] })} />
-          <SelectField label="Failure domain" value={spec.over} options={FAILURE_DOMAINS} onChange={(event) => set({ over: event.target.value as GroupSpec['over'] })} />
-          <Checkbox label="Soft rule: place a VM even if it violates the policy" checked={spec.preferred} onChange={(checked) => set({ preferred: checked })} />
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(event) => setName(event.target.value)}
+          />
+          <SelectField
+            label="Policy"
+            value={spec.policy}
+            options={POLICIES}
+            onChange={(event) => set({ policy: event.target.value as GroupSpec['policy'] })}
+          />
+          <SelectField
+            label="Failure domain"
+            value={spec.over}
+            options={FAILURE_DOMAINS}
+            onChange={(event) => set({ over: event.target.value as GroupSpec['over'] })}
+          />
+          <Checkbox
+            label="Soft rule: place a VM even if it violates the policy"
+            checked={spec.preferred}
+            onChange={(checked) => set({ preferred: checked })}
+          />
         </>
       )}
     </FormDialog>

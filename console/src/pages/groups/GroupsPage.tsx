@@ -17,14 +17,36 @@ import { CreateGroup } from './CreateGroup'
 const COLUMNS: Column<Group>[] = [
   nameColumn(),
   { id: 'rule', title: 'Policy', width: '18rem', sort: ruleOf, cell: ruleOf },
-  { id: 'vms', title: 'VMs', width: '5rem', right: true, narrow: true, sort: (group) => group.status.vms, cell: (group) => group.status.vms },
   {
-    id: 'broken', title: 'Violation', width: '20rem', sort: (group) => group.status.reason ?? '',
-    cell: (group) => (group.status.reason ? <span className="text-warn" title={group.status.reason}>{group.status.reason}</span> : <Dash />),
+    id: 'vms',
+    title: 'VMs',
+    width: '5rem',
+    right: true,
+    narrow: true,
+    sort: (group) => group.status.vms,
+    cell: (group) => group.status.vms,
+  },
+  {
+    id: 'broken',
+    title: 'Violation',
+    width: '20rem',
+    sort: (group) => group.status.reason ?? '',
+    cell: (group) =>
+      group.status.reason ? (
+        <span className="text-warn" title={group.status.reason}>
+          {group.status.reason}
+        </span>
+      ) : (
+        <Dash />
+      ),
   },
   ageColumn(),
   {
-    id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+    id: 'actions',
+    title: '',
+    width: '5rem',
+    narrow: true,
+    right: true,
     cell: (group) => (
       <span className="flex justify-end">
         <RowRename target={refOf('group', group)} />
@@ -45,12 +67,19 @@ export function GroupsPage() {
   return (
     <>
       <ListPage
-        title="Placement groups" id="groups" query={useList('group', project)} columns={COLUMNS} actions={create}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('group', row))} onDone={clear} />}
+        title="Placement groups"
+        id="groups"
+        query={useList('group', project)}
+        columns={COLUMNS}
+        actions={create}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('group', row))} onDone={clear} />
+        )}
         signature={(group) => group.status.reason ?? ''}
         empty={
           <Empty
-            text="No placement groups. A group keeps its VMs apart (anti-affinity) or together (affinity)." action={create}
+            text="No placement groups. A group keeps its VMs apart (anti-affinity) or together (affinity)."
+            action={create}
             command={<CommandLine text="novacron group create db --policy anti-affinity" />}
           />
         }

@@ -42,20 +42,33 @@ function VerificationResult({ seen }: { seen: Verification }) {
     <>
       {faults.length === 0 ? (
         <p>
-          <StateMark state="succeeded" word={first ? `Verified ${entries} entries, starting at entry ${first}.` : 'There are no entries.'} />
+          <StateMark
+            state="succeeded"
+            word={
+              first
+                ? `Verified ${entries} entries, starting at entry ${first}.`
+                : 'There are no entries.'
+            }
+          />
         </p>
       ) : (
         <ul role="alert">
           {faults.map((fault) => (
             <li key={`${fault.flaw}${fault.first}`}>
-              <StateMark state="error" word={`${fault.flaw}: ${fault.first === fault.last ? fault.first : `${fault.first} to ${fault.last}`}`} />
+              <StateMark
+                state="error"
+                word={`${fault.flaw}: ${fault.first === fault.last ? fault.first : `${fault.first} to ${fault.last}`}`}
+              />
             </li>
           ))}
         </ul>
       )}
       {head && (
         <>
-          <p className="my-3 text-dim">The newest entry’s hash covers the whole log. Store this command elsewhere and run it later to detect tampering:</p>
+          <p className="my-3 text-dim">
+            The newest entry’s hash covers the whole log. Store this command elsewhere and run it
+            later to detect tampering:
+          </p>
           <CommandLine text={`novacron audit verify --head ${head.sequence}:${head.hash}`} />
         </>
       )}

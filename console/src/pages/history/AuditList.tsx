@@ -18,9 +18,18 @@ export function AuditList({ entries }: { entries: AuditEntry[] }) {
                 {dateTime(entry.time)}
               </time>
               <span className="w-40 shrink-0 truncate font-medium">{entry.action}</span>
-              <span className="w-40 shrink-0 truncate">{entry.object && `${entry.object.kind}/${entry.object.name}`}</span>
-              <span className="min-w-0 flex-1 basis-40 truncate text-dim">{(entry.changes ?? []).map(changeText).join(', ')}</span>
-              {entry.result === 'denied' && <StateMark state="warning" word={(entry.count ?? 1) > 1 ? `denied ${entry.count} times` : 'denied'} />}
+              <span className="w-40 shrink-0 truncate">
+                {entry.object && `${entry.object.kind}/${entry.object.name}`}
+              </span>
+              <span className="min-w-0 flex-1 basis-40 truncate text-dim">
+                {(entry.changes ?? []).map(changeText).join(', ')}
+              </span>
+              {entry.result === 'denied' && (
+                <StateMark
+                  state="warning"
+                  word={(entry.count ?? 1) > 1 ? `denied ${entry.count} times` : 'denied'}
+                />
+              )}
               <span>{entry.actor}</span>
             </summary>
             <div className="px-3 pt-1 pb-3">
@@ -38,11 +47,27 @@ function Details({ entry }: { entry: AuditEntry }) {
   return (
     <DetailList
       details={[
-        ...(object ? [['Object', <RefLink key="object" target={object} />] as [string, React.ReactNode]] : []),
+        ...(object
+          ? [['Object', <RefLink key="object" target={object} />] as [string, React.ReactNode]]
+          : []),
         ...changes.map((change) => [change.field, difference(change)] as [string, React.ReactNode]),
-        ...(also.length > 0 ? [['Also affected', also.join(', ')] as [string, React.ReactNode]] : []),
+        ...(also.length > 0
+          ? [['Also affected', also.join(', ')] as [string, React.ReactNode]]
+          : []),
         ...(task && object?.project
-          ? [['Task', <Link key="task" to="/p/$project/tasks/$name" params={{ project: object.project, name: task }} className="link">{task}</Link>] as [string, React.ReactNode]]
+          ? [
+              [
+                'Task',
+                <Link
+                  key="task"
+                  to="/p/$project/tasks/$name"
+                  params={{ project: object.project, name: task }}
+                  className="link"
+                >
+                  {task}
+                </Link>,
+              ] as [string, React.ReactNode],
+            ]
           : []),
         ['Source address', entry.address ?? 'local'],
         ['Node', entry.node],

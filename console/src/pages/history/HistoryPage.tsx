@@ -19,26 +19,59 @@ export function HistoryPage() {
   return (
     <Page title={TITLES[tab] ?? 'Audit log'} actions={tab === 'audit' && <AuditActions />}>
       <SearchBar key={tab} search={search} onSearch={set} />
-      {tab === 'audit' && <Found<AuditEntry> stream="audit" search={search} list={(entries) => <AuditList entries={entries} />} />}
-      {tab === 'events' && <Found<ClusterEvent> stream="events" search={search} list={(events) => <EventList events={events} />} />}
-      {tab === 'tasks' && <Found<Task> stream="tasks" search={search} list={(tasks) => <FinishedTasks tasks={tasks} />} />}
+      {tab === 'audit' && (
+        <Found<AuditEntry>
+          stream="audit"
+          search={search}
+          list={(entries) => <AuditList entries={entries} />}
+        />
+      )}
+      {tab === 'events' && (
+        <Found<ClusterEvent>
+          stream="events"
+          search={search}
+          list={(events) => <EventList events={events} />}
+        />
+      )}
+      {tab === 'tasks' && (
+        <Found<Task>
+          stream="tasks"
+          search={search}
+          list={(tasks) => <FinishedTasks tasks={tasks} />}
+        />
+      )}
     </Page>
   )
 }
 
-function Found<T>({ stream, search, list }: { stream: string; search: Search; list: (items: T[]) => ReactNode }) {
+function Found<T>({
+  stream,
+  search,
+  list,
+}: {
+  stream: string
+  search: Search
+  list: (items: T[]) => ReactNode
+}) {
   const query = useHistory<T>(stream, search)
-  const command = stream === 'audit' ? 'novacron audit list --all' : `novacron history ${stream} --all`
+  const command =
+    stream === 'audit' ? 'novacron audit list --all' : `novacron history ${stream} --all`
   return (
     <Loaded query={query} rows={10}>
       {({ pages }) => {
         const items = pages.flatMap((page) => page.items)
-        if (items.length === 0) return <Empty text="No results." command={<CommandLine text={command} />} />
+        if (items.length === 0)
+          return <Empty text="No results." command={<CommandLine text={command} />} />
         return (
           <>
             <div className="panel overflow-hidden">{list(items)}</div>
             {query.hasNextPage && (
-              <button type="button" className="btn mx-auto mt-3" disabled={query.isFetching} onClick={() => void query.fetchNextPage()}>
+              <button
+                type="button"
+                className="btn mx-auto mt-3"
+                disabled={query.isFetching}
+                onClick={() => void query.fetchNextPage()}
+              >
                 Older
               </button>
             )}

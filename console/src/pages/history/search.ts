@@ -12,8 +12,15 @@ export type Search = Partial<Record<Field, string>>
 export function useHistorySearch() {
   const params = readListSearch(useSearch({ strict: false }))
   const navigate = useNavigate()
-  const search: Search = Object.fromEntries(FIELDS.flatMap((field) => (params[field] ? [[field, params[field]]] : [])))
-  const set = (change: Search) => void navigate({ to: '.', search: () => readListSearch({ ...search, ...change }), replace: true })
+  const search: Search = Object.fromEntries(
+    FIELDS.flatMap((field) => (params[field] ? [[field, params[field]]] : [])),
+  )
+  const set = (change: Search) =>
+    void navigate({
+      to: '.',
+      search: () => readListSearch({ ...search, ...change }),
+      replace: true,
+    })
   return { search, set }
 }
 
@@ -22,7 +29,8 @@ export function queryOf(search: Search, page: string): string {
   const query = new URLSearchParams({ limit: '100' })
   for (const field of FIELDS) {
     const value = search[field]?.trim()
-    if (value) query.set(field, field === 'since' || field === 'until' ? toTimestamp(value, field) : value)
+    if (value)
+      query.set(field, field === 'since' || field === 'until' ? toTimestamp(value, field) : value)
   }
   if (page) query.set('page_token', page)
   return query.toString()
@@ -39,7 +47,8 @@ function toTimestamp(day: string, field: Field): string {
 export function useHistory<T>(stream: string, search: Search) {
   return useInfiniteQuery({
     queryKey: ['history', stream, search],
-    queryFn: ({ pageParam, signal }) => request<Page<T>>('GET', `/v1/history/${stream}?${queryOf(search, pageParam)}`, { signal }),
+    queryFn: ({ pageParam, signal }) =>
+      request<Page<T>>('GET', `/v1/history/${stream}?${queryOf(search, pageParam)}`, { signal }),
     initialPageParam: '',
     getNextPageParam: (last) => last.next_page_token,
     // History is not watched, so refetch on every search.

@@ -14,32 +14,95 @@ import { ListPage } from '../../components/table/ListPage'
 import { HypervisorDialog } from './HypervisorDialog'
 
 const COLUMNS: Column<Hypervisor>[] = [
-  { id: 'state', title: 'State', width: '8rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
   {
-    id: 'name', title: 'Name', narrow: true, sort: ({ meta }) => meta.name,
-    cell: ({ meta }) => <Link to="/hypervisors/$name" params={{ name: meta.name }} className="font-medium hover:text-accent">{meta.name}</Link>,
+    id: 'state',
+    title: 'State',
+    width: '8rem',
+    narrow: true,
+    sort: ({ status }) => status.state,
+    cell: ({ status }) => <StateMark state={status.state} title={status.reason} />,
+  },
+  {
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: ({ meta }) => meta.name,
+    cell: ({ meta }) => (
+      <Link
+        to="/hypervisors/$name"
+        params={{ name: meta.name }}
+        className="font-medium hover:text-accent"
+      >
+        {meta.name}
+      </Link>
+    ),
   },
   { id: 'url', title: 'URL', width: '14rem', choice: 'shown', cell: ({ spec }) => spec.url },
   {
-    id: 'product', title: 'Product', width: '17rem', choice: 'shown',
-    cell: ({ spec, status }) => (status.reason ? <span className="text-bad" title={status.reason}>{status.reason}</span> : (status.connection?.product ?? spec.kind)),
+    id: 'product',
+    title: 'Product',
+    width: '17rem',
+    choice: 'shown',
+    cell: ({ spec, status }) =>
+      status.reason ? (
+        <span className="text-bad" title={status.reason}>
+          {status.reason}
+        </span>
+      ) : (
+        (status.connection?.product ?? spec.kind)
+      ),
   },
-  { id: 'hosts', title: 'Hosts', width: '4.5rem', right: true, cell: ({ status }) => status.connection?.hosts ?? <Dash /> },
-  { id: 'vms', title: 'VMs', width: '4.5rem', right: true, cell: ({ status }) => status.connection?.vms ?? <Dash /> },
-  { id: 'gateway', title: 'Gateway', width: '7rem', choice: 'shown', cell: ({ status }) => status.gateway?.node ?? <Dash /> },
-  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (item) => <RowDelete target={refOf('hypervisor', item)} /> },
+  {
+    id: 'hosts',
+    title: 'Hosts',
+    width: '4.5rem',
+    right: true,
+    cell: ({ status }) => status.connection?.hosts ?? <Dash />,
+  },
+  {
+    id: 'vms',
+    title: 'VMs',
+    width: '4.5rem',
+    right: true,
+    cell: ({ status }) => status.connection?.vms ?? <Dash />,
+  },
+  {
+    id: 'gateway',
+    title: 'Gateway',
+    width: '7rem',
+    choice: 'shown',
+    cell: ({ status }) => status.gateway?.node ?? <Dash />,
+  },
+  {
+    id: 'actions',
+    title: '',
+    width: '3rem',
+    narrow: true,
+    right: true,
+    cell: (item) => <RowDelete target={refOf('hypervisor', item)} />,
+  },
 ]
 
 export function HypervisorsPage() {
   return (
     <ListPage
-      title="Hypervisors" id="hypervisors" query={useList('hypervisor', '')} columns={COLUMNS} href={({ meta }) => `/hypervisors/${meta.name}`}
+      title="Hypervisors"
+      id="hypervisors"
+      query={useList('hypervisor', '')}
+      columns={COLUMNS}
+      href={({ meta }) => `/hypervisors/${meta.name}`}
       signature={({ status }) => `${status.state} ${status.gateway?.node ?? ''}`}
-      actions={<DialogButton label="Add a hypervisor" className="btn btn-primary">{(close) => <HypervisorDialog onClose={close} />}</DialogButton>}
+      actions={
+        <DialogButton label="Add a hypervisor" className="btn btn-primary">
+          {(close) => <HypervisorDialog onClose={close} />}
+        </DialogButton>
+      }
       empty={
         <Empty
           text="No remote hypervisors. Add a vCenter server, an ESXi host or a Hyper-V host to manage its VMs here."
-          command={<CommandLine text="novacron hypervisor add vc1 --kind vsphere --url https://HOST --user USER --password-stdin" />}
+          command={
+            <CommandLine text="novacron hypervisor add vc1 --kind vsphere --url https://HOST --user USER --password-stdin" />
+          }
         />
       }
     />

@@ -49,7 +49,9 @@ function Nodes({ image }: { image: Image }) {
   return (
     <span title={why || undefined}>
       {[location.node, ...readyNodes].join(', ')}
-      {pendingCopies.length > 0 && <span className="text-dim"> · {pendingCopies.length} copying</span>}
+      {pendingCopies.length > 0 && (
+        <span className="text-dim"> · {pendingCopies.length} copying</span>
+      )}
     </span>
   )
 }
@@ -62,37 +64,95 @@ function columns(users: (image: string) => Users): Column<Image>[] {
   const sum = (image: Image) => users(image.meta.name).vms + users(image.meta.name).volumes
   return [
     {
-      id: 'state', title: 'State', width: '7.5rem', narrow: true, sort: (image) => image.status.state,
+      id: 'state',
+      title: 'State',
+      width: '7.5rem',
+      narrow: true,
+      sort: (image) => image.status.state,
       cell: (image) => <StateMark state={image.status.state} title={image.status.reason} />,
     },
     nameColumn(),
-    { id: 'os', title: 'OS', width: '8.5rem', choice: 'shown', sort: (image) => image.spec.os, cell: (image) => image.spec.os || <Dash /> },
-    { id: 'kind', title: 'Kind', width: '5rem', choice: 'shown', sort: kindOf, cell: (image) => kindOf(image) || <Dash /> },
     {
-      id: 'format', title: 'Format', width: '5.5rem', choice: 'shown', sort: (image) => image.status.content?.format ?? '',
+      id: 'os',
+      title: 'OS',
+      width: '8.5rem',
+      choice: 'shown',
+      sort: (image) => image.spec.os,
+      cell: (image) => image.spec.os || <Dash />,
+    },
+    {
+      id: 'kind',
+      title: 'Kind',
+      width: '5rem',
+      choice: 'shown',
+      sort: kindOf,
+      cell: (image) => kindOf(image) || <Dash />,
+    },
+    {
+      id: 'format',
+      title: 'Format',
+      width: '5.5rem',
+      choice: 'shown',
+      sort: (image) => image.status.content?.format ?? '',
       cell: (image) => image.status.content?.format ?? <Dash />,
     },
     {
-      id: 'size', title: 'Size', width: '5.5rem', right: true, sort: (image) => image.status.content?.size ?? 0,
+      id: 'size',
+      title: 'Size',
+      width: '5.5rem',
+      right: true,
+      sort: (image) => image.status.content?.size ?? 0,
       cell: (image) => (image.status.content?.size ? bytes(image.status.content.size) : <Dash />),
     },
     {
-      id: 'disk', title: 'Disk', width: '5.5rem', right: true, choice: 'shown', sort: (image) => image.status.content?.virtual_size ?? 0,
-      cell: (image) => (image.status.content?.virtual_size ? bytes(image.status.content.virtual_size) : <Dash />),
+      id: 'disk',
+      title: 'Disk',
+      width: '5.5rem',
+      right: true,
+      choice: 'shown',
+      sort: (image) => image.status.content?.virtual_size ?? 0,
+      cell: (image) =>
+        image.status.content?.virtual_size ? bytes(image.status.content.virtual_size) : <Dash />,
     },
     {
-      id: 'stored', title: 'Stored', width: '5.5rem', right: true, choice: 'hidden', sort: (image) => image.status.content?.stored ?? 0,
-      cell: (image) => (image.status.content?.stored ? bytes(image.status.content.stored) : <Dash />),
+      id: 'stored',
+      title: 'Stored',
+      width: '5.5rem',
+      right: true,
+      choice: 'hidden',
+      sort: (image) => image.status.content?.stored ?? 0,
+      cell: (image) =>
+        image.status.content?.stored ? bytes(image.status.content.stored) : <Dash />,
     },
-    { id: 'checksum', title: 'SHA-256', width: '8.5rem', choice: 'shown', cell: (image) => <Checksum image={image} /> },
-    { id: 'nodes', title: 'Nodes', width: '10rem', choice: 'hidden', cell: (image) => <Nodes image={image} /> },
     {
-      id: 'used', title: 'Used by', width: '10rem', choice: 'shown', sort: sum,
+      id: 'checksum',
+      title: 'SHA-256',
+      width: '8.5rem',
+      choice: 'shown',
+      cell: (image) => <Checksum image={image} />,
+    },
+    {
+      id: 'nodes',
+      title: 'Nodes',
+      width: '10rem',
+      choice: 'hidden',
+      cell: (image) => <Nodes image={image} />,
+    },
+    {
+      id: 'used',
+      title: 'Used by',
+      width: '10rem',
+      choice: 'shown',
+      sort: sum,
       cell: (image) => usersText(users(image.meta.name)) || <Dash />,
     },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '6.75rem', narrow: true, right: true,
+      id: 'actions',
+      title: '',
+      width: '6.75rem',
+      narrow: true,
+      right: true,
       cell: (image) => (
         <span className="flex justify-end">
           <CreateVmButton image={image} />
@@ -111,7 +171,13 @@ function CreateVmButton({ image }: { image: Image }) {
   const label = `Create a VM from ${image.meta.name}`
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title={label} onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={label}
+        title={label}
+        onClick={() => setOpen(true)}
+      >
         <MonitorUp size={14} aria-hidden="true" />
       </button>
       {open && <CreateVmFromImage image={image} onClose={() => setOpen(false)} />}
@@ -127,11 +193,28 @@ export function ImagesPage() {
   return (
     <>
       <ListPage
-        title="Images" id="images" query={useList('image', project)} columns={columns(imageUsers(vms, volumes))}
-        texts={(image) => [image.status.state, image.spec.os, image.status.content?.kind ?? '', image.status.content?.format ?? '']}
-        signature={(image) => [image.status.state, image.status.content?.size, image.status.copies?.length].join('|')}
-        empty={<Empty text="No images yet. Import or upload one to launch VMs from it." command={<CommandLine text="novacron image import disk.qcow2 --name debian-12" />} />}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('image', row))} onDone={clear} />}
+        title="Images"
+        id="images"
+        query={useList('image', project)}
+        columns={columns(imageUsers(vms, volumes))}
+        texts={(image) => [
+          image.status.state,
+          image.spec.os,
+          image.status.content?.kind ?? '',
+          image.status.content?.format ?? '',
+        ]}
+        signature={(image) =>
+          [image.status.state, image.status.content?.size, image.status.copies?.length].join('|')
+        }
+        empty={
+          <Empty
+            text="No images yet. Import or upload one to launch VMs from it."
+            command={<CommandLine text="novacron image import disk.qcow2 --name debian-12" />}
+          />
+        }
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('image', row))} onDone={clear} />
+        )}
         actions={
           <>
             <button type="button" className="btn" onClick={() => setOverlay('upload')}>
@@ -140,14 +223,20 @@ export function ImagesPage() {
             <button type="button" className="btn" onClick={() => setOverlay('import')}>
               <Download size={14} aria-hidden="true" /> Import from a URL
             </button>
-            <button type="button" className="btn btn-primary" onClick={() => setOverlay('published')}>
+            <button
+              type="button"
+              className="btn btn-primary"
+              onClick={() => setOverlay('published')}
+            >
               <Library size={14} aria-hidden="true" /> Import from the catalogue
             </button>
           </>
         }
       />
       {over === 'import' && <ImportImage project={project} onClose={() => setOverlay(undefined)} />}
-      {over === 'published' && <ImportFromCatalogue project={project} onClose={() => setOverlay(undefined)} />}
+      {over === 'published' && (
+        <ImportFromCatalogue project={project} onClose={() => setOverlay(undefined)} />
+      )}
       {over === 'upload' && <UploadImage project={project} onClose={() => setOverlay(undefined)} />}
     </>
   )

@@ -25,21 +25,53 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
   const submit = async () => {
     if (!file) return
     abort.current = new AbortController()
-    const about = { os, sha256: sha256.trim().toLowerCase() || undefined, format: isRaw ? 'raw' : formatOfName(file.name)?.match(/^raw_.*/)?.[0] }
+    const about = {
+      os,
+      sha256: sha256.trim().toLowerCase() || undefined,
+      format: isRaw ? 'raw' : formatOfName(file.name)?.match(/^raw_.*/)?.[0],
+    }
     await sendImage(project, proposed, file, about, setSending, abort.current.signal)
   }
   return (
-    <FormDialog title="Upload an image" submit="Upload" onSubmit={submit} onClose={onClose} disabled={!file || !proposed}>
+    <FormDialog
+      title="Upload an image"
+      submit="Upload"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!file || !proposed}
+    >
       {(problem) => (
         <>
-          <FileField hint="A disk image, OVA, ISO or bundle; may be compressed. Select a VMDK or OVF descriptor together with its files" onFile={setFile} />
-          <TextField label="Name" value={name} placeholder={proposed} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
-          <TextField
-            label="SHA-256 or SHA-512 (optional)" value={sha256} className="input font-mono text-[13px]" error={errorAt(problem, 'spec.sha256')}
-            hint="The import fails if the checksum does not match" onChange={(e) => setSha256(e.target.value)}
+          <FileField
+            hint="A disk image, OVA, ISO or bundle; may be compressed. Select a VMDK or OVF descriptor together with its files"
+            onFile={setFile}
           />
-          <TextField label="Operating system (optional)" value={os} placeholder="Debian 12" onChange={(e) => setOs(e.target.value)} />
-          <Checkbox label="A raw disk: take it byte for byte, whatever it looks like" checked={isRaw} onChange={setRaw} />
+          <TextField
+            label="Name"
+            value={name}
+            placeholder={proposed}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(e) => setName(e.target.value)}
+          />
+          <TextField
+            label="SHA-256 or SHA-512 (optional)"
+            value={sha256}
+            className="input font-mono text-[13px]"
+            error={errorAt(problem, 'spec.sha256')}
+            hint="The import fails if the checksum does not match"
+            onChange={(e) => setSha256(e.target.value)}
+          />
+          <TextField
+            label="Operating system (optional)"
+            value={os}
+            placeholder="Debian 12"
+            onChange={(e) => setOs(e.target.value)}
+          />
+          <Checkbox
+            label="A raw disk: take it byte for byte, whatever it looks like"
+            checked={isRaw}
+            onChange={setRaw}
+          />
           {file && sending && <UploadProgress sending={sending} total={file.size} />}
         </>
       )}

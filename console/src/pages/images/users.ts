@@ -10,7 +10,10 @@ export interface Users {
 const UNUSED: Users = { vms: 0, volumes: 0 }
 
 /** The users of each image, by its name. */
-export function imageUsers(vms: readonly Vm[], volumes: readonly Volume[]): (image: string) => Users {
+export function imageUsers(
+  vms: readonly Vm[],
+  volumes: readonly Volume[],
+): (image: string) => Users {
   const users = new Map<string, Users>()
   const note = (image: string | null | undefined, what: keyof Users) => {
     if (!image) return
@@ -24,5 +27,7 @@ export function imageUsers(vms: readonly Vm[], volumes: readonly Volume[]): (ima
 
 /** `2 VMs, 1 volume`; empty if unused. */
 export function usersText({ vms, volumes }: Users): string {
-  return [vms > 0 && count(vms, 'VM'), volumes > 0 && count(volumes, 'volume')].filter(Boolean).join(', ')
+  return [vms > 0 && count(vms, 'VM'), volumes > 0 && count(volumes, 'volume')]
+    .filter(Boolean)
+    .join(', ')
 }

@@ -29,37 +29,91 @@ export interface Upload {
   expected?: Expected
 }
 
-const mappings = (form: ImportForm): string[] => form.networks.split(',').map((item) => item.trim()).filter(Boolean)
+const mappings = (form: ImportForm): string[] =>
+  form.networks
+    .split(',')
+    .map((item) => item.trim())
+    .filter(Boolean)
 
-export function planImport(project: string, definition: string, form: ImportForm, signal: AbortSignal): Promise<ImportPlan> {
+export function planImport(
+  project: string,
+  definition: string,
+  form: ImportForm,
+  signal: AbortSignal,
+): Promise<ImportPlan> {
   const networks = mappings(form).map((item) => {
     const at = item.lastIndexOf('=')
     return at < 0 ? { to: item } : { from: item.slice(0, at).trim(), to: item.slice(at + 1).trim() }
   })
-  const given = Object.entries({ name: form.name, disk_bus: form.bus, nic_model: form.model, pool: form.pool, system: form.system, configuration: form.configuration })
-  const body = { definition, networks, new_macs: form.newMacs, ...Object.fromEntries(given.filter(([, value]) => value)) }
-  return request<ImportPlan>('POST', `/v1/projects/${encodeURIComponent(project)}/vm-import-plans`, { body, signal })
+  const given = Object.entries({
+    name: form.name,
+    disk_bus: form.bus,
+    nic_model: form.model,
+    pool: form.pool,
+    system: form.system,
+    configuration: form.configuration,
+  })
+  const body = {
+    definition,
+    networks,
+    new_macs: form.newMacs,
+    ...Object.fromEntries(given.filter(([, value]) => value)),
+  }
+  return request<ImportPlan>(
+    'POST',
+    `/v1/projects/${encodeURIComponent(project)}/vm-import-plans`,
+    { body, signal },
+  )
 }
 
 export function importCommand(file: string, form: ImportForm): string {
-  return commandLine(['import', file, form.name], [
-    ...mappings(form).map((item): [string, string] => ['network', item]), ['disk-bus', form.bus], ['nic-model', form.model], ['new-macs', form.newMacs],
-    ['pool', form.pool], ['system', form.system], ['configuration', form.configuration],
-  ])
+  return commandLine(
+    ['import', file, form.name],
+    [
+      ...mappings(form).map((item): [string, string] => ['network', item]),
+      ['disk-bus', form.bus],
+      ['nic-model', form.model],
+      ['new-macs', form.newMacs],
+      ['pool', form.pool],
+      ['system', form.system],
+      ['configuration', form.configuration],
+    ],
+  )
 }
 
 /** Reuses the image of an earlier attempt with the same file. */
-export async function uploadDisk(project: string, { file, image, expected = {} }: Upload, notify: (sending: UploadState) => void, signal: AbortSignal): Promise<void> {
+export async function uploadDisk(
+  project: string,
+  { file, image, expected = {} }: Upload,
+  notify: (sending: UploadState) => void,
+  signal: AbortSignal,
+): Promise<void> {
   try {
     await sendImage(project, image, file, { format: expected.format }, notify, signal)
   } catch (error) {
-    if (asProblem(error).code !== 'conflict' || (await previousUploadState(project, image, file, undefined)) !== 'ready') throw error
+    if (
+      asProblem(error).code !== 'conflict' ||
+      (await previousUploadState(project, image, file, undefined)) !== 'ready'
+    )
+      throw error
   }
-  requireExpected(file.name, (await untilReady(project, image, signal)).status.content ?? {}, expected)
+  requireExpected(
+    file.name,
+    (await untilReady(project, image, signal)).status.content ?? {},
+    expected,
+  )
 }
 
-export function createImported(project: string, { name, spec }: ImportPlan, uploads: Upload[]): Promise<Vm> {
+export function createImported(
+  project: string,
+  { name, spec }: ImportPlan,
+  uploads: Upload[],
+): Promise<Vm> {
   const imageOf = (disk?: string) => uploads.find((upload) => upload.disk === disk)?.image
   const disks = spec.disks?.map((disk) => ({ ...disk, image: imageOf(disk.name) }))
-  return createVm(project, { meta: { name }, spec: { ...spec, image: imageOf(undefined), disks, run: 'stopped' } }, crypto.randomUUID())
+  return createVm(
+    project,
+    { meta: { name }, spec: { ...spec, image: imageOf(undefined), disks, run: 'stopped' } },
+    crypto.randomUUID(),
+  )
 }

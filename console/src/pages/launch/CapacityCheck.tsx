@@ -13,13 +13,19 @@ export function CapacityCheck({ form }: { form: LaunchForm }) {
   const memory = parseQuantity(form.memory, 'memory')
   // Tenants see no nodes.
   if (!nodes?.length || !memory || !Number.isInteger(cpus)) return null
-  const results = nodes.map((node) => ({ name: node.meta.name, lacks: capacityShortfall(node, cpus * 1000, memory) }))
+  const results = nodes.map((node) => ({
+    name: node.meta.name,
+    lacks: capacityShortfall(node, cpus * 1000, memory),
+  }))
   const fitting = results.filter((item) => item.lacks === undefined).map((item) => item.name)
   if (fitting.length > 0) {
     const more = fitting.length - NODES_NAMED
     return (
       <p>
-        <StateMark state="succeeded" word={`Fits on ${fitting.slice(0, NODES_NAMED).join(', ')}${more > 0 ? ` and ${more} more` : ''}`} />
+        <StateMark
+          state="succeeded"
+          word={`Fits on ${fitting.slice(0, NODES_NAMED).join(', ')}${more > 0 ? ` and ${more} more` : ''}`}
+        />
       </p>
     )
   }

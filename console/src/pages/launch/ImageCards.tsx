@@ -17,15 +17,34 @@ interface Props {
   onEmpty: () => void
 }
 
-const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO with an empty disk', container: 'container' }
+const WHAT = {
+  bundle: 'direct boot',
+  disk: 'disk',
+  iso: 'ISO with an empty disk',
+  container: 'container',
+}
 
-export function ImageCards({ images, published, pending, chosen, empty, onChoose, onEmpty }: Props) {
+export function ImageCards({
+  images,
+  published,
+  pending,
+  chosen,
+  empty,
+  onChoose,
+  onEmpty,
+}: Props) {
   const isos = images.filter((image) => image.status.content?.kind === 'iso')
   const diskImages = images.filter((image) => !isos.includes(image))
   const imageCard = (image: Image) => (
     <Card
-      key={image.meta.uid} icon={image.status.content?.kind === 'bundle' ? Package : Disc3} title={image.meta.name} value={image.meta.name}
-      checked={image.meta.name === chosen} disabled={image.status.state !== 'ready'} onChoose={() => onChoose(image.meta.name)} text={described(image)}
+      key={image.meta.uid}
+      icon={image.status.content?.kind === 'bundle' ? Package : Disc3}
+      title={image.meta.name}
+      value={image.meta.name}
+      checked={image.meta.name === chosen}
+      disabled={image.status.state !== 'ready'}
+      onChoose={() => onChoose(image.meta.name)}
+      text={described(image)}
     />
   )
   return (
@@ -37,8 +56,13 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
         <Group title="Catalogue">
           {published.map((entry) => (
             <Card
-              key={entry.name} icon={Library} title={entry.name} value={entry.name} checked={entry.name === chosen}
-              onChoose={() => onChoose(entry.name)} text={[entry.os, 'imported first'].filter(Boolean).join(', ')}
+              key={entry.name}
+              icon={Library}
+              title={entry.name}
+              value={entry.name}
+              checked={entry.name === chosen}
+              onChoose={() => onChoose(entry.name)}
+              text={[entry.os, 'imported first'].filter(Boolean).join(', ')}
             />
           ))}
         </Group>
@@ -50,7 +74,14 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
         </div>
       )}
       <Group title="No image">
-        <Card icon={SquareDashed} title="Empty" value="" checked={empty} onChoose={onEmpty} text="an empty disk" />
+        <Card
+          icon={SquareDashed}
+          title="Empty"
+          value=""
+          checked={empty}
+          onChoose={onEmpty}
+          text="an empty disk"
+        />
       </Group>
     </fieldset>
   )
@@ -59,7 +90,13 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
 function described(image: Image): ReactNode {
   const content = image.status.content
   if (image.status.state !== 'ready') return <StateMark state={image.status.state} />
-  return [image.spec.os, content?.machine ? 'exported VM' : WHAT[content?.kind ?? 'disk'], content && bytes(content.virtual_size || content.size)].filter(Boolean).join(', ')
+  return [
+    image.spec.os,
+    content?.machine ? 'exported VM' : WHAT[content?.kind ?? 'disk'],
+    content && bytes(content.virtual_size || content.size),
+  ]
+    .filter(Boolean)
+    .join(', ')
 }
 
 function Group({ title, children }: { title: string; children: ReactNode }) {
@@ -90,8 +127,20 @@ function Card({ icon: Icon, title, value, text, checked, disabled, onChoose }: C
     <label
       className={`panel flex gap-3 p-3 has-focus-visible:outline-2 has-focus-visible:outline-accent ${checked ? 'border-accent bg-accent-soft' : 'hover:bg-hover'} ${disabled ? 'opacity-60' : 'cursor-pointer'}`}
     >
-      <input type="radio" name="image" className="sr-only" value={value} checked={checked} disabled={disabled} onChange={onChoose} />
-      <Icon size={22} className={`mt-0.5 shrink-0 ${checked ? 'text-accent' : 'text-dim'}`} aria-hidden="true" />
+      <input
+        type="radio"
+        name="image"
+        className="sr-only"
+        value={value}
+        checked={checked}
+        disabled={disabled}
+        onChange={onChoose}
+      />
+      <Icon
+        size={22}
+        className={`mt-0.5 shrink-0 ${checked ? 'text-accent' : 'text-dim'}`}
+        aria-hidden="true"
+      />
       <span className="min-w-0">
         <span className="block truncate font-medium">{title}</span>
         <span className="block truncate text-dim">{text}</span>

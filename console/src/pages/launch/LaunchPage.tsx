@@ -38,11 +38,23 @@ export function LaunchPage() {
     <Page title="Launch a VM">
       <Loaded query={query}>
         {(list) => {
-          const images = list.items.filter(({ status }) => ['ready', 'importing'].includes(status.state) && status.content?.kind !== 'container')
+          const images = list.items.filter(
+            ({ status }) =>
+              ['ready', 'importing'].includes(status.state) && status.content?.kind !== 'container',
+          )
           const imageNames = images.map((image) => image.meta.name)
-          const published = catalogue.data?.items.filter((entry) => !imageNames.includes(nameFromEntry(entry.name)))
+          const published = catalogue.data?.items.filter(
+            (entry) => !imageNames.includes(nameFromEntry(entry.name)),
+          )
           // A slow or failed catalogue must not block the existing images.
-          return <LaunchForm project={project} images={images} published={published ?? []} pending={catalogue.isPending} />
+          return (
+            <LaunchForm
+              project={project}
+              images={images}
+              published={published ?? []}
+              pending={catalogue.isPending}
+            />
+          )
         }}
       </Loaded>
     </Page>
@@ -68,12 +80,18 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const vms = useList('vm', project).data?.items ?? []
   const { image: asked } = useListState()
   const taken = vms.map((vm) => vm.meta.name)
-  const ready = images.filter((image) => image.status.state === 'ready').map((image) => image.meta.name)
+  const ready = images
+    .filter((image) => image.status.state === 'ready')
+    .map((image) => image.meta.name)
   const choices = [...ready, ...published.map((entry) => entry.name)]
-  const from = (name: string) => ({ image: name, ...machineFields(images.find((item) => item.meta.name === name)) })
+  const from = (name: string) => ({
+    image: name,
+    ...machineFields(images.find((item) => item.meta.name === name)),
+  })
   const known = (name: string) => choices.includes(name) || (pending && name.includes('/'))
   const { form, change, changed, drop } = useLaunchForm(project, known, asked, () => ({
-    ...EMPTY_FORM, ...from(known(asked) ? asked : (ready[0] ?? '')),
+    ...EMPTY_FORM,
+    ...from(known(asked) ? asked : (ready[0] ?? '')),
   }))
   const [shown, setShown] = useState(false)
   const [busy, setBusy] = useState(false)
@@ -84,7 +102,8 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const image = images.find((item) => item.meta.name === form.image)
   const iso = image?.status.content?.kind === 'iso'
   // Catalogue entries are always disk images.
-  const hasDisk = form.empty || iso || (includesDisk(image) && !form.whole) || form.image.includes('/')
+  const hasDisk =
+    form.empty || iso || (includesDisk(image) && !form.whole) || form.image.includes('/')
   const { draft, errors } = readForm(filled, hasDisk, iso)
   const set = (part: Partial<LaunchForm>) => {
     key.current = ''
@@ -110,7 +129,8 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const part: PartProps = { form: filled, set, errors: allErrors }
   return (
     <form
-      className="grid items-start gap-6 lg:grid-cols-[minmax(0,1fr)_22rem]" noValidate
+      className="grid items-start gap-6 lg:grid-cols-[minmax(0,1fr)_22rem]"
+      noValidate
       onSubmit={(event) => {
         event.preventDefault()
         void submit()
@@ -118,8 +138,13 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
     >
       <div className="space-y-6">
         <ImageCards
-          images={images} published={published} pending={pending} chosen={form.image} empty={form.empty}
-          onChoose={(name) => set({ ...from(name), empty: false })} onEmpty={() => set({ ...from(''), empty: true })}
+          images={images}
+          published={published}
+          pending={pending}
+          chosen={form.image}
+          empty={form.empty}
+          onChoose={(name) => set({ ...from(name), empty: false })}
+          onEmpty={() => set({ ...from(''), empty: true })}
         />
         <NameAndSize {...part} name={form.name} hasDisk={hasDisk} />
         {!form.empty && !iso && <Access {...part} />}
@@ -130,13 +155,18 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
         <Summary form={filled} image={image} hasDisk={hasDisk} />
         <CapacityCheck form={filled} />
         {problem && <ProblemBox error={problem} compact />}
-        {shown && Object.keys(errors).length > 0 && <p className="text-bad" role="alert">{Object.values(errors)[0]}</p>}
+        {shown && Object.keys(errors).length > 0 && (
+          <p className="text-bad" role="alert">
+            {Object.values(errors)[0]}
+          </p>
+        )}
         <button type="submit" className="btn btn-primary h-9 w-full" disabled={busy}>
           {busy ? 'Launching …' : `Launch ${filled.name}`}
         </button>
         {changed && (
           <button
-            type="button" className="btn btn-quiet w-full"
+            type="button"
+            className="btn btn-quiet w-full"
             onClick={() => {
               setProblem(undefined)
               setShown(false)
@@ -156,7 +186,12 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
 }
 
 /** The form state. Everything except the password is kept in this tab until it is submitted. */
-function useLaunchForm(project: string, known: (image: string) => boolean, asked: string, fresh: () => LaunchForm) {
+function useLaunchForm(
+  project: string,
+  known: (image: string) => boolean,
+  asked: string,
+  fresh: () => LaunchForm,
+) {
   const [kept, keep] = useDraft<LaunchForm>(`launch.${project}`)
   const [form, setForm] = useState<LaunchForm>(() => {
     if (!kept) return fresh()

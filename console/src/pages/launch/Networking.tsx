@@ -10,32 +10,76 @@ const isLaterNic = (field: string): boolean => /^spec\.nics\[[1-9]/.test(field)
 
 export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const preferred = useList('project', '').data?.items.find((item) => item.meta.name === project)?.spec.default_network
+  const preferred = useList('project', '').data?.items.find((item) => item.meta.name === project)
+    ?.spec.default_network
   const named = (name?: string | null) => networks.find((item) => item.meta.name === name)
   const fallback = named(preferred)?.meta.name ?? 'user'
   const chosen = named(form.network || fallback)
   const bridge = chosen?.spec.bridge ?? undefined
-  const isPortField = (field: string) => Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))
-  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics') && !isPortField(field) && !isLaterNic(field))?.[1]
+  const isPortField = (field: string) =>
+    Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))
+  const nic = Object.entries(errors).find(
+    ([field]) => field.startsWith('spec.nics') && !isPortField(field) && !isLaterNic(field),
+  )?.[1]
   return (
     <section className="space-y-4">
       <h2 className="text-base font-semibold">Network</h2>
       <div className="grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
-          label="Network" value={form.network === fallback ? '' : form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
-          onChange={(event) => set({ network: event.target.value || (form.moreNetworks ? fallback : ''), port: undefined, ...(onBridge(networks, event.target.value) && { ports: '' }) })}
-          options={[{ value: '', label: fallback === 'user' ? 'user (NAT with port forwarding)' : `${fallback} (default)` }, ...networks.filter((item) => item.meta.name !== fallback).map((item) => ({ value: item.meta.name, label: networkLabel(item) }))]}
+          label="Network"
+          value={form.network === fallback ? '' : form.network}
+          hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
+          onChange={(event) =>
+            set({
+              network: event.target.value || (form.moreNetworks ? fallback : ''),
+              port: undefined,
+              ...(onBridge(networks, event.target.value) && { ports: '' }),
+            })
+          }
+          options={[
+            {
+              value: '',
+              label:
+                fallback === 'user' ? 'user (NAT with port forwarding)' : `${fallback} (default)`,
+            },
+            ...networks
+              .filter((item) => item.meta.name !== fallback)
+              .map((item) => ({ value: item.meta.name, label: networkLabel(item) })),
+          ]}
         />
         <TextField
-          label="Ports" value={form.ports} placeholder="8080:80 2222:22" error={nic} disabled={bridge !== undefined}
-          hint={bridge ? 'A bridged guest has its own address and needs no port forwarding' : '[ADDRESS:]HOST:GUEST[/udp]; the default address is 127.0.0.1'}
+          label="Ports"
+          value={form.ports}
+          placeholder="8080:80 2222:22"
+          error={nic}
+          disabled={bridge !== undefined}
+          hint={
+            bridge
+              ? 'A bridged guest has its own address and needs no port forwarding'
+              : '[ADDRESS:]HOST:GUEST[/udp]; the default address is 127.0.0.1'
+          }
           onChange={(event) => set({ ports: event.target.value })}
         />
-        {isFiltered(chosen) && <PortFields form={form.port ?? portForm()} set={(port) => set({ port })} errorOf={(field) => Object.entries(errors).find(([name]) => name.startsWith('spec.nics') && name.endsWith(`.${field}`))?.[1]} />}
+        {isFiltered(chosen) && (
+          <PortFields
+            form={form.port ?? portForm()}
+            set={(port) => set({ port })}
+            errorOf={(field) =>
+              Object.entries(errors).find(
+                ([name]) => name.startsWith('spec.nics') && name.endsWith(`.${field}`),
+              )?.[1]
+            }
+          />
+        )}
         <TextField
-          label="Further NICs" value={form.moreNetworks} placeholder="backend storage" hint="One network for each. The first NIC has the default route"
+          label="Further NICs"
+          value={form.moreNetworks}
+          placeholder="backend storage"
+          hint="One network for each. The first NIC has the default route"
           error={Object.entries(errors).find(([field]) => isLaterNic(field))?.[1]}
-          onChange={(event) => set({ moreNetworks: event.target.value, network: form.network || fallback })}
+          onChange={(event) =>
+            set({ moreNetworks: event.target.value, network: form.network || fallback })
+          }
         />
       </div>
     </section>
@@ -45,7 +89,9 @@ export function Networking({ form, set, errors, project }: PartProps & { project
 /** `lan (bridge br0)` */
 function networkLabel(network: Network): string {
   if (network.spec.subnet) return `${network.meta.name} (${network.spec.subnet})`
-  return network.spec.bridge ? `${network.meta.name} (bridge ${network.spec.bridge})` : network.meta.name
+  return network.spec.bridge
+    ? `${network.meta.name} (bridge ${network.spec.bridge})`
+    : network.meta.name
 }
 
 function onBridge(networks: Network[], name: string): boolean {

@@ -1,5 +1,15 @@
 // The launch form's state, and its conversion to an API request and a CLI command.
-import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
+import type {
+  CloudInit,
+  CpuModel,
+  Firmware,
+  Ha,
+  NumaPolicy,
+  Preset,
+  RestartPolicy,
+  VmDraft,
+  VmSpec,
+} from '../../api/types'
 import { splitList, type FieldErrors } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
@@ -61,9 +71,34 @@ export const SIZES: Size[] = [
 ]
 
 export const EMPTY_FORM: LaunchForm = {
-  image: '', whole: false, empty: false, name: '', size: 'M', cpus: '2', memory: '2GiB', disk: '20GiB', sshKey: '', password: '', userData: '',
-  network: '', moreNetworks: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
-  profile: 'balanced', pinned: false, devices: {}, guestAgent: '', labels: '',
+  image: '',
+  whole: false,
+  empty: false,
+  name: '',
+  size: 'M',
+  cpus: '2',
+  memory: '2GiB',
+  disk: '20GiB',
+  sshKey: '',
+  password: '',
+  userData: '',
+  network: '',
+  moreNetworks: '',
+  ports: '',
+  pool: '',
+  restart: 'on_failure',
+  ha: 'none',
+  preset: 'linux',
+  firmware: 'bios',
+  cpuModel: 'baseline',
+  tpm: false,
+  boot: '',
+  numa: 'preferred',
+  profile: 'balanced',
+  pinned: false,
+  devices: {},
+  guestAgent: '',
+  labels: '',
 }
 
 const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
@@ -72,12 +107,19 @@ const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
  * `hasDisk`: a root disk is made, because the image comes with one or because there is no image. `iso`:
  * the image goes into a CD-ROM drive, beside an empty disk.
  */
-export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { draft: VmDraft; errors: FieldErrors } {
+export function readForm(
+  form: LaunchForm,
+  hasDisk: boolean,
+  iso = false,
+): { draft: VmDraft; errors: FieldErrors } {
   const errors: FieldErrors = {}
   if (!form.image && !form.empty) errors['spec.image'] = 'Choose an image'
-  if (!NAME.test(form.name)) errors['meta.name'] = 'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
+  if (!NAME.test(form.name))
+    errors['meta.name'] =
+      'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
   const cpus = Number(form.cpus)
-  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) errors['spec.cpus'] = 'Enter a whole number from 1 to 1024'
+  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024)
+    errors['spec.cpus'] = 'Enter a whole number from 1 to 1024'
   const readSize = (field: string, text: string, measure: 'memory' | 'storage') => {
     const count = readQuantity(text, measure)
     if (typeof count === 'number' && count > 0) return count
@@ -85,7 +127,8 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
     return undefined
   }
   const memory = readSize('spec.memory', form.memory, 'memory')
-  const size = hasDisk && form.disk.trim() ? readSize('spec.disks', form.disk, 'storage') : undefined
+  const size =
+    hasDisk && form.disk.trim() ? readSize('spec.disks', form.disk, 'storage') : undefined
   const ports = readPorts(form.ports)
   if (typeof ports === 'string') errors['spec.nics'] = ports
   const labels = readLabelPairs(form.labels)
@@ -93,11 +136,20 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   // The server splits the text into keys, converts other formats and names a bad line.
   const keys = form.sshKey.trim() ? [form.sshKey.trimEnd()] : []
   if (!form.empty && !iso && keys.length > 0) {
-    if (isPrivateKey(form.sshKey)) errors['spec.cloud_init.ssh_keys'] = 'This is a private key; paste the public key instead'
-    else if (!/AAAA|PUBLIC KEY/.test(form.sshKey)) errors['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
+    if (isPrivateKey(form.sshKey))
+      errors['spec.cloud_init.ssh_keys'] = 'This is a private key; paste the public key instead'
+    else if (!/AAAA|PUBLIC KEY/.test(form.sshKey))
+      errors['spec.cloud_init.ssh_keys'] =
+        'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
   }
 
-  const spec: VmSpec = { run: 'running', image: iso ? undefined : form.image || undefined, cpus, memory, restart: form.restart }
+  const spec: VmSpec = {
+    run: 'running',
+    image: iso ? undefined : form.image || undefined,
+    cpus,
+    memory,
+    restart: form.restart,
+  }
   if (form.ha !== 'none') spec.ha = form.ha
   if (form.whole || form.preset !== 'linux') spec.preset = form.preset
   if (form.whole || form.firmware !== 'bios') spec.firmware = form.firmware
@@ -110,10 +162,23 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
-  if (size || (hasDisk && form.pool && !form.empty)) spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
+  if (size || (hasDisk && form.pool && !form.empty))
+    spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
   const moreNics = splitList(form.moreNetworks).map((network) => ({ network }))
-  if (form.network || form.port || moreNics.length > 0 || (Array.isArray(ports) && ports.length > 0))
-    spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [], ...(form.port && portSettings(form.port)) }, ...moreNics]
+  if (
+    form.network ||
+    form.port ||
+    moreNics.length > 0 ||
+    (Array.isArray(ports) && ports.length > 0)
+  )
+    spec.nics = [
+      {
+        network: form.network || undefined,
+        ports: Array.isArray(ports) ? ports : [],
+        ...(form.port && portSettings(form.port)),
+      },
+      ...moreNics,
+    ]
   const cloud = form.empty || iso ? {} : cloudInit(form, keys)
   if (Object.keys(cloud).length > 0) spec.cloud_init = cloud
   const meta: VmDraft['meta'] = { name: form.name }
@@ -151,14 +216,17 @@ function readLabelPairs(text: string): Record<string, string> | undefined {
 export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string {
   const name = quoted(form.name || 'NAME')
   const bare = form.empty || iso
-  const parts = bare ? ['novacron', 'vm', 'create', name] : ['novacron', 'launch', quoted(form.image || 'IMAGE'), name]
+  const parts = bare
+    ? ['novacron', 'vm', 'create', name]
+    : ['novacron', 'launch', quoted(form.image || 'IMAGE'), name]
   const flag = (name: string, value: string) => parts.push(name, quoted(value))
   flag('--cpus', form.cpus || '2')
   flag('--memory', sizeFlag(form.memory))
   if (iso) flag('--iso', form.image)
   if (hasDisk && form.disk.trim()) flag('--disk', sizeFlag(form.disk))
   for (const port of splitList(form.ports)) flag('--port', port)
-  for (const network of splitList(`${form.network} ${form.moreNetworks}`)) flag('--network', network)
+  for (const network of splitList(`${form.network} ${form.moreNetworks}`))
+    flag('--network', network)
   const port = form.port && portSettings(form.port)
   if (port?.ip) flag('--ip', port.ip)
   for (const group of port?.security_groups ?? []) flag('--security-group', group)
@@ -174,7 +242,8 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (form.profile !== 'balanced') flag('--profile', form.profile)
   if (form.numa !== 'preferred') flag('--numa', form.numa)
   if (form.pinned) parts.push('--pinned')
-  for (const request of requestsOf(form.devices)) flag('--device', `${request.class}:${request.count}`)
+  for (const request of requestsOf(form.devices))
+    flag('--device', `${request.class}:${request.count}`)
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) flag('--boot', order.join(','))
   for (const label of splitList(form.labels)) flag('--label', label)

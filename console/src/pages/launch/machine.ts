@@ -8,7 +8,14 @@ export function machineFields(image: Image | undefined): Partial<LaunchForm> {
   const machine = image?.status.content?.machine
   if (!machine) return { whole: false }
   return {
-    whole: true, size: 'custom', cpus: String(machine.cpus), memory: bytesFlag(machine.memory), disk: '',
-    preset: machine.preset, firmware: machine.firmware, tpm: machine.tpm, restart: machine.restart,
+    whole: true,
+    size: 'custom',
+    cpus: String(machine.cpus),
+    memory: bytesFlag(machine.memory),
+    disk: '',
+    preset: machine.preset,
+    firmware: machine.firmware,
+    tpm: machine.tpm,
+    restart: machine.restart,
   }
 }

@@ -19,11 +19,28 @@ import { flags, rangeText, readRanges } from './syntax'
 function columns(edit: (pool: AddressPool) => void): Column<AddressPool>[] {
   return [
     nameColumn(),
-    { id: 'ranges', title: 'Ranges', width: '26rem', narrow: true, cell: (pool) => pool.spec.ranges.map(rangeText).join(', ') },
-    { id: 'used', title: 'Used', width: '6rem', right: true, sort: (pool) => pool.status.used ?? 0, cell: (pool) => pool.status.used ?? <Dash /> },
+    {
+      id: 'ranges',
+      title: 'Ranges',
+      width: '26rem',
+      narrow: true,
+      cell: (pool) => pool.spec.ranges.map(rangeText).join(', '),
+    },
+    {
+      id: 'used',
+      title: 'Used',
+      width: '6rem',
+      right: true,
+      sort: (pool) => pool.status.used ?? 0,
+      cell: (pool) => pool.status.used ?? <Dash />,
+    },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      id: 'actions',
+      title: '',
+      width: '5rem',
+      narrow: true,
+      right: true,
       cell: (pool) => (
         <span className="flex justify-end">
           <EditButton name={pool.meta.name} onClick={() => edit(pool)} />
@@ -44,10 +61,24 @@ export function AddressPoolsPage() {
   return (
     <>
       <ListPage
-        title="Address pools" id="address-pools" query={useList('address-pool', '')} columns={columns(setForm)} actions={create}
-        empty={<Empty text="No address pools. Floating IPs need one." action={create} command={<CommandLine text="novacron address-pool create lan --range 192.0.2.10-192.0.2.50" />} />}
+        title="Address pools"
+        id="address-pools"
+        query={useList('address-pool', '')}
+        columns={columns(setForm)}
+        actions={create}
+        empty={
+          <Empty
+            text="No address pools. Floating IPs need one."
+            action={create}
+            command={
+              <CommandLine text="novacron address-pool create lan --range 192.0.2.10-192.0.2.50" />
+            }
+          />
+        }
       />
-      {form && <PoolForm pool={form === 'new' ? undefined : form} onClose={() => setForm(undefined)} />}
+      {form && (
+        <PoolForm pool={form === 'new' ? undefined : form} onClose={() => setForm(undefined)} />
+      )}
     </>
   )
 }
@@ -58,21 +89,40 @@ function PoolForm({ pool, onClose }: { pool?: AddressPool; onClose: () => void }
   const ranges = readRanges(text)
   const submit = () => {
     const spec = { ranges: requireParsed('spec.ranges', ranges) }
-    return pool ? patchSpec('address-pool', pool, spec) : createObject('address-pool', '', name, spec)
+    return pool
+      ? patchSpec('address-pool', pool, spec)
+      : createObject('address-pool', '', name, spec)
   }
   return (
     <FormDialog
-      title={pool ? `Edit address pool ${name}` : 'Create an address pool'} submit={pool ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose}
+      title={pool ? `Edit address pool ${name}` : 'Create an address pool'}
+      submit={pool ? 'Save' : 'Create'}
+      onSubmit={submit}
+      onClose={onClose}
       disabled={!name || typeof ranges === 'string' || ranges.length === 0}
     >
       {(problem) => (
         <>
-          {!pool && <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />}
+          {!pool && (
+            <TextField
+              label="Name"
+              data-autofocus=""
+              value={name}
+              error={errorAt(problem, 'meta.name')}
+              onChange={(event) => setName(event.target.value)}
+            />
+          )}
           <TextField
-            label="Ranges" value={text} placeholder="192.0.2.10-192.0.2.50" hint="Unused IPv4 addresses on the nodes’ LAN" onChange={(event) => setText(event.target.value)}
+            label="Ranges"
+            value={text}
+            placeholder="192.0.2.10-192.0.2.50"
+            hint="Unused IPv4 addresses on the nodes’ LAN"
+            onChange={(event) => setText(event.target.value)}
             error={typeof ranges === 'string' ? ranges : errorAt(problem, 'spec.ranges')}
           />
-          <CommandLine text={`novacron address-pool ${pool ? 'set' : 'create'} ${name || 'NAME'}${flags('--range', text)}`} />
+          <CommandLine
+            text={`novacron address-pool ${pool ? 'set' : 'create'} ${name || 'NAME'}${flags('--range', text)}`}
+          />
         </>
       )}
     </FormDialog>

@@ -7,7 +7,10 @@ import { Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 
-const PROTOCOLS = ['tcp', 'udp', 'icmp', 'ip'].map((value) => ({ value, label: value === 'ip' ? 'other' : value }))
+const PROTOCOLS = ['tcp', 'udp', 'icmp', 'ip'].map((value) => ({
+  value,
+  label: value === 'ip' ? 'other' : value,
+}))
 const NUMBER_LABELS: Record<string, string> = { icmp: 'Type', ip: 'Number' }
 
 export function ConnectionCheck({ project, vms }: { project: string; vms: string[] }) {
@@ -18,7 +21,12 @@ export function ConnectionCheck({ project, vms }: { project: string; vms: string
   const field = (name: keyof typeof form) => ({
     value: form[name],
     onChange: (event: { target: { value: string } }) => {
-      setForm({ ...form, ...(name === 'protocol' && NUMBER_LABELS[event.target.value] !== NUMBER_LABELS[form.protocol] && { number: '' }), [name]: event.target.value.trim() })
+      setForm({
+        ...form,
+        ...(name === 'protocol' &&
+          NUMBER_LABELS[event.target.value] !== NUMBER_LABELS[form.protocol] && { number: '' }),
+        [name]: event.target.value.trim(),
+      })
       setOutcome({})
     },
   })
@@ -36,19 +44,36 @@ export function ConnectionCheck({ project, vms }: { project: string; vms: string
           void run()
         }}
       >
-        <datalist id={names}>{vms.map((name) => <option key={name} value={name} />)}</datalist>
+        <datalist id={names}>
+          {vms.map((name) => (
+            <option key={name} value={name} />
+          ))}
+        </datalist>
         <TextField label="From" list={names} placeholder="VM or address" {...field('from')} />
         <TextField label="To" list={names} placeholder="VM or address" {...field('to')} />
         <SelectField label="Protocol" options={PROTOCOLS} {...field('protocol')} />
-        <TextField label={NUMBER_LABELS[form.protocol] ?? 'Port'} inputMode="numeric" placeholder={isIcmp ? 'ping' : undefined} {...field('number')} />
-        <button type="submit" className="btn" disabled={!form.from || !form.to || (!isIcmp && !form.number)}>Check</button>
+        <TextField
+          label={NUMBER_LABELS[form.protocol] ?? 'Port'}
+          inputMode="numeric"
+          placeholder={isIcmp ? 'ping' : undefined}
+          {...field('number')}
+        />
+        <button
+          type="submit"
+          className="btn"
+          disabled={!form.from || !form.to || (!isIcmp && !form.number)}
+        >
+          Check
+        </button>
       </form>
       <div aria-live="polite" className="mt-3 space-y-1 empty:hidden">
         {outcome.problem && <ProblemBox error={outcome.problem} compact />}
         {outcome.result?.steps.map(({ stage, passes, reason }) => (
           <p key={stage} className="flex gap-3">
             <span className="w-14 shrink-0 text-dim">{stage}</span>
-            <span className="w-20 shrink-0"><StateMark state={passes ? 'ready' : 'failed'} word={passes ? 'passes' : 'blocked'} /></span>
+            <span className="w-20 shrink-0">
+              <StateMark state={passes ? 'ready' : 'failed'} word={passes ? 'passes' : 'blocked'} />
+            </span>
             {reason}
           </p>
         ))}

@@ -19,30 +19,80 @@ const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
 ]
-const EMPTY = { name: '', kind: 'user' as Schemas['NetworkKind'], bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', ...EMPTY_MANAGED }
+const EMPTY = {
+  name: '',
+  kind: 'user' as Schemas['NetworkKind'],
+  bridge: '',
+  vlan: '',
+  filter: '',
+  guest_addresses: '',
+  subnet: '',
+  subnet6: '',
+  ...EMPTY_MANAGED,
+}
 type Form = typeof EMPTY
 
-function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): Spec<'network'> {
-  if (kind === 'bridge') return { kind, bridge, vlan: wholeNumberField('spec.vlan', vlan), ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}) }
-  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed) } : { kind }
+function specOf({
+  kind,
+  bridge,
+  vlan,
+  filter,
+  guest_addresses,
+  subnet,
+  subnet6,
+  ...managed
+}: Form): Spec<'network'> {
+  if (kind === 'bridge')
+    return {
+      kind,
+      bridge,
+      vlan: wholeNumberField('spec.vlan', vlan),
+      ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}),
+    }
+  return kind === 'managed'
+    ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed) }
+    : { kind }
 }
 
-function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): string {
+function commandOf({
+  name,
+  kind,
+  bridge,
+  vlan,
+  filter,
+  guest_addresses,
+  subnet,
+  subnet6,
+  ...managed
+}: Form): string {
   const command = `novacron network create ${name || 'NAME'}`
-  if (kind === 'bridge') return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
-  return kind === 'managed' ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${managedFlags(managed)}` : command
+  if (kind === 'bridge')
+    return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
+  return kind === 'managed'
+    ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${managedFlags(managed)}`
+    : command
 }
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
   const { values: form, set } = useForm(EMPTY)
-  const incomplete = !form.name || (form.kind === 'bridge' && !form.bridge) || (form.kind === 'managed' && !form.subnet)
+  const incomplete =
+    !form.name ||
+    (form.kind === 'bridge' && !form.bridge) ||
+    (form.kind === 'managed' && !form.subnet)
   return (
-    <FormDialog title="Create a network" submit="Create" onSubmit={() => createObject('network', project, form.name, specOf(form))} onClose={onClose} disabled={incomplete}>
+    <FormDialog
+      title="Create a network"
+      submit="Create"
+      onSubmit={() => createObject('network', project, form.name, specOf(form))}
+      onClose={onClose}
+      disabled={incomplete}
+    >
       {(problem) => {
         const field = (name: keyof Form) => ({
           value: form[name],
           error: errorAt(problem, name === 'name' ? 'meta.name' : `spec.${name}`),
-          onChange: (event: { target: { value: string } }) => set({ [name]: event.target.value.trim() }),
+          onChange: (event: { target: { value: string } }) =>
+            set({ [name]: event.target.value.trim() }),
         })
         return (
           <>
@@ -50,17 +100,44 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
             <SelectField label="Kind" options={KINDS} {...field('kind')} />
             {form.kind === 'managed' && (
               <>
-                <TextField label="IPv4 subnet" placeholder="10.10.0.0/24" hint="From /16 to /29. Other networks may use the same addresses" {...field('subnet')} />
-                <TextField label="IPv6 subnet" placeholder="fd10::/64" hint="Optional" {...field('subnet6')} />
+                <TextField
+                  label="IPv4 subnet"
+                  placeholder="10.10.0.0/24"
+                  hint="From /16 to /29. Other networks may use the same addresses"
+                  {...field('subnet')}
+                />
+                <TextField
+                  label="IPv6 subnet"
+                  placeholder="fd10::/64"
+                  hint="Optional"
+                  {...field('subnet6')}
+                />
                 <ManagedFields form={form} set={set} problem={problem} />
               </>
             )}
             {form.kind === 'bridge' && (
               <>
-                <TextField label="Bridge" placeholder="br0" hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server" {...field('bridge')} />
-                <TextField label="VLAN tag" inputMode="numeric" hint="Optional, from 1 to 4094" {...field('vlan')} />
+                <TextField
+                  label="Bridge"
+                  placeholder="br0"
+                  hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server"
+                  {...field('bridge')}
+                />
+                <TextField
+                  label="VLAN tag"
+                  inputMode="numeric"
+                  hint="Optional, from 1 to 4094"
+                  {...field('vlan')}
+                />
                 <SelectField label="Filtering" options={FILTERING} {...field('filter')} />
-                {form.filter && <TextField label="Guest addresses" placeholder="192.0.2.128/25" hint="The only blocks that guests may use, separated by commas" {...field('guest_addresses')} />}
+                {form.filter && (
+                  <TextField
+                    label="Guest addresses"
+                    placeholder="192.0.2.128/25"
+                    hint="The only blocks that guests may use, separated by commas"
+                    {...field('guest_addresses')}
+                  />
+                )}
               </>
             )}
             <CommandLine text={commandOf(form)} />

@@ -14,18 +14,34 @@ export function EditNetwork({ network, onClose }: { network: Network; onClose: (
   const { meta, spec } = network
   const [subnet, setSubnet] = useState(spec.subnet ?? '')
   const { values: form, set } = useForm(managedForm(spec))
-  const submit = () => patchSpec('network', network, { subnet, ...resetUndefined(managedSpec(form)) })
+  const submit = () =>
+    patchSpec('network', network, { subnet, ...resetUndefined(managedSpec(form)) })
   return (
-    <FormDialog title={`Edit network ${meta.name}`} submit="Save" onSubmit={submit} onClose={onClose} disabled={!subnet}>
+    <FormDialog
+      title={`Edit network ${meta.name}`}
+      submit="Save"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!subnet}
+    >
       {(problem) => (
         <>
           <TextField
-            label="IPv4 subnet" data-autofocus="" value={subnet} hint="It can grow, and keeps its start" error={errorAt(problem, 'spec.subnet')}
+            label="IPv4 subnet"
+            data-autofocus=""
+            value={subnet}
+            hint="It can grow, and keeps its start"
+            error={errorAt(problem, 'spec.subnet')}
             onChange={(event) => setSubnet(event.target.value.trim())}
           />
           <ManagedFields form={form} set={set} problem={problem} />
-          <p className="text-dim">Running guests learn of a new subnet and DNS settings within 30 minutes. They may keep their MTU until they restart.</p>
-          <CommandLine text={`novacron network set ${meta.name}${subnet === spec.subnet ? '' : flags('--subnet', subnet)}${managedFlags(form, managedForm(spec))}`} />
+          <p className="text-dim">
+            Running guests learn of a new subnet and DNS settings within 30 minutes. They may keep
+            their MTU until they restart.
+          </p>
+          <CommandLine
+            text={`novacron network set ${meta.name}${subnet === spec.subnet ? '' : flags('--subnet', subnet)}${managedFlags(form, managedForm(spec))}`}
+          />
         </>
       )}
     </FormDialog>

@@ -20,14 +20,20 @@ import { EditNetwork } from './EditNetwork'
 const DEFAULT_NAME = 'user'
 
 function nicsOn(network: Network, vms: Vm[]): number {
-  return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? DEFAULT_NAME) === network.meta.name).length
+  return vms
+    .flatMap((vm) => vm.spec.nics ?? [])
+    .filter((nic) => (nic.network ?? DEFAULT_NAME) === network.meta.name).length
 }
 
 /** The network's problems, and then its warnings. */
 function findingsOf({ status }: Network): string[] {
   // The server omits an empty list of warnings.
-  const warnings = status.nodes.flatMap((node: Partial<(typeof status.nodes)[number]>) => node.warnings ?? [])
-  const reasons = [status.reason, ...status.nodes.map((node) => node.reason)].flatMap((reason) => reason ?? [])
+  const warnings = status.nodes.flatMap(
+    (node: Partial<(typeof status.nodes)[number]>) => node.warnings ?? [],
+  )
+  const reasons = [status.reason, ...status.nodes.map((node) => node.reason)].flatMap(
+    (reason) => reason ?? [],
+  )
   return [...new Set([...reasons, ...warnings])]
 }
 
@@ -36,7 +42,10 @@ function Findings({ networks }: { networks: Network[] }) {
   const affected = networks.filter((network) => findingsOf(network).length > 0)
   if (affected.length === 0) return null
   return (
-    <ul className="mb-3 max-h-40 shrink-0 overflow-y-auto rounded border border-line px-3 py-2" aria-label="Problems and warnings">
+    <ul
+      className="mb-3 max-h-40 shrink-0 overflow-y-auto rounded border border-line px-3 py-2"
+      aria-label="Problems and warnings"
+    >
       {affected.map((network) => (
         <li key={network.meta.uid}>
           {network.meta.name}: <span className="text-warn">{findingsOf(network)[0]}</span>
@@ -68,22 +77,67 @@ function subnetOrBridge({ spec }: Network): string {
 function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[] {
   return [
     nameColumn(),
-    { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (network) => <StateMark state={network.status.state} title={network.status.reason} /> },
-    { id: 'kind', title: 'Kind', width: '6rem', sort: (network) => network.spec.kind, cell: (network) => network.spec.kind },
-    { id: 'subnet', title: 'Subnet or bridge', width: '10rem', sort: subnetOrBridge, cell: (network) => subnetOrBridge(network) || <Dash /> },
-    { id: 'router', title: 'Router', width: '6rem', sort: (network) => network.spec.router ?? '', cell: (network) => network.spec.router ?? <Dash /> },
-    { id: 'ready', title: 'Nodes ready', width: '8rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
-    { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
+    {
+      id: 'state',
+      title: 'State',
+      width: '7.5rem',
+      narrow: true,
+      cell: (network) => <StateMark state={network.status.state} title={network.status.reason} />,
+    },
+    {
+      id: 'kind',
+      title: 'Kind',
+      width: '6rem',
+      sort: (network) => network.spec.kind,
+      cell: (network) => network.spec.kind,
+    },
+    {
+      id: 'subnet',
+      title: 'Subnet or bridge',
+      width: '10rem',
+      sort: subnetOrBridge,
+      cell: (network) => subnetOrBridge(network) || <Dash />,
+    },
+    {
+      id: 'router',
+      title: 'Router',
+      width: '6rem',
+      sort: (network) => network.spec.router ?? '',
+      cell: (network) => network.spec.router ?? <Dash />,
+    },
+    {
+      id: 'ready',
+      title: 'Nodes ready',
+      width: '8rem',
+      sort: (network) => network.status.state,
+      cell: (network) => <NodesReady network={network} />,
+    },
+    {
+      id: 'nics',
+      title: 'NICs',
+      width: '5rem',
+      right: true,
+      narrow: true,
+      sort: (network) => nicsOn(network, vms),
+      cell: (network) => nicsOn(network, vms),
+    },
     { ...ageColumn<Network>(), choice: 'hidden' },
     {
-      id: 'actions', title: '', width: '7rem', narrow: true, right: true,
-      cell: (network) => network.meta.name !== DEFAULT_NAME && (
-        <span className="flex justify-end">
-          {network.spec.kind === 'managed' && <EditButton name={network.meta.name} onClick={() => edit(network)} />}
-          <RowRename target={refOf('network', network)} />
-          <RowDelete target={refOf('network', network)} />
-        </span>
-      ),
+      id: 'actions',
+      title: '',
+      width: '7rem',
+      narrow: true,
+      right: true,
+      cell: (network) =>
+        network.meta.name !== DEFAULT_NAME && (
+          <span className="flex justify-end">
+            {network.spec.kind === 'managed' && (
+              <EditButton name={network.meta.name} onClick={() => edit(network)} />
+            )}
+            <RowRename target={refOf('network', network)} />
+            <RowDelete target={refOf('network', network)} />
+          </span>
+        ),
     },
   ]
 }
@@ -102,12 +156,24 @@ export function NetworksPage() {
   return (
     <>
       <ListPage
-        title="Networks" id="networks" query={networks} columns={columns(vms, setEditing)} actions={create}
+        title="Networks"
+        id="networks"
+        query={networks}
+        columns={columns(vms, setEditing)}
+        actions={create}
         notice={<Findings networks={networks.data?.items ?? []} />}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />
+        )}
         selectable={(network) => network.meta.name !== DEFAULT_NAME}
         signature={(network) => `${network.status.state} ${network.status.reason ?? ''}`}
-        empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create app --subnet 10.10.0.0/24" />} />}
+        empty={
+          <Empty
+            text="No networks. Every project starts with a network named user."
+            action={create}
+            command={<CommandLine text="novacron network create app --subnet 10.10.0.0/24" />}
+          />
+        }
       />
       {creating && <CreateNetwork project={project} onClose={() => setCreating(false)} />}
       {editing && <EditNetwork network={editing} onClose={() => setEditing(undefined)} />}

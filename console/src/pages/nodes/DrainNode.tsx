@@ -15,10 +15,19 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
   const { name } = node.meta
   const stuck = dryRun.data?.vms.some((item) => !item.node)
   return (
-    <FormDialog title={`Drain ${name}?`} submit="Drain" danger onSubmit={() => drainNode(node, { stop })} onClose={onClose}>
+    <FormDialog
+      title={`Drain ${name}?`}
+      submit="Drain"
+      danger
+      onSubmit={() => drainNode(node, { stop })}
+      onClose={onClose}
+    >
       {() => (
         <>
-          <p>VMs migrate to other nodes, live if they are running. The node accepts no VMs until you end maintenance; then they migrate back.</p>
+          <p>
+            VMs migrate to other nodes, live if they are running. The node accepts no VMs until you
+            end maintenance; then they migrate back.
+          </p>
           <Loaded query={dryRun}>
             {({ summary, vms }) => (
               <div>
@@ -28,7 +37,12 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
             )}
           </Loaded>
           {stuck && (
-            <Checkbox multiline label="Stop VMs that cannot migrate, and restart them after maintenance. Otherwise they keep running and the task waits for them." checked={stop} onChange={setStop} />
+            <Checkbox
+              multiline
+              label="Stop VMs that cannot migrate, and restart them after maintenance. Otherwise they keep running and the task waits for them."
+              checked={stop}
+              onChange={setStop}
+            />
           )}
           <CommandLine text={`novacron node drain ${name}${stop ? ' --stop' : ''}`} stacked />
         </>

@@ -13,7 +13,10 @@ export function Maintenance({ node }: { node: Node }) {
         <p>Maintenance has ended. VMs are migrating back.</p>
       ) : (
         <>
-          <p>In maintenance since {dateTime(maintenance.since)}. VMs migrate away, and no new ones are placed here.</p>
+          <p>
+            In maintenance since {dateTime(maintenance.since)}. VMs migrate away, and no new ones
+            are placed here.
+          </p>
           <Left node={node} />
         </>
       )}

@@ -24,7 +24,12 @@ export function NodeActions({ node }: { node: Node }) {
           <LogIn size={14} aria-hidden="true" /> End maintenance
         </button>
       )}
-      <button type="button" className="btn" disabled={!node.status.report} onClick={() => setOpenDialog('drain')}>
+      <button
+        type="button"
+        className="btn"
+        disabled={!node.status.report}
+        onClick={() => setOpenDialog('drain')}
+      >
         <LogOut size={14} aria-hidden="true" /> Drain …
       </button>
       {holdOf(node) ? (
@@ -32,7 +37,12 @@ export function NodeActions({ node }: { node: Node }) {
           <Play size={14} aria-hidden="true" /> Start all guests
         </button>
       ) : (
-        <button type="button" className="btn" disabled={!node.status.report} onClick={() => setOpenDialog('stop')}>
+        <button
+          type="button"
+          className="btn"
+          disabled={!node.status.report}
+          onClick={() => setOpenDialog('stop')}
+        >
           <Power size={14} aria-hidden="true" /> Stop all guests …
         </button>
       )}
@@ -48,7 +58,8 @@ export function Held({ node }: { node: Node }) {
   if (!hold) return null
   return (
     <p role="status" className="mb-3 rounded-md bg-warn-soft px-3 py-2 text-warn">
-      Guests are held stopped since {dateTime(hold.since)}, until the host reboots or you start them.
+      Guests are held stopped since {dateTime(hold.since)}, until the host reboots or you start
+      them.
     </p>
   )
 }

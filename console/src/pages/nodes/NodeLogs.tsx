@@ -5,5 +5,11 @@ import { LogView } from '../../components/log/LogView'
 
 export function NodeLogs({ node }: { node: Node }) {
   const { name } = node.meta
-  return <LogView object={objectPath('node', '', name)} name={name} command={`novacron node logs ${name} --follow`} />
+  return (
+    <LogView
+      object={objectPath('node', '', name)}
+      name={name}
+      command={`novacron node logs ${name} --follow`}
+    />
+  )
 }

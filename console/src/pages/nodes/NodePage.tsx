@@ -16,11 +16,18 @@ import { NodeCells } from './NodeCells'
 import { NodeLogs } from './NodeLogs'
 import { NodeVms } from './NodeVms'
 
-const NodeFailureImpact = lazy(() => import('./NodeFailureImpact').then((module) => ({ default: module.NodeFailureImpact })))
+const NodeFailureImpact = lazy(() =>
+  import('./NodeFailureImpact').then((module) => ({ default: module.NodeFailureImpact })),
+)
 const NodeSpec = lazy(() => import('./NodeSpec').then((module) => ({ default: module.NodeSpec })))
 
 const TABS: [string, string][] = [
-  ['overview', 'Overview'], ['vms', 'VMs'], ['hardware', 'Hardware'], ['without', 'Failure impact'], ['logs', 'Logs'], ['spec', 'Spec'],
+  ['overview', 'Overview'],
+  ['vms', 'VMs'],
+  ['hardware', 'Hardware'],
+  ['without', 'Failure impact'],
+  ['logs', 'Logs'],
+  ['spec', 'Spec'],
 ]
 /** Tabs that fill the window's height. */
 const FULL_HEIGHT_TABS = ['logs', 'spec']
@@ -30,7 +37,10 @@ export function NodePage() {
   const query = useObject('node', '', name)
   return (
     <Page
-      title={name} ownTabs fill={FULL_HEIGHT_TABS.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
+      title={name}
+      ownTabs
+      fill={FULL_HEIGHT_TABS.includes(tab)}
+      extra={query.data && <StateMark state={query.data.status.state} />}
       actions={query.data && !query.data.status.remote && <NodeActions node={query.data} />}
     >
       <Loaded query={query}>
@@ -38,7 +48,12 @@ export function NodePage() {
           <>
             <Held node={node} />
             <Maintenance node={node} />
-            <Tabs label="Node" base={`/nodes/${name}`} tabs={node.status.remote ? TABS.slice(0, 2) : TABS} current={tab} />
+            <Tabs
+              label="Node"
+              base={`/nodes/${name}`}
+              tabs={node.status.remote ? TABS.slice(0, 2) : TABS}
+              current={tab}
+            />
             <Suspense fallback={<Skeleton />}>
               <Tab tab={tab} node={node} />
             </Suspense>
@@ -70,7 +85,10 @@ function Overview({ node }: { node: Node }) {
   const { allocated, health, report, remote } = node.status
   return (
     <div className="grid gap-4 lg:grid-cols-2">
-      <MetricCharts path={`/v1/nodes/${node.meta.name}`} dashboard={`/p/default/dashboards/node?node=${node.meta.name}`} />
+      <MetricCharts
+        path={`/v1/nodes/${node.meta.name}`}
+        dashboard={`/p/default/dashboards/node?node=${node.meta.name}`}
+      />
       <Panel title="Allocation">
         <div className="space-y-4">
           <AllocationMeters nodes={[node]} />
@@ -83,17 +101,33 @@ function Overview({ node }: { node: Node }) {
       </Panel>
       <Panel title="Details">
         <DetailList
-          details={remote ? [
-            ['Host name', remote.host.name],
-            ['Hypervisor', <Link key="hypervisor" to="/hypervisors/$name" params={{ name: remote.hypervisor }} className="link">{remote.hypervisor}</Link>],
-            ['CPU', remote.host.cpu_model],
-          ] : [
-            ['Host name', report?.hostname ?? '–'],
-            ['Version', report?.version ?? '–'],
-            ['Agent started', report ? dateTime(report.started) : '–'],
-            ...(health ? [[`${words(health.state)} since`, dateTime(health.since)] as [string, string]] : []),
-            ['Created', dateTime(node.meta.created)],
-          ]}
+          details={
+            remote
+              ? [
+                  ['Host name', remote.host.name],
+                  [
+                    'Hypervisor',
+                    <Link
+                      key="hypervisor"
+                      to="/hypervisors/$name"
+                      params={{ name: remote.hypervisor }}
+                      className="link"
+                    >
+                      {remote.hypervisor}
+                    </Link>,
+                  ],
+                  ['CPU', remote.host.cpu_model],
+                ]
+              : [
+                  ['Host name', report?.hostname ?? '–'],
+                  ['Version', report?.version ?? '–'],
+                  ['Agent started', report ? dateTime(report.started) : '–'],
+                  ...(health
+                    ? [[`${words(health.state)} since`, dateTime(health.since)] as [string, string]]
+                    : []),
+                  ['Created', dateTime(node.meta.created)],
+                ]
+          }
         />
       </Panel>
       {report && report.remarks.length > 0 && (
@@ -115,11 +149,35 @@ function Hardware({ node }: { node: Node }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <Panel title="Machine">
-        <DetailList details={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot ID', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
+        <DetailList
+          details={[
+            ['CPU', report.cpu_model],
+            ['Physical CPUs', report.cpus],
+            ['Physical memory', bytes(report.memory)],
+            [
+              'Boot ID',
+              <code key="boot" className="font-mono text-[13px]">
+                {report.boot_id}
+              </code>,
+            ],
+          ]}
+        />
       </Panel>
       {report.hypervisors.map((driver) => (
         <Panel key={driver.driver} title={`${driver.driver} ${driver.version}`}>
-          <DetailList details={[['Accelerator', driver.accelerator], ['Reason', driver.reason], ['Guest CPU', driver.cpu ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ') : 'host'], ['Capabilities', driver.powers.join(', ').replaceAll('_', ' ')]]} />
+          <DetailList
+            details={[
+              ['Accelerator', driver.accelerator],
+              ['Reason', driver.reason],
+              [
+                'Guest CPU',
+                driver.cpu
+                  ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ')
+                  : 'host',
+              ],
+              ['Capabilities', driver.powers.join(', ').replaceAll('_', ' ')],
+            ]}
+          />
         </Panel>
       ))}
       <NodeCells node={node} />

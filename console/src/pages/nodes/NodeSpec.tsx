@@ -4,5 +4,12 @@ import type { Node, NodePatch } from '../../api/types'
 import { SpecTab } from '../../components/spec/SpecTab'
 
 export function NodeSpec({ node }: { node: Node }) {
-  return <SpecTab kind="node" object={node} command={`novacron node edit ${node.meta.name}`} save={(base, patch) => patchObject('node', base, patch as NodePatch)} />
+  return (
+    <SpecTab
+      kind="node"
+      object={node}
+      command={`novacron node edit ${node.meta.name}`}
+      save={(base, patch) => patchObject('node', base, patch as NodePatch)}
+    />
+  )
 }

@@ -12,7 +12,11 @@ export function NodeVms({ node }: { node: Node }) {
     <Loaded query={useAllProjects('vm', project)}>
       {(vms) => {
         const here = vms.filter((vm) => vm.status.placement?.node === name)
-        return here.length > 0 ? <CompactVmList vms={here} beside={project} /> : <p className="text-dim">No VMs on this node.</p>
+        return here.length > 0 ? (
+          <CompactVmList vms={here} beside={project} />
+        ) : (
+          <p className="text-dim">No VMs on this node.</p>
+        )
       }}
     </Loaded>
   )

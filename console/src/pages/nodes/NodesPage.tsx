@@ -18,31 +18,90 @@ import { holdOf } from './hold'
 const HELD = 'guests held stopped'
 
 const COLUMNS: Column<Node>[] = [
-  { id: 'state', title: 'State', width: '7.5rem', narrow: true, sort: (node) => node.status.state, cell: (node) => <StateMark state={node.status.state} /> },
   {
-    id: 'name', title: 'Name', narrow: true, sort: (node) => node.meta.name,
+    id: 'state',
+    title: 'State',
+    width: '7.5rem',
+    narrow: true,
+    sort: (node) => node.status.state,
+    cell: (node) => <StateMark state={node.status.state} />,
+  },
+  {
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: (node) => node.meta.name,
     cell: (node) => (
       <>
-        <Link to="/nodes/$name" params={{ name: node.meta.name }} className="font-medium hover:text-accent">
+        <Link
+          to="/nodes/$name"
+          params={{ name: node.meta.name }}
+          className="font-medium hover:text-accent"
+        >
           {node.meta.name}
         </Link>
         {holdOf(node) && <span className="ml-2 text-warn">{HELD}</span>}
       </>
     ),
   },
-  { id: 'accelerator', title: 'Accelerator', width: '7rem', choice: 'shown', sort: acceleratorOf, cell: (node) => acceleratorOf(node) || <Dash /> },
   {
-    id: 'cpu', title: 'CPUs allocated', width: '9rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.cpu,
+    id: 'accelerator',
+    title: 'Accelerator',
+    width: '7rem',
+    choice: 'shown',
+    sort: acceleratorOf,
+    cell: (node) => acceleratorOf(node) || <Dash />,
+  },
+  {
+    id: 'cpu',
+    title: 'CPUs allocated',
+    width: '9rem',
+    right: true,
+    choice: 'shown',
+    sort: (node) => node.status.allocated.cpu,
     cell: (node) => <AllocationCell node={node} resource="cpu" />,
   },
   {
-    id: 'memory', title: 'Memory allocated', width: '10.5rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.memory,
+    id: 'memory',
+    title: 'Memory allocated',
+    width: '10.5rem',
+    right: true,
+    choice: 'shown',
+    sort: (node) => node.status.allocated.memory,
     cell: (node) => <AllocationCell node={node} resource="memory" />,
   },
-  { id: 'use', title: 'CPU usage', width: '7.5rem', right: true, choice: 'shown', cell: (node) => <NodeCpu name={node.meta.name} /> },
-  { id: 'used', title: 'Memory usage', width: '8rem', right: true, choice: 'shown', cell: (node) => <NodeMemory name={node.meta.name} /> },
-  { id: 'vms', title: 'VMs', width: '4rem', right: true, narrow: true, sort: (node) => node.status.allocated.vms, cell: (node) => node.status.allocated.vms },
-  { id: 'version', title: 'Version', width: '5rem', choice: 'shown', cell: (node) => node.status.report?.version ?? <Dash /> },
+  {
+    id: 'use',
+    title: 'CPU usage',
+    width: '7.5rem',
+    right: true,
+    choice: 'shown',
+    cell: (node) => <NodeCpu name={node.meta.name} />,
+  },
+  {
+    id: 'used',
+    title: 'Memory usage',
+    width: '8rem',
+    right: true,
+    choice: 'shown',
+    cell: (node) => <NodeMemory name={node.meta.name} />,
+  },
+  {
+    id: 'vms',
+    title: 'VMs',
+    width: '4rem',
+    right: true,
+    narrow: true,
+    sort: (node) => node.status.allocated.vms,
+    cell: (node) => node.status.allocated.vms,
+  },
+  {
+    id: 'version',
+    title: 'Version',
+    width: '5rem',
+    choice: 'shown',
+    cell: (node) => node.status.report?.version ?? <Dash />,
+  },
 ]
 
 function useMetricsOf(name: string) {
@@ -56,16 +115,36 @@ function NodeCpu({ name }: { name: string }) {
 function NodeMemory({ name }: { name: string }) {
   const metrics = useMetricsOf(name)
   const used = metrics?.now?.memory
-  return metrics && used !== undefined && used !== null ? usedOf(used, metrics.memory_max) : <Dash />
+  return metrics && used !== undefined && used !== null ? (
+    usedOf(used, metrics.memory_max)
+  ) : (
+    <Dash />
+  )
 }
 
 export function NodesPage() {
   return (
     <ListPage
-      title="Nodes" id="nodes" query={useList('node', '')} columns={COLUMNS} href={(node) => `/nodes/${node.meta.name}`}
-      texts={(node) => [node.status.state, acceleratorOf(node), node.status.report?.hostname ?? '', holdOf(node) ? HELD : '']}
-      signature={(node) => [node.status.state, node.status.allocated.vms, holdOf(node)?.number].join('|')}
-      empty={<Empty text="No node has reported yet. A daemon registers its node when it starts." command={<CommandLine text="novacron doctor" />} />}
+      title="Nodes"
+      id="nodes"
+      query={useList('node', '')}
+      columns={COLUMNS}
+      href={(node) => `/nodes/${node.meta.name}`}
+      texts={(node) => [
+        node.status.state,
+        acceleratorOf(node),
+        node.status.report?.hostname ?? '',
+        holdOf(node) ? HELD : '',
+      ]}
+      signature={(node) =>
+        [node.status.state, node.status.allocated.vms, holdOf(node)?.number].join('|')
+      }
+      empty={
+        <Empty
+          text="No node has reported yet. A daemon registers its node when it starts."
+          command={<CommandLine text="novacron doctor" />}
+        />
+      }
     />
   )
 }

@@ -23,7 +23,11 @@ export function DryRunVms({ vms, label }: { vms: PlacementDryRun['vms']; label: 
     <ul className="mb-4 divide-y divide-line" aria-label={label}>
       {vms.map(({ vm, node: next, reason }) => (
         <li key={vm.uid} className="flex flex-wrap gap-x-4 py-1.5">
-          <Link to="/p/$project/vms/$name" params={{ project: vm.project ?? 'default', name: vm.name }} className="link w-48 truncate">
+          <Link
+            to="/p/$project/vms/$name"
+            params={{ project: vm.project ?? 'default', name: vm.name }}
+            className="link w-48 truncate"
+          >
             {vm.name}
           </Link>
           {next ? <span>moves to {next}</span> : <span className="text-warn">{reason}</span>}

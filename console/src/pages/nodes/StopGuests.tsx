@@ -19,14 +19,30 @@ export function StopGuests({ node, onClose }: { node: Node; onClose: () => void 
     notify({ tone: 'ok', title: `Stopping all guests on ${name}` })
   }
   return (
-    <FormDialog title={`Stop all guests on ${name}?`} submit="Shut down" danger onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Stop all guests on ${name}?`}
+      submit="Shut down"
+      danger
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {() => (
         <>
           <p>
-            This stops the guests of all projects ({count(node.status.allocated.vms, 'VM')} placed here). No guest starts on {name} until the host reboots or you start them. The VMs’ desired state does not change.
+            This stops the guests of all projects ({count(node.status.allocated.vms, 'VM')} placed
+            here). No guest starts on {name} until the host reboots or you start them. The VMs’
+            desired state does not change.
           </p>
-          <Checkbox multiline label={`Force off guests that have not shut down after ${TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.`} checked={force} onChange={setForce} />
-          <CommandLine text={`novacron node stop-guests ${name}${force ? ' --force' : ''}`} stacked />
+          <Checkbox
+            multiline
+            label={`Force off guests that have not shut down after ${TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.`}
+            checked={force}
+            onChange={setForce}
+          />
+          <CommandLine
+            text={`novacron node stop-guests ${name}${force ? ' --force' : ''}`}
+            stacked
+          />
         </>
       )}
     </FormDialog>

@@ -2,7 +2,8 @@ import { expect, test } from 'vitest'
 import type { Node } from '../../api/types'
 import { holdOf } from './hold'
 
-const node = (hold: object | undefined, boot = 'b1') => ({ status: { hold, report: { boot_id: boot } } }) as unknown as Node
+const node = (hold: object | undefined, boot = 'b1') =>
+  ({ status: { hold, report: { boot_id: boot } } }) as unknown as Node
 
 test('a hold ends on reboot or when it is released', () => {
   const hold = { number: 1, boot_id: 'b1', since: '2026-01-01T10:00:00Z' }

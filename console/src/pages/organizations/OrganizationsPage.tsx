@@ -15,13 +15,37 @@ import { CreateOrganization } from './CreateOrganization'
 const isFirst = (organization: Organization) => organization.meta.name === 'default'
 
 function columns(projects: string[]): Column<Organization>[] {
-  const count = ({ meta: { name } }: Organization) => projects.filter((project) => (project.includes(':') ? project.split(':')[0] : 'default') === name).length
+  const count = ({ meta: { name } }: Organization) =>
+    projects.filter(
+      (project) => (project.includes(':') ? project.split(':')[0] : 'default') === name,
+    ).length
   return [
     nameColumn(),
-    { id: 'description', title: 'Description', width: '24rem', choice: 'shown', cell: ({ spec }) => spec.description || <Dash /> },
-    { id: 'projects', title: 'Projects', width: '6rem', right: true, narrow: true, sort: count, cell: count },
+    {
+      id: 'description',
+      title: 'Description',
+      width: '24rem',
+      choice: 'shown',
+      cell: ({ spec }) => spec.description || <Dash />,
+    },
+    {
+      id: 'projects',
+      title: 'Projects',
+      width: '6rem',
+      right: true,
+      narrow: true,
+      sort: count,
+      cell: count,
+    },
     ageColumn(),
-    { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (item) => !isFirst(item) && <RowDelete target={refOf('organization', item)} /> },
+    {
+      id: 'actions',
+      title: '',
+      width: '3.5rem',
+      narrow: true,
+      right: true,
+      cell: (item) => !isFirst(item) && <RowDelete target={refOf('organization', item)} />,
+    },
   ]
 }
 
@@ -37,9 +61,21 @@ export function OrganizationsPage() {
   return (
     <>
       <ListPage
-        title="Organizations" id="organizations" query={useList('organization', '')} columns={columns(projects)} actions={create}
-        selectable={(item) => !isFirst(item)} bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('organization', row))} onDone={clear} />}
-        empty={<Empty text="You have roles in projects only, not in an organization." command={<CommandLine text="novacron organization create acme" />} />}
+        title="Organizations"
+        id="organizations"
+        query={useList('organization', '')}
+        columns={columns(projects)}
+        actions={create}
+        selectable={(item) => !isFirst(item)}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('organization', row))} onDone={clear} />
+        )}
+        empty={
+          <Empty
+            text="You have roles in projects only, not in an organization."
+            command={<CommandLine text="novacron organization create acme" />}
+          />
+        }
       />
       {creating && <CreateOrganization onClose={() => setCreating(false)} />}
     </>

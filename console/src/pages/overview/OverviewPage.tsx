@@ -27,32 +27,63 @@ export function OverviewPage() {
   const system = useSystemRole()
   const alerts = useList('alert', project)
   const items = needsAttention({
-    project, vms: vms.data?.items ?? [], tasks: tasks.data?.items ?? [], pools: pools.data?.items ?? [], nodes: nodes.data?.items ?? [],
-    alerts: alerts.data?.items, now: useNow(),
+    project,
+    vms: vms.data?.items ?? [],
+    tasks: tasks.data?.items ?? [],
+    pools: pools.data?.items ?? [],
+    nodes: nodes.data?.items ?? [],
+    alerts: alerts.data?.items,
+    now: useNow(),
   })
   const known = vms.data && tasks.data && pools.data && nodes.data
   return (
     <Page title="Overview">
       <div className="grid gap-4 lg:grid-cols-2">
         <Panel title="Needs attention" className="lg:col-span-2">
-          <Loaded query={{ data: known && items, error: vms.error ?? tasks.error ?? pools.error ?? nodes.error, refetch: () => vms.refetch() }} rows={2}>
+          <Loaded
+            query={{
+              data: known && items,
+              error: vms.error ?? tasks.error ?? pools.error ?? nodes.error,
+              refetch: () => vms.refetch(),
+            }}
+            rows={2}
+          >
             {(list) => <AttentionList items={list} />}
           </Loaded>
         </Panel>
         {system && (
           <Panel title="Allocation">
             <Loaded query={nodes} rows={3}>
-              {(list) => <Capacity nodes={list.items.filter((node) => !node.status.remote)} pools={pools.data?.items ?? []} />}
+              {(list) => (
+                <Capacity
+                  nodes={list.items.filter((node) => !node.status.remote)}
+                  pools={pools.data?.items ?? []}
+                />
+              )}
             </Loaded>
           </Panel>
         )}
-        <Panel title="VMs" actions={<Link to="/p/$project/vms" params={{ project }} className="link">All VMs</Link>}>
+        <Panel
+          title="VMs"
+          actions={
+            <Link to="/p/$project/vms" params={{ project }} className="link">
+              All VMs
+            </Link>
+          }
+        >
           <Loaded query={vms} rows={3}>
             {(list) => <VmCounts vms={list.items} project={project} />}
           </Loaded>
         </Panel>
         {system && (
-          <Panel title="Nodes" actions={<Link to="/nodes" className="link">All nodes</Link>}>
+          <Panel
+            title="Nodes"
+            actions={
+              <Link to="/nodes" className="link">
+                All nodes
+              </Link>
+            }
+          >
             <Loaded query={nodes} rows={2}>
               {(list) => (
                 <>
@@ -63,11 +94,26 @@ export function OverviewPage() {
             </Loaded>
           </Panel>
         )}
-        <Panel title="Recent tasks" actions={<Link to="/p/$project/tasks" params={{ project }} className="link">All tasks</Link>}>
+        <Panel
+          title="Recent tasks"
+          actions={
+            <Link to="/p/$project/tasks" params={{ project }} className="link">
+              All tasks
+            </Link>
+          }
+        >
           <LastTasks project={project} />
         </Panel>
         {known && <OverviewCharts project={project} system={system} />}
-        <Panel title="Recent events" className="lg:col-span-2" actions={<Link to="/p/$project/events" params={{ project }} className="link">All events</Link>}>
+        <Panel
+          title="Recent events"
+          className="lg:col-span-2"
+          actions={
+            <Link to="/p/$project/events" params={{ project }} className="link">
+              All events
+            </Link>
+          }
+        >
           <LastEvents project={project} />
         </Panel>
       </div>
@@ -97,7 +143,9 @@ function AttentionList({ items }: { items: AttentionItem[] }) {
           <span className="min-w-0 flex-1 basis-60 text-dim">{item.text}</span>
         </li>
       ))}
-      {items.length > MAX_ITEMS && <li className="text-dim">and {items.length - MAX_ITEMS} more</li>}
+      {items.length > MAX_ITEMS && (
+        <li className="text-dim">and {items.length - MAX_ITEMS} more</li>
+      )}
     </ul>
   )
 }
@@ -111,7 +159,15 @@ function Capacity({ nodes, pools }: { nodes: Node[]; pools: Pool[] }) {
         if (!usage) return null
         const provisioned = pool.status.provisioned ?? undefined
         const text = `${provisioned === undefined ? '–' : bytes(provisioned)} provisioned / ${bytes(usage.total)} capacity / ${bytes(usage.total - usage.free)} used`
-        return <Meter key={pool.meta.uid} label={`Pool ${pool.meta.name}`} used={provisioned ?? 0} total={usage.total} text={text} />
+        return (
+          <Meter
+            key={pool.meta.uid}
+            label={`Pool ${pool.meta.name}`}
+            used={provisioned ?? 0}
+            total={usage.total}
+            text={text}
+          />
+        )
       })}
     </div>
   )
@@ -119,18 +175,35 @@ function Capacity({ nodes, pools }: { nodes: Node[]; pools: Pool[] }) {
 
 function VmCounts({ vms, project }: { vms: Vm[]; project: string }) {
   if (vms.length === 0)
-    return <Empty text="No VMs yet." action={<Link to="/p/$project/launch" params={{ project }} className="btn btn-primary">Launch the first one</Link>} command={<CommandLine text="novacron launch micro hello" />} />
+    return (
+      <Empty
+        text="No VMs yet."
+        action={
+          <Link to="/p/$project/launch" params={{ project }} className="btn btn-primary">
+            Launch the first one
+          </Link>
+        }
+        command={<CommandLine text="novacron launch micro hello" />}
+      />
+    )
   const states = Map.groupBy(vms, (vm) => vm.status.state)
   return (
     <ul className="grid grid-cols-2 gap-2">
-      {[...states].sort((a, b) => b[1].length - a[1].length).map(([state, members]) => (
-        <li key={state}>
-          <Link to="/p/$project/vms" params={{ project }} search={{ state }} className="flex items-baseline gap-3 rounded-md p-2 hover:bg-hover">
-            <span className="text-2xl font-semibold">{members.length}</span>
-            <StateMark state={state} />
-          </Link>
-        </li>
-      ))}
+      {[...states]
+        .sort((a, b) => b[1].length - a[1].length)
+        .map(([state, members]) => (
+          <li key={state}>
+            <Link
+              to="/p/$project/vms"
+              params={{ project }}
+              search={{ state }}
+              className="flex items-baseline gap-3 rounded-md p-2 hover:bg-hover"
+            >
+              <span className="text-2xl font-semibold">{members.length}</span>
+              <StateMark state={state} />
+            </Link>
+          </li>
+        ))}
     </ul>
   )
 }
@@ -140,14 +213,30 @@ function InUse() {
   const items = useNodeMetrics().data?.items.filter((item) => item.now) ?? []
   // A node that has just started has no CPU rate yet; do not count it as zero.
   const rated = items.filter((item) => item.now?.cpu != null)
-  const sum = (of: (item: (typeof items)[number]) => number | null | undefined, all = items) => all.reduce((total, item) => total + (of(item) ?? 0), 0)
-  const [cpu, cpuMax] = [sum((item) => item.now?.cpu, rated), sum((item) => item.cpus, rated) * 1000]
+  const sum = (of: (item: (typeof items)[number]) => number | null | undefined, all = items) =>
+    all.reduce((total, item) => total + (of(item) ?? 0), 0)
+  const [cpu, cpuMax] = [
+    sum((item) => item.now?.cpu, rated),
+    sum((item) => item.cpus, rated) * 1000,
+  ]
   const [memory, memoryMax] = [sum((item) => item.now?.memory), sum((item) => item.memory_max)]
   if (items.length === 0) return null
   return (
     <div className="mb-4 space-y-4">
-      {rated.length > 0 && <Meter label="CPU in use" used={cpu} total={cpuMax} text={`${cpus(cpu)} of ${count(cpuMax / 1000, 'CPU')}`} />}
-      <Meter label="Memory in use" used={memory} total={memoryMax} text={`${bytes(memory)} of ${bytes(memoryMax)}`} />
+      {rated.length > 0 && (
+        <Meter
+          label="CPU in use"
+          used={cpu}
+          total={cpuMax}
+          text={`${cpus(cpu)} of ${count(cpuMax / 1000, 'CPU')}`}
+        />
+      )}
+      <Meter
+        label="Memory in use"
+        used={memory}
+        total={memoryMax}
+        text={`${bytes(memory)} of ${bytes(memoryMax)}`}
+      />
     </div>
   )
 }
@@ -160,7 +249,11 @@ function NodeLines({ nodes }: { nodes: Node[] }) {
           <span className="w-20 shrink-0">
             <StateMark state={node.status.state} />
           </span>
-          <Link to="/nodes/$name" params={{ name: node.meta.name }} className="link min-w-0 flex-1 truncate">
+          <Link
+            to="/nodes/$name"
+            params={{ name: node.meta.name }}
+            className="link min-w-0 flex-1 truncate"
+          >
             {node.meta.name}
           </Link>
           <span className="text-dim">{acceleratorOf(node)}</span>
@@ -178,16 +271,18 @@ function LastTasks({ project }: { project: string }) {
     <Loaded query={query} rows={3}>
       {(list) => (
         <ul className="space-y-1.5">
-          {newestFirst(list.items).slice(0, 6).map((task) => (
-            <li key={task.meta.uid} className="flex gap-3">
-              <span className="w-24 shrink-0">{taskMark(task)}</span>
-              <span className="min-w-0 flex-1 truncate">
-                {task.spec.action} <TaskTarget task={task} />
-              </span>
-              <TaskProgress task={task} />
-              <span className="text-dim">{took(task, now)}</span>
-            </li>
-          ))}
+          {newestFirst(list.items)
+            .slice(0, 6)
+            .map((task) => (
+              <li key={task.meta.uid} className="flex gap-3">
+                <span className="w-24 shrink-0">{taskMark(task)}</span>
+                <span className="min-w-0 flex-1 truncate">
+                  {task.spec.action} <TaskTarget task={task} />
+                </span>
+                <TaskProgress task={task} />
+                <span className="text-dim">{took(task, now)}</span>
+              </li>
+            ))}
           {list.items.length === 0 && <li className="text-dim">No tasks yet.</li>}
         </ul>
       )}
@@ -199,7 +294,15 @@ function LastEvents({ project }: { project: string }) {
   const query = useEvents(project)
   return (
     <Loaded query={query} rows={3}>
-      {(events) => (events.length === 0 ? <p className="text-dim">No events yet.</p> : <div className="-mx-3"><EventList events={events.slice(0, 8)} brief /></div>)}
+      {(events) =>
+        events.length === 0 ? (
+          <p className="text-dim">No events yet.</p>
+        ) : (
+          <div className="-mx-3">
+            <EventList events={events.slice(0, 8)} brief />
+          </div>
+        )
+      }
     </Loaded>
   )
 }

@@ -3,11 +3,29 @@ import type { Node, Pool, Task, Vm } from '../../api/types'
 import { needsAttention } from './attention'
 
 const now = Date.parse('2026-01-02T00:00:00Z')
-const meta = (name: string) => ({ name, project: 'default', uid: name, created: '2026-01-01T23:00:00Z' })
-const vm = (name: string, state: string, reason?: string, run = 'running') => ({ meta: meta(name), spec: { run }, status: { state, reason } }) as unknown as Vm
+const meta = (name: string) => ({
+  name,
+  project: 'default',
+  uid: name,
+  created: '2026-01-01T23:00:00Z',
+})
+const vm = (name: string, state: string, reason?: string, run = 'running') =>
+  ({ meta: meta(name), spec: { run }, status: { state, reason } }) as unknown as Vm
 
-function items(parts: { vms?: Vm[]; tasks?: unknown[]; pools?: unknown[]; nodes?: unknown[] }): string[] {
-  const input = { project: 'default', now, vms: parts.vms ?? [], tasks: (parts.tasks ?? []) as Task[], pools: (parts.pools ?? []) as Pool[], nodes: (parts.nodes ?? []) as Node[] }
+function items(parts: {
+  vms?: Vm[]
+  tasks?: unknown[]
+  pools?: unknown[]
+  nodes?: unknown[]
+}): string[] {
+  const input = {
+    project: 'default',
+    now,
+    vms: parts.vms ?? [],
+    tasks: (parts.tasks ?? []) as Task[],
+    pools: (parts.pools ?? []) as Pool[],
+    nodes: (parts.nodes ?? []) as Node[],
+  }
   return needsAttention(input).map((item) => item.what)
 }
 
@@ -16,23 +34,38 @@ test('running and stopped VMs need no attention', () => {
 })
 
 test('failed, pending and involuntarily paused VMs need attention', () => {
-  const vms = [vm('a', 'failed'), vm('b', 'pending', 'no room'), vm('c', 'paused', 'the pool is full'), vm('d', 'paused', undefined, 'paused')]
+  const vms = [
+    vm('a', 'failed'),
+    vm('b', 'pending', 'no room'),
+    vm('c', 'paused', 'the pool is full'),
+    vm('d', 'paused', undefined, 'paused'),
+  ]
   expect(items({ vms })).toEqual(['VM a', 'VM b', 'VM c'])
 })
 
 test('a failed task needs attention for a day', () => {
   const task = (name: string, finished: string) => ({
-    meta: meta(name), spec: { action: 'stop', target: { kind: 'vm', name, uid: name } }, status: { state: 'failed', outcome: { finished } },
+    meta: meta(name),
+    spec: { action: 'stop', target: { kind: 'vm', name, uid: name } },
+    status: { state: 'failed', outcome: { finished } },
   })
-  expect(items({ tasks: [task('new', '2026-01-01T12:00:00Z'), task('old', '2025-12-30T12:00:00Z')] })).toEqual(['stop new'])
+  expect(
+    items({ tasks: [task('new', '2026-01-01T12:00:00Z'), task('old', '2025-12-30T12:00:00Z')] }),
+  ).toEqual(['stop new'])
 })
 
 test('an unresponsive node needs attention', () => {
   const node = (name: string, state: string) => ({ meta: meta(name), status: { state } })
-  expect(items({ nodes: [node('a', 'ready'), node('b', 'suspect'), node('c', 'lost')] })).toEqual(['Node b', 'Node c'])
+  expect(items({ nodes: [node('a', 'ready'), node('b', 'suspect'), node('c', 'lost')] })).toEqual([
+    'Node b',
+    'Node c',
+  ])
 })
 
 test('a nearly full pool needs attention', () => {
-  const pool = (name: string, free: number) => ({ meta: meta(name), status: { state: 'ready', usage: { total: 100, free } } })
+  const pool = (name: string, free: number) => ({
+    meta: meta(name),
+    status: { state: 'ready', usage: { total: 100, free } },
+  })
   expect(items({ pools: [pool('full', 5), pool('fine', 50)] })).toEqual(['Pool full'])
 })

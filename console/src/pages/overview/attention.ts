@@ -27,14 +27,27 @@ const NEARLY_FULL = 0.9
 const PENDING_MS = 10_000
 
 export function needsAttention(input: AttentionInput): AttentionItem[] {
-  return [...alertItems(input), ...vmItems(input), ...nodeItems(input.nodes), ...poolItems(input.pools), ...taskItems(input)]
+  return [
+    ...alertItems(input),
+    ...vmItems(input),
+    ...nodeItems(input.nodes),
+    ...poolItems(input.pools),
+    ...taskItems(input),
+  ]
 }
 
 function alertItems({ alerts = [], project }: AttentionInput): AttentionItem[] {
   // Lost nodes and full pools have items of their own.
-  const firing = withoutCopies(alerts).filter((alert) => alertState(alert) === 'firing' && !['node-down', 'pool-filling'].includes(alert.spec.rule))
+  const firing = withoutCopies(alerts).filter(
+    (alert) =>
+      alertState(alert) === 'firing' && !['node-down', 'pool-filling'].includes(alert.spec.rule),
+  )
   return firing.map((alert) => ({
-    id: alert.meta.uid, state: alert.spec.severity, what: `Alert ${alert.spec.rule}`, text: alert.status.evaluation?.summary ?? '', to: `/p/${project}/alerts`,
+    id: alert.meta.uid,
+    state: alert.spec.severity,
+    what: `Alert ${alert.spec.rule}`,
+    text: alert.status.evaluation?.summary ?? '',
+    to: `/p/${project}/alerts`,
   }))
 }
 
@@ -57,7 +70,9 @@ function vmItems({ vms, project, now }: AttentionInput): AttentionItem[] {
 
 function taskItems({ tasks, project, now }: AttentionInput): AttentionItem[] {
   const failed = tasks.filter(
-    (task) => task.status.state === 'failed' && now - Date.parse(task.status.outcome?.finished ?? task.meta.created) < DAY_MS,
+    (task) =>
+      task.status.state === 'failed' &&
+      now - Date.parse(task.status.outcome?.finished ?? task.meta.created) < DAY_MS,
   )
   return failed.map((task) => ({
     id: task.meta.uid,
@@ -71,11 +86,14 @@ function taskItems({ tasks, project, now }: AttentionInput): AttentionItem[] {
 function poolItems(pools: Pool[]): AttentionItem[] {
   return pools.flatMap((pool) => {
     const base = { id: pool.meta.uid, what: `Pool ${pool.meta.name}`, to: '/pools' }
-    if (pool.status.state === 'failed') return [{ ...base, state: 'failed', text: pool.status.reason ?? 'cannot be used' }]
+    if (pool.status.state === 'failed')
+      return [{ ...base, state: 'failed', text: pool.status.reason ?? 'cannot be used' }]
     const usage = pool.status.usage
     if (!usage || usage.total === 0) return []
     const share = 1 - usage.free / usage.total
-    return share < NEARLY_FULL ? [] : [{ ...base, state: 'warning', text: `${Math.round(share * 100)} % full` }]
+    return share < NEARLY_FULL
+      ? []
+      : [{ ...base, state: 'warning', text: `${Math.round(share * 100)} % full` }]
   })
 }
 
@@ -92,5 +110,11 @@ const NODE_PROBLEMS = {
 function nodeItems(nodes: Node[]): AttentionItem[] {
   return nodes
     .filter((node) => NODE_PROBLEMS[node.status.state] !== '')
-    .map((node) => ({ id: node.meta.uid, state: node.status.state, what: `Node ${node.meta.name}`, text: NODE_PROBLEMS[node.status.state], to: `/nodes/${node.meta.name}` }))
+    .map((node) => ({
+      id: node.meta.uid,
+      state: node.status.state,
+      what: `Node ${node.meta.name}`,
+      text: NODE_PROBLEMS[node.status.state],
+      to: `/nodes/${node.meta.name}`,
+    }))
 }

@@ -23,13 +23,19 @@ export function PlacementPage() {
   const load = LOADS.find(({ value }) => value === search.load)?.value ?? 'allocated'
   const query = useQuery({
     queryKey: ['balance', load],
-    queryFn: ({ signal }) => request<Balance>('GET', `/v1/cluster/balance?load=${load}`, { signal }),
+    queryFn: ({ signal }) =>
+      request<Balance>('GET', `/v1/cluster/balance?load=${load}`, { signal }),
     refetchInterval: load !== 'forecast' && POLL_MS,
   })
   return (
     <Page title="Scheduler">
       <div className="mb-4 w-64">
-        <SelectField label="Load" value={load} options={LOADS} onChange={(event) => set({ load: event.target.value })} />
+        <SelectField
+          label="Load"
+          value={load}
+          options={LOADS}
+          onChange={(event) => set({ load: event.target.value })}
+        />
       </div>
       <Loaded query={query}>{(balance) => <Proposal balance={balance} load={load} />}</Loaded>
       <Rebalancer />
@@ -47,7 +53,10 @@ function Proposal({ balance, load }: { balance: Balance; load: string }) {
   }
   return (
     <Panel title={sentence(balance.summary)}>
-      <p className="mb-3 text-dim">Imbalance is the average difference between nodes in the share of CPUs or memory that is {load === 'allocated' ? 'allocated' : 'used'}.</p>
+      <p className="mb-3 text-dim">
+        Imbalance is the average difference between nodes in the share of CPUs or memory that is{' '}
+        {load === 'allocated' ? 'allocated' : 'used'}.
+      </p>
       {balance.moves.length > 0 && (
         <>
           <Moves moves={balance.moves} label="Proposed migrations" />
@@ -56,7 +65,9 @@ function Proposal({ balance, load }: { balance: Balance; load: string }) {
           </button>
         </>
       )}
-      <CommandLine text={`novacron cluster balance${load === 'allocated' ? '' : ` --load ${load}`}${balance.moves.length > 0 ? ' --apply' : ''}`} />
+      <CommandLine
+        text={`novacron cluster balance${load === 'allocated' ? '' : ` --load ${load}`}${balance.moves.length > 0 ? ' --apply' : ''}`}
+      />
     </Panel>
   )
 }

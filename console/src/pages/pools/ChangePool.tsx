@@ -11,7 +11,13 @@ export function ChangePoolButton({ pool }: { pool: Pool }) {
   const [open, setOpen] = useState(false)
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${pool.meta.name}`} title="Change" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Change ${pool.meta.name}`}
+        title="Change"
+        onClick={() => setOpen(true)}
+      >
         <SlidersHorizontal size={14} aria-hidden="true" />
       </button>
       {open && <ChangePool pool={pool} onClose={() => setOpen(false)} />}
@@ -22,17 +28,40 @@ export function ChangePoolButton({ pool }: { pool: Pool }) {
 function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { tier, cost, rbd } = pool.spec
   const monitors = rbd?.monitors ?? []
-  const { values, set } = useForm<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
+  const { values, set } = useForm<PoolSettings>({
+    tier: tier ?? '',
+    cost: String(cost ?? ''),
+    monitors: monitors.join(', '),
+    user: rbd?.user ?? '',
+    key: '',
+  })
   const submit = async (): Promise<void> => {
-    const access = rbd ? { monitors: monitorsOf(values), user: values.user || null, key: values.key.trim() || undefined } : undefined
-    await patchLatestSpec('pool', '', pool.meta.name, { tier: values.tier || null, cost: costOf(values) ?? null, rbd: access })
+    const access = rbd
+      ? {
+          monitors: monitorsOf(values),
+          user: values.user || null,
+          key: values.key.trim() || undefined,
+        }
+      : undefined
+    await patchLatestSpec('pool', '', pool.meta.name, {
+      tier: values.tier || null,
+      cost: costOf(values) ?? null,
+      rbd: access,
+    })
   }
   return (
-    <FormDialog title={`Change pool ${pool.meta.name}`} submit="Save" onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Change pool ${pool.meta.name}`}
+      submit="Save"
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <TierFields values={values} set={set} problem={problem} />
-          {rbd && <CephFields values={values} set={set} problem={problem} hasKey={Boolean(rbd.key)} />}
+          {rbd && (
+            <CephFields values={values} set={set} problem={problem} hasKey={Boolean(rbd.key)} />
+          )}
         </>
       )}
     </FormDialog>

@@ -9,7 +9,11 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
-const KINDS: Choice<Schemas['PoolKind']>[] = [{ value: 'dir', label: 'Directory' }, { value: 'lvm', label: 'LVM thin pool' }, { value: 'rbd', label: 'Ceph RBD' }]
+const KINDS: Choice<Schemas['PoolKind']>[] = [
+  { value: 'dir', label: 'Directory' },
+  { value: 'lvm', label: 'LVM thin pool' },
+  { value: 'rbd', label: 'Ceph RBD' },
+]
 
 interface Form extends PoolSettings {
   name: string
@@ -22,44 +26,109 @@ interface Form extends PoolSettings {
 function specOf(form: Form): Spec<'pool'> {
   const location = form.location.trim()
   const common = { kind: form.kind, tier: form.tier || undefined, cost: costOf(form) }
-  if (form.kind === 'dir') return { ...common, path: location || undefined, shared: form.shared || undefined }
+  if (form.kind === 'dir')
+    return { ...common, path: location || undefined, shared: form.shared || undefined }
   const [group = '', ...thin] = location.split('/')
-  if (form.kind === 'lvm') return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
-  return { ...common, rbd: { pool: location, monitors: monitorsOf(form), user: form.user || undefined, key: form.key.trim() || undefined } }
+  if (form.kind === 'lvm')
+    return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
+  return {
+    ...common,
+    rbd: {
+      pool: location,
+      monitors: monitorsOf(form),
+      user: form.user || undefined,
+      key: form.key.trim() || undefined,
+    },
+  }
 }
 
 function commandOf(form: Form): string {
-  const flag = (name: string, value: string): string => (value.trim() ? ` --${name} ${value.trim()}` : '')
-  const ceph = flag('monitor', monitorsOf(form).join(',')) + flag('ceph-user', form.user) + flag('key-file', form.key && '-')
-  const place = form.kind === 'dir' ? flag('path', form.location) + (form.shared ? ' --shared' : '') : flag(form.kind, form.location)
+  const flag = (name: string, value: string): string =>
+    value.trim() ? ` --${name} ${value.trim()}` : ''
+  const ceph =
+    flag('monitor', monitorsOf(form).join(',')) +
+    flag('ceph-user', form.user) +
+    flag('key-file', form.key && '-')
+  const place =
+    form.kind === 'dir'
+      ? flag('path', form.location) + (form.shared ? ' --shared' : '')
+      : flag(form.kind, form.location)
   return `novacron pool create ${form.name || 'NAME'}${place}${form.kind === 'rbd' ? ceph : ''}${flag('tier', form.tier)}${flag('cost', form.cost)}`
 }
 
 export function CreatePool({ onClose }: { onClose: () => void }) {
-  const { values: form, set, bind } = useForm<Form>({ name: '', kind: 'dir', location: '', shared: false, tier: '', cost: '', monitors: '', user: '', key: '' })
+  const {
+    values: form,
+    set,
+    bind,
+  } = useForm<Form>({
+    name: '',
+    kind: 'dir',
+    location: '',
+    shared: false,
+    tier: '',
+    cost: '',
+    monitors: '',
+    user: '',
+    key: '',
+  })
   const { name, kind, location, shared } = form
   const incomplete = !name || ((shared || kind !== 'dir') && !location.trim())
   return (
-    <FormDialog title="Create a pool" submit="Create" onSubmit={async () => createObject('pool', '', name, specOf(form))} onClose={onClose} disabled={incomplete}>
+    <FormDialog
+      title="Create a pool"
+      submit="Create"
+      onSubmit={async () => createObject('pool', '', name, specOf(form))}
+      onClose={onClose}
+      disabled={incomplete}
+    >
       {(problem) => (
         <>
           <div className="grid grid-cols-2 gap-3">
             <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
-            <SelectField label="Kind" value={kind} options={KINDS} onChange={(event) => set({ kind: event.target.value as Form['kind'], location: '', shared: false })} />
+            <SelectField
+              label="Kind"
+              value={kind}
+              options={KINDS}
+              onChange={(event) =>
+                set({ kind: event.target.value as Form['kind'], location: '', shared: false })
+              }
+            />
           </div>
           {kind === 'dir' && (
             <>
               <TextField
-                label={shared ? 'Directory' : 'Directory (optional)'} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} {...bind('location', problem, 'spec.path')}
-                hint={shared ? 'An absolute path that is mounted on every node' : 'An absolute path on each node. The default is in the node’s data directory'}
+                label={shared ? 'Directory' : 'Directory (optional)'}
+                placeholder={shared ? '/srv/nfs' : '/srv/novacron'}
+                {...bind('location', problem, 'spec.path')}
+                hint={
+                  shared
+                    ? 'An absolute path that is mounted on every node'
+                    : 'An absolute path on each node. The default is in the node’s data directory'
+                }
               />
-              <Checkbox label="The same directory on all nodes, such as a mounted NFS export" checked={shared} onChange={(checked) => set({ shared: checked })} />
+              <Checkbox
+                label="The same directory on all nodes, such as a mounted NFS export"
+                checked={shared}
+                onChange={(checked) => set({ shared: checked })}
+              />
             </>
           )}
-          {kind === 'lvm' && <TextField label="Thin pool" placeholder="vg0/thin" hint="An existing thin pool, local to each node that has it" {...bind('location', problem, 'spec.lvm')} />}
+          {kind === 'lvm' && (
+            <TextField
+              label="Thin pool"
+              placeholder="vg0/thin"
+              hint="An existing thin pool, local to each node that has it"
+              {...bind('location', problem, 'spec.lvm')}
+            />
+          )}
           {kind === 'rbd' && (
             <>
-              <TextField label="Ceph pool" placeholder="vms" {...bind('location', problem, 'spec.rbd.pool')} />
+              <TextField
+                label="Ceph pool"
+                placeholder="vms"
+                {...bind('location', problem, 'spec.rbd.pool')}
+              />
               <CephFields values={form} set={set} problem={problem} />
             </>
           )}

@@ -49,24 +49,87 @@ function Reachability({ pool }: { pool: Pool }) {
 
 /** `volumes` of all projects; absent while they are being read. */
 function columns(volumes: Volume[] | undefined): Column<Pool>[] {
-  const count = (pool: Pool) => volumes?.filter((volume) => volume.spec.pool === pool.meta.name).length ?? 0
+  const count = (pool: Pool) =>
+    volumes?.filter((volume) => volume.spec.pool === pool.meta.name).length ?? 0
   return [
-    { id: 'state', title: 'State', width: '6rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
+    {
+      id: 'state',
+      title: 'State',
+      width: '6rem',
+      narrow: true,
+      cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} />,
+    },
     nameColumn(),
     { id: 'kind', title: 'Kind', width: '3.5rem', choice: 'shown', cell: (pool) => pool.spec.kind },
-    { id: 'tier', title: 'Tier', width: '4rem', choice: 'shown', sort: (pool) => pool.spec.tier ?? '', cell: (pool) => pool.spec.tier ?? <Dash /> },
-    { id: 'cost', title: 'Cost', width: '5rem', right: true, choice: 'hidden', sort: (pool) => pool.spec.cost ?? 0, cell: (pool) => pool.spec.cost ?? <Dash /> },
     {
-      id: 'path', title: 'Location', width: '7rem', choice: 'shown',
-      cell: (pool) => (pool.status.usage ? <CopyText text={pool.status.usage.path} /> : (pool.spec.path ?? <Dash />)),
+      id: 'tier',
+      title: 'Tier',
+      width: '4rem',
+      choice: 'shown',
+      sort: (pool) => pool.spec.tier ?? '',
+      cell: (pool) => pool.spec.tier ?? <Dash />,
     },
-    { id: 'usage', title: 'Used', width: '11.75rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
-    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, choice: 'shown', sort: (pool) => pool.status.provisioned ?? 0, cell: (pool) => (pool.status.provisioned == null ? <Dash /> : bytes(pool.status.provisioned)) },
-    { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reachability pool={pool} /> },
-    { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
+    {
+      id: 'cost',
+      title: 'Cost',
+      width: '5rem',
+      right: true,
+      choice: 'hidden',
+      sort: (pool) => pool.spec.cost ?? 0,
+      cell: (pool) => pool.spec.cost ?? <Dash />,
+    },
+    {
+      id: 'path',
+      title: 'Location',
+      width: '7rem',
+      choice: 'shown',
+      cell: (pool) =>
+        pool.status.usage ? (
+          <CopyText text={pool.status.usage.path} />
+        ) : (
+          (pool.spec.path ?? <Dash />)
+        ),
+    },
+    {
+      id: 'usage',
+      title: 'Used',
+      width: '11.75rem',
+      sort: (pool) =>
+        pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0,
+      cell: (pool) => <Usage pool={pool} />,
+    },
+    {
+      id: 'provisioned',
+      title: 'Provisioned',
+      width: '7rem',
+      right: true,
+      choice: 'shown',
+      sort: (pool) => pool.status.provisioned ?? 0,
+      cell: (pool) => (pool.status.provisioned == null ? <Dash /> : bytes(pool.status.provisioned)),
+    },
+    {
+      id: 'nodes',
+      title: 'Nodes',
+      width: '7.5rem',
+      choice: 'shown',
+      cell: (pool) => <Reachability pool={pool} />,
+    },
+    {
+      id: 'volumes',
+      title: 'Volumes',
+      width: '5rem',
+      right: true,
+      narrow: true,
+      sort: count,
+      cell: (pool) => (volumes ? count(pool) : <Dash />),
+    },
     { ...ageColumn<Pool>(), choice: 'hidden' },
     {
-      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      id: 'actions',
+      title: '',
+      width: '5rem',
+      narrow: true,
+      right: true,
       cell: (pool) => (
         <span className="flex justify-end">
           <ChangePoolButton pool={pool} />
@@ -88,11 +151,23 @@ export function PoolsPage() {
   return (
     <>
       <ListPage
-        title="Pools" id="pools" query={useList('pool', '')} columns={columns(volumes)} actions={create}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('pool', row))} onDone={clear} />}
+        title="Pools"
+        id="pools"
+        query={useList('pool', '')}
+        columns={columns(volumes)}
+        actions={create}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('pool', row))} onDone={clear} />
+        )}
         selectable={(pool) => pool.meta.name !== DEFAULT_NAME}
         signature={(pool) => `${pool.status.state} ${pool.status.reason ?? ''}`}
-        empty={<Empty text="No pools. Every cluster starts with a pool named default." action={create} command={<CommandLine text="novacron pool create fast --path /srv/novacron" />} />}
+        empty={
+          <Empty
+            text="No pools. Every cluster starts with a pool named default."
+            action={create}
+            command={<CommandLine text="novacron pool create fast --path /srv/novacron" />}
+          />
+        }
       />
       {creating && <CreatePool onClose={() => setCreating(false)} />}
     </>

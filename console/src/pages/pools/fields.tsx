@@ -20,7 +20,12 @@ interface Props {
   problem: Problem | undefined
 }
 
-const TIERS: Choice<PoolSettings['tier']>[] = [{ value: '', label: 'None' }, { value: 'hot', label: 'Hot' }, { value: 'warm', label: 'Warm' }, { value: 'cold', label: 'Cold' }]
+const TIERS: Choice<PoolSettings['tier']>[] = [
+  { value: '', label: 'None' },
+  { value: 'hot', label: 'Hot' },
+  { value: 'warm', label: 'Warm' },
+  { value: 'cold', label: 'Cold' },
+]
 
 export const monitorsOf = (values: PoolSettings): string[] => splitList(values.monitors)
 
@@ -33,8 +38,21 @@ export function costOf({ cost }: PoolSettings): number | undefined {
 export function TierFields({ values, set, problem }: Props) {
   return (
     <div className="grid grid-cols-2 gap-3">
-      <SelectField label="Tier" value={values.tier} options={TIERS} error={errorAt(problem, 'spec.tier')} onChange={(event) => set({ tier: event.target.value as PoolSettings['tier'] })} />
-      <TextField label="Cost (optional)" hint="Per GiB and month" inputMode="decimal" value={values.cost} error={errorAt(problem, 'spec.cost')} onChange={(event) => set({ cost: event.target.value })} />
+      <SelectField
+        label="Tier"
+        value={values.tier}
+        options={TIERS}
+        error={errorAt(problem, 'spec.tier')}
+        onChange={(event) => set({ tier: event.target.value as PoolSettings['tier'] })}
+      />
+      <TextField
+        label="Cost (optional)"
+        hint="Per GiB and month"
+        inputMode="decimal"
+        value={values.cost}
+        error={errorAt(problem, 'spec.cost')}
+        onChange={(event) => set({ cost: event.target.value })}
+      />
     </div>
   )
 }
@@ -43,14 +61,29 @@ export function CephFields({ values, set, problem, hasKey }: Props & { hasKey?: 
   return (
     <>
       <TextField
-        label="Monitors" value={values.monitors} placeholder="10.0.0.1, 10.0.0.2:3300" error={errorAt(problem, 'spec.rbd.monitors')}
-        hint="Empty: the monitors and the keyring in each node’s ceph.conf" onChange={(event) => set({ monitors: event.target.value })}
+        label="Monitors"
+        value={values.monitors}
+        placeholder="10.0.0.1, 10.0.0.2:3300"
+        error={errorAt(problem, 'spec.rbd.monitors')}
+        hint="Empty: the monitors and the keyring in each node’s ceph.conf"
+        onChange={(event) => set({ monitors: event.target.value })}
       />
       <div className="grid grid-cols-2 gap-3">
-        <TextField label="Ceph user" value={values.user} placeholder="admin" error={errorAt(problem, 'spec.rbd.user')} onChange={(event) => set({ user: event.target.value })} />
         <TextField
-          label="Cephx key" type="password" autoComplete="off" value={values.key} hint={hasKey ? 'Empty: keep the stored key' : undefined}
-          error={errorAt(problem, 'spec.rbd.key')} onChange={(event) => set({ key: event.target.value })}
+          label="Ceph user"
+          value={values.user}
+          placeholder="admin"
+          error={errorAt(problem, 'spec.rbd.user')}
+          onChange={(event) => set({ user: event.target.value })}
+        />
+        <TextField
+          label="Cephx key"
+          type="password"
+          autoComplete="off"
+          value={values.key}
+          hint={hasKey ? 'Empty: keep the stored key' : undefined}
+          error={errorAt(problem, 'spec.rbd.key')}
+          onChange={(event) => set({ key: event.target.value })}
         />
       </div>
     </>

@@ -33,25 +33,56 @@ export function ProfileDialog({ profile, onClose }: { profile: Profile; onClose:
   }
   return (
     <FormDialog
-      title={creating ? 'Create a performance profile' : `Edit profile ${profile.meta.name}`} submit={creating ? 'Create' : 'Save'}
-      onSubmit={submit} onClose={onClose} disabled={creating && !name}
+      title={creating ? 'Create a performance profile' : `Edit profile ${profile.meta.name}`}
+      submit={creating ? 'Create' : 'Save'}
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={creating && !name}
     >
       {(problem) => (
         <>
-          {creating && <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />}
+          {creating && (
+            <TextField
+              label="Name"
+              data-autofocus=""
+              value={name}
+              error={errorAt(problem, 'meta.name')}
+              onChange={(event) => setName(event.target.value)}
+            />
+          )}
           <div className="grid gap-3 sm:grid-cols-2">
             {NUMBERS.map(({ field, label, hint }) => (
               <TextField
-                key={field} label={label} hint={hint} type="number" min={0} defaultValue={spec[field]} error={errorAt(problem, `spec.${field}`)}
+                key={field}
+                label={label}
+                hint={hint}
+                type="number"
+                min={0}
+                defaultValue={spec[field]}
+                error={errorAt(problem, `spec.${field}`)}
                 onChange={(event) => setSpec({ ...spec, [field]: Number(event.target.value) })}
               />
             ))}
             {SWITCHES.map(({ field, label }) => (
-              <Checkbox key={field} label={label} checked={spec[field]} onChange={(checked) => setSpec({ ...spec, [field]: checked })} />
+              <Checkbox
+                key={field}
+                label={label}
+                checked={spec[field]}
+                onChange={(checked) => setSpec({ ...spec, [field]: checked })}
+              />
             ))}
           </div>
-          <SelectField label="NUMA policy" value={spec.numa} options={NUMA_POLICIES} onChange={(event) => setSpec({ ...spec, numa: event.target.value as NumaPolicy })} />
-          {!creating && <p className="text-dim">A VM keeps its options until the profile is saved on its Hardware tab again.</p>}
+          <SelectField
+            label="NUMA policy"
+            value={spec.numa}
+            options={NUMA_POLICIES}
+            onChange={(event) => setSpec({ ...spec, numa: event.target.value as NumaPolicy })}
+          />
+          {!creating && (
+            <p className="text-dim">
+              A VM keeps its options until the profile is saved on its Hardware tab again.
+            </p>
+          )}
         </>
       )}
     </FormDialog>

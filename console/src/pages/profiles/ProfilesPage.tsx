@@ -14,11 +14,23 @@ import { ProfileDialog, SWITCHES } from './ProfileDialog'
 function optionsOf({ spec }: Profile): string {
   const switches = SWITCHES.filter(({ field }) => spec[field]).map(({ label }) => label)
   const numa = spec.numa === 'preferred' ? [] : [`NUMA ${spec.numa}`]
-  return [...switches, ...numa, ...(spec.cpu_limit ? [`CPU limit ${spec.cpu_limit} %`] : [])].join(', ')
+  return [...switches, ...numa, ...(spec.cpu_limit ? [`CPU limit ${spec.cpu_limit} %`] : [])].join(
+    ', ',
+  )
 }
 
-function numberColumn(id: 'io_threads' | 'net_queues' | 'cpu_weight', title: string): Column<Profile> {
-  return { id, title, width: '7rem', right: true, sort: (profile) => profile.spec[id], cell: (profile) => profile.spec[id] }
+function numberColumn(
+  id: 'io_threads' | 'net_queues' | 'cpu_weight',
+  title: string,
+): Column<Profile> {
+  return {
+    id,
+    title,
+    width: '7rem',
+    right: true,
+    sort: (profile) => profile.spec[id],
+    cell: (profile) => profile.spec[id],
+  }
 }
 
 function Actions({ profile }: { profile: Profile }) {
@@ -26,7 +38,12 @@ function Actions({ profile }: { profile: Profile }) {
   const verb = profile.status.built_in ? 'Copy' : 'Edit'
   return (
     <span className="inline-flex items-center gap-1">
-      <button type="button" className="btn btn-quiet h-7 px-2" aria-label={`${verb} ${profile.meta.name}`} onClick={() => setEditing(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet h-7 px-2"
+        aria-label={`${verb} ${profile.meta.name}`}
+        onClick={() => setEditing(true)}
+      >
         {verb}
       </button>
       {!profile.status.built_in && <RowDelete target={refOf('profile', profile)} />}
@@ -41,7 +58,14 @@ const COLUMNS: Column<Profile>[] = [
   numberColumn('net_queues', 'NIC queues'),
   numberColumn('cpu_weight', 'CPU weight'),
   { id: 'options', title: 'Options', width: '28rem', sort: optionsOf, cell: optionsOf },
-  { id: 'actions', title: '', width: '7rem', narrow: true, right: true, cell: (profile) => <Actions profile={profile} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '7rem',
+    narrow: true,
+    right: true,
+    cell: (profile) => <Actions profile={profile} />,
+  },
 ]
 
 export function ProfilesPage() {
@@ -49,18 +73,34 @@ export function ProfilesPage() {
   const [creating, setCreating] = useState(false)
   const balanced = query.data?.items.find((profile) => profile.meta.name === 'balanced')
   const create = (
-    <button type="button" className="btn btn-primary" disabled={!balanced} onClick={() => setCreating(true)}>
+    <button
+      type="button"
+      className="btn btn-primary"
+      disabled={!balanced}
+      onClick={() => setCreating(true)}
+    >
       Create a profile
     </button>
   )
   return (
     <>
       <ListPage
-        title="Performance profiles" id="profiles" query={query} columns={COLUMNS} actions={create}
+        title="Performance profiles"
+        id="profiles"
+        query={query}
+        columns={COLUMNS}
+        actions={create}
         signature={(profile) => String(profile.meta.generation)}
-        empty={<Empty text="Profiles become available when the cluster’s upgrade is activated." command={<CommandLine text="novacron cluster activate" />} />}
+        empty={
+          <Empty
+            text="Profiles become available when the cluster’s upgrade is activated."
+            command={<CommandLine text="novacron cluster activate" />}
+          />
+        }
       />
-      {creating && balanced && <ProfileDialog profile={balanced} onClose={() => setCreating(false)} />}
+      {creating && balanced && (
+        <ProfileDialog profile={balanced} onClose={() => setCreating(false)} />
+      )}
     </>
   )
 }

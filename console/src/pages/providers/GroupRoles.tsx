@@ -16,21 +16,35 @@ interface Props {
 /** `ops: admin in project team` */
 export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} in ${scopeLabel({ spec })}`
 
-const without = ({ spec }: Provider, given: GroupRole) => spec.roles.filter((other) => called(other) !== called(given))
+const without = ({ spec }: Provider, given: GroupRole) =>
+  spec.roles.filter((other) => called(other) !== called(given))
 
 export function GrantGroupRole({ provider, onClose }: Props) {
   const project = useProject()
   const { organization } = provider.spec
   const [group, setGroup] = useState('')
-  const [choice, setChoice] = useState({ role: 'member', place: organization ? `organization ${organization}` : `project ${project}` })
+  const [choice, setChoice] = useState({
+    role: 'member',
+    place: organization ? `organization ${organization}` : `project ${project}`,
+  })
   const given = { group, role: choice.role, ...parseScope(choice.place) }
-  const submit = () => patchSpec('provider', provider, { roles: [...without(provider, given), given] })
+  const submit = () =>
+    patchSpec('provider', provider, { roles: [...without(provider, given), given] })
   return (
-    <FormDialog title="Grant a role to a group" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!group}>
+    <FormDialog
+      title="Grant a role to a group"
+      submit="Grant"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!group}
+    >
       {() => (
         <>
           <TextField
-            label="Group" data-autofocus="" value={group} hint="The provider’s group name, or * for all its users. Applies from their next sign-in"
+            label="Group"
+            data-autofocus=""
+            value={group}
+            hint="The provider’s group name, or * for all its users. Applies from their next sign-in"
             onChange={(event) => setGroup(event.target.value)}
           />
           <RoleFields value={choice} onChange={setChoice} />
@@ -42,8 +56,19 @@ export function GrantGroupRole({ provider, onClose }: Props) {
 
 export function RevokeGroupRole({ provider, given, onClose }: Props & { given: GroupRole }) {
   return (
-    <FormDialog title={`Revoke ${called(given)}?`} submit="Revoke" danger onSubmit={() => patchSpec('provider', provider, { roles: without(provider, given) })} onClose={onClose}>
-      {() => <p>The group’s users lose this role immediately. Users left without a role also lose their sessions and tokens.</p>}
+    <FormDialog
+      title={`Revoke ${called(given)}?`}
+      submit="Revoke"
+      danger
+      onSubmit={() => patchSpec('provider', provider, { roles: without(provider, given) })}
+      onClose={onClose}
+    >
+      {() => (
+        <p>
+          The group’s users lose this role immediately. Users left without a role also lose their
+          sessions and tokens.
+        </p>
+      )}
     </FormDialog>
   )
 }

@@ -17,13 +17,19 @@ export function ProvidersPage() {
       Create an identity provider
     </button>
   )
-  const command = <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
+  const command = (
+    <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
+  )
   return (
     <Page title="Identity providers" actions={create}>
       <Loaded query={useList('provider', '')}>
         {({ items }) =>
           items.length === 0 ? (
-            <Empty text="No identity providers. Add one to enable single sign-on (SSO)." action={create} command={command} />
+            <Empty
+              text="No identity providers. Add one to enable single sign-on (SSO)."
+              action={create}
+              command={command}
+            />
           ) : (
             <div className="grid gap-4 lg:grid-cols-2">
               {items.map((provider) => (
@@ -43,25 +49,42 @@ function ProviderPanel({ provider }: { provider: Provider }) {
   const [open, setOpen] = useState<'change' | 'give' | GroupRole>()
   const close = () => setOpen(undefined)
   // A new user does not change the provider, so its own count would not be live.
-  const users = useList('user', '').data?.items.filter((user) => user.status.identity?.provider === meta.name).length
+  const users = useList('user', '').data?.items.filter(
+    (user) => user.status.identity?.provider === meta.name,
+  ).length
   return (
     <Panel title={meta.name} actions={<RowDelete target={refOf('provider', provider)} />}>
       <DetailList
         details={[
           ['Issuer', spec.issuer],
           ['Client ID', spec.client.id],
-          ['Redirect URI', <CopyText key="uri" text={status.redirect_uri}><span className="link">{status.redirect_uri}</span></CopyText>],
+          [
+            'Redirect URI',
+            <CopyText key="uri" text={status.redirect_uri}>
+              <span className="link">{status.redirect_uri}</span>
+            </CopyText>,
+          ],
           ['Organization', spec.organization ?? <Dash />],
           ['Users', users ?? status.users],
         ]}
       />
       <h3 className="mt-4 font-medium">Group role mappings</h3>
-      {spec.roles.length === 0 && <p className="text-warn">No mappings: no user can sign in yet.</p>}
+      {spec.roles.length === 0 && (
+        <p className="text-warn">No mappings: no user can sign in yet.</p>
+      )}
       <ul className="divide-y divide-line">
         {spec.roles.map((given) => (
-          <li key={called(given)} className="flex min-h-9 items-center justify-between gap-2 wrap-anywhere">
+          <li
+            key={called(given)}
+            className="flex min-h-9 items-center justify-between gap-2 wrap-anywhere"
+          >
             {called(given)}
-            <button type="button" className="btn btn-quiet" aria-label={`Revoke ${called(given)}`} onClick={() => setOpen(given)}>
+            <button
+              type="button"
+              className="btn btn-quiet"
+              aria-label={`Revoke ${called(given)}`}
+              onClick={() => setOpen(given)}
+            >
               Revoke
             </button>
           </li>
@@ -77,7 +100,9 @@ function ProviderPanel({ provider }: { provider: Provider }) {
       </div>
       {open === 'change' && <ProviderForm provider={provider} onClose={close} />}
       {open === 'give' && <GrantGroupRole provider={provider} onClose={close} />}
-      {typeof open === 'object' && <RevokeGroupRole provider={provider} given={open} onClose={close} />}
+      {typeof open === 'object' && (
+        <RevokeGroupRole provider={provider} given={open} onClose={close} />
+      )}
     </Panel>
   )
 }

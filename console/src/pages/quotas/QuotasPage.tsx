@@ -13,7 +13,8 @@ import { ListPage } from '../../components/table/ListPage'
 import { isBytes } from './resources'
 import { SetQuota } from './SetQuota'
 
-const amount = (resource: string, value: number) => (isBytes(resource) ? bytes(value) : String(value))
+const amount = (resource: string, value: number) =>
+  isBytes(resource) ? bytes(value) : String(value)
 
 /** One bar per limit: the hard limit if set, otherwise the soft one. */
 function Bars({ quota: { spec, status } }: { quota: Quota }) {
@@ -23,11 +24,18 @@ function Bars({ quota: { spec, status } }: { quota: Quota }) {
       {limits.map(([resource, limit]) => {
         const used = status.used?.[resource] ?? 0
         const share = percent(used, limit)
-        const tone = share >= 100 ? 'bg-bad' : share > 85 || status.over?.[resource] ? 'bg-warn' : 'bg-accent'
+        const tone =
+          share >= 100 ? 'bg-bad' : share > 85 || status.over?.[resource] ? 'bg-warn' : 'bg-accent'
         return (
           <span key={resource} className="flex items-center gap-2">
-            <span className="h-2 w-16 shrink-0 overflow-hidden rounded-full bg-line" aria-hidden="true">
-              <span className={`block h-full ${tone}`} style={{ width: `${Math.min(share, 100)}%` }} />
+            <span
+              className="h-2 w-16 shrink-0 overflow-hidden rounded-full bg-line"
+              aria-hidden="true"
+            >
+              <span
+                className={`block h-full ${tone}`}
+                style={{ width: `${Math.min(share, 100)}%` }}
+              />
             </span>
             {resource} {amount(resource, used)} of {amount(resource, limit)}
           </span>
@@ -42,7 +50,14 @@ const COLUMNS: Column<Quota>[] = [
   nameColumn(),
   { id: 'used', title: 'Used', width: '40rem', cell: (quota) => <Bars quota={quota} /> },
   ageColumn(),
-  { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (quota) => <RowDelete target={refOf('quota', quota)} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3.5rem',
+    narrow: true,
+    right: true,
+    cell: (quota) => <RowDelete target={refOf('quota', quota)} />,
+  },
 ]
 
 export function QuotasPage() {
@@ -55,10 +70,22 @@ export function QuotasPage() {
   return (
     <>
       <ListPage
-        title="Quotas" id="quotas" query={useList('quota', '')} columns={COLUMNS} actions={set}
+        title="Quotas"
+        id="quotas"
+        query={useList('quota', '')}
+        columns={COLUMNS}
+        actions={set}
         signature={(quota) => JSON.stringify(quota.status)}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('quota', row))} onDone={clear} />}
-        empty={<Empty text="No quotas. Resource use is unlimited." action={set} command={<CommandLine text="novacron quota set --project default --hard vms=10" />} />}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('quota', row))} onDone={clear} />
+        )}
+        empty={
+          <Empty
+            text="No quotas. Resource use is unlimited."
+            action={set}
+            command={<CommandLine text="novacron quota set --project default --hard vms=10" />}
+          />
+        }
       />
       {setting && <SetQuota onClose={() => setSetting(false)} />}
     </>

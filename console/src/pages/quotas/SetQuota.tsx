@@ -27,8 +27,14 @@ function read(limits: Record<string, string>) {
 }
 
 export function SetQuota({ onClose }: { onClose: () => void }) {
-  const named = (kind: 'project' | 'organization' | 'user', list: { meta: { name: string } }[] | undefined) =>
-    (list ?? []).map(({ meta }) => ({ value: `${kind}.${meta.name}`, label: `${kind} ${meta.name}` }))
+  const named = (
+    kind: 'project' | 'organization' | 'user',
+    list: { meta: { name: string } }[] | undefined,
+  ) =>
+    (list ?? []).map(({ meta }) => ({
+      value: `${kind}.${meta.name}`,
+      label: `${kind} ${meta.name}`,
+    }))
   const holders = [
     ...named('project', useList('project', '').data?.items),
     ...named('organization', useList('organization', '').data?.items),
@@ -41,17 +47,44 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
   const { entered, errors } = read(limits)
   const { requests, ...hard } = entered
   return (
-    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(entered).length === 0 || Object.keys(errors).length > 0}>
+    <FormDialog
+      title="Set a quota"
+      submit="Set"
+      onSubmit={() =>
+        setQuota(
+          holder,
+          { hard, requests },
+          quotas.some(({ meta }) => meta.name === holder),
+        )
+      }
+      onClose={onClose}
+      disabled={Object.keys(entered).length === 0 || Object.keys(errors).length > 0}
+    >
       {(problem) => (
         <>
-          <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
+          <SelectField
+            label="For"
+            data-autofocus=""
+            value={holder}
+            options={holders}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(event) => setHolder(event.target.value)}
+          />
           <fieldset className="grid grid-cols-2 gap-3">
             <legend className="mb-1 text-dim">Hard limits. Empty fields are left unchanged</legend>
             {[...QUOTA_RESOURCES, 'requests'].map((resource) => (
               <TextField
-                key={resource} label={resource === 'requests' ? 'requests per second' : resource} inputMode={isBytes(resource) ? 'text' : 'numeric'} placeholder={isBytes(resource) ? 'such as 64GiB' : undefined} value={limits[resource] ?? ''}
-                error={errors[resource] ?? errorAt(problem, `spec.hard.${resource}`, `spec.${resource}`)}
-                onChange={(event) => setLimits((before) => ({ ...before, [resource]: event.target.value }))}
+                key={resource}
+                label={resource === 'requests' ? 'requests per second' : resource}
+                inputMode={isBytes(resource) ? 'text' : 'numeric'}
+                placeholder={isBytes(resource) ? 'such as 64GiB' : undefined}
+                value={limits[resource] ?? ''}
+                error={
+                  errors[resource] ?? errorAt(problem, `spec.hard.${resource}`, `spec.${resource}`)
+                }
+                onChange={(event) =>
+                  setLimits((before) => ({ ...before, [resource]: event.target.value }))
+                }
               />
             ))}
           </fieldset>

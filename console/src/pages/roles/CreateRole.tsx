@@ -11,14 +11,35 @@ export function CreateRole({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState('')
   const permissions = splitList(text)
   return (
-    <FormDialog title="Create a role" submit="Create" onSubmit={() => createObject('role', '', name, { description, permissions })} onClose={onClose} disabled={!name || permissions.length === 0}>
+    <FormDialog
+      title="Create a role"
+      submit="Create"
+      onSubmit={() => createObject('role', '', name, { description, permissions })}
+      onClose={onClose}
+      disabled={!name || permissions.length === 0}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <TextField label="Description (optional)" value={description} error={errorAt(problem, 'spec.description')} onChange={(event) => setDescription(event.target.value)} />
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(event) => setName(event.target.value)}
+          />
+          <TextField
+            label="Description (optional)"
+            value={description}
+            error={errorAt(problem, 'spec.description')}
+            onChange={(event) => setDescription(event.target.value)}
+          />
           <TextArea
-            label="Permissions" value={text} placeholder={'vm:start\nvm:stop\n*:read'} hint="KIND:VERB, KIND:* or *:VERB, one per line"
-            error={problem?.field?.startsWith('spec.permissions') ? problem.message : undefined} onChange={(event) => setText(event.target.value)}
+            label="Permissions"
+            value={text}
+            placeholder={'vm:start\nvm:stop\n*:read'}
+            hint="KIND:VERB, KIND:* or *:VERB, one per line"
+            error={problem?.field?.startsWith('spec.permissions') ? problem.message : undefined}
+            onChange={(event) => setText(event.target.value)}
           />
         </>
       )}

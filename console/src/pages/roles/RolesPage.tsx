@@ -17,10 +17,28 @@ const permits = (role: Role) => (isOwn(role) ? role.spec.permissions.join(' ') :
 
 const COLUMNS: Column<Role>[] = [
   nameColumn(),
-  { id: 'description', title: 'Description', width: '24rem', choice: 'shown', cell: (role) => role.spec.description },
-  { id: 'permissions', title: 'Permissions', width: '20rem', cell: (role) => <span title={permits(role)}>{permits(role)}</span> },
+  {
+    id: 'description',
+    title: 'Description',
+    width: '24rem',
+    choice: 'shown',
+    cell: (role) => role.spec.description,
+  },
+  {
+    id: 'permissions',
+    title: 'Permissions',
+    width: '20rem',
+    cell: (role) => <span title={permits(role)}>{permits(role)}</span>,
+  },
   ageColumn(),
-  { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (role) => isOwn(role) && <RowDelete target={refOf('role', role)} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3.5rem',
+    narrow: true,
+    right: true,
+    cell: (role) => isOwn(role) && <RowDelete target={refOf('role', role)} />,
+  },
 ]
 
 export function RolesPage() {
@@ -34,9 +52,24 @@ export function RolesPage() {
   return (
     <>
       <ListPage
-        title="Roles" id="roles" query={useList('role', '')} columns={COLUMNS} actions={create} selectable={isOwn} signature={permits}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('role', row))} onDone={clear} />}
-        empty={<Empty text="No roles." command={<CommandLine text="novacron role create checks --permission vm:read --permission vm:exec" />} />}
+        title="Roles"
+        id="roles"
+        query={useList('role', '')}
+        columns={COLUMNS}
+        actions={create}
+        selectable={isOwn}
+        signature={permits}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('role', row))} onDone={clear} />
+        )}
+        empty={
+          <Empty
+            text="No roles."
+            command={
+              <CommandLine text="novacron role create checks --permission vm:read --permission vm:exec" />
+            }
+          />
+        }
       />
       {creating && <CreateRole onClose={() => setCreating(false)} />}
     </>

@@ -14,8 +14,15 @@ export function AccountPanel({ account }: { account: Account }) {
   if (account.provider)
     return (
       <Panel title="Your account">
-        <DetailList details={[['Name', name], ['Provider', account.provider]]} />
-        <p className="mt-4 text-dim">Your identity provider manages your password and two-factor authentication.</p>
+        <DetailList
+          details={[
+            ['Name', name],
+            ['Provider', account.provider],
+          ]}
+        />
+        <p className="mt-4 text-dim">
+          Your identity provider manages your password and two-factor authentication.
+        </p>
       </Panel>
     )
   return (
@@ -23,7 +30,12 @@ export function AccountPanel({ account }: { account: Account }) {
       <DetailList
         details={[
           ['Name', name],
-          ['Two-factor authentication', since ? `enabled since ${dateTime(since)}, ${account.recovery_codes} recovery codes left` : 'disabled'],
+          [
+            'Two-factor authentication',
+            since
+              ? `enabled since ${dateTime(since)}, ${account.recovery_codes} recovery codes left`
+              : 'disabled',
+          ],
         ]}
       />
       <div className="mt-4 flex flex-wrap gap-2">
@@ -35,7 +47,8 @@ export function AccountPanel({ account }: { account: Account }) {
         </button>
       </div>
       {open === 'password' && <ChangePassword onClose={close} />}
-      {open === 'factor' && (since ? <DisableTwoFactor onClose={close} /> : <EnableTwoFactor onClose={close} />)}
+      {open === 'factor' &&
+        (since ? <DisableTwoFactor onClose={close} /> : <EnableTwoFactor onClose={close} />)}
     </Panel>
   )
 }

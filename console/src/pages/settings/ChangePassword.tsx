@@ -13,16 +13,32 @@ export function ChangePassword({ onClose }: { onClose: () => void }) {
     notify({ tone: 'ok', title: 'Password changed', text: 'Your other sessions have ended.' })
   }
   return (
-    <FormDialog title="Change password" submit="Change" onSubmit={submit} onClose={onClose} disabled={!present || !next}>
+    <FormDialog
+      title="Change password"
+      submit="Change"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!present || !next}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Current password" type="password" autoComplete="current-password" data-autofocus="" value={present}
-            error={errorAt(problem, 'password')} onChange={(event) => setPresent(event.target.value)}
+            label="Current password"
+            type="password"
+            autoComplete="current-password"
+            data-autofocus=""
+            value={present}
+            error={errorAt(problem, 'password')}
+            onChange={(event) => setPresent(event.target.value)}
           />
           <TextField
-            label="New password" type="password" autoComplete="new-password" hint="At least 12 characters" value={next}
-            error={errorAt(problem, 'new_password')} onChange={(event) => setNext(event.target.value)}
+            label="New password"
+            type="password"
+            autoComplete="new-password"
+            hint="At least 12 characters"
+            value={next}
+            error={errorAt(problem, 'new_password')}
+            onChange={(event) => setNext(event.target.value)}
           />
         </>
       )}

@@ -10,7 +10,11 @@ import { DetailList, Loaded, Panel } from '../../components/Page'
 
 export function DataKey() {
   const [rotating, setRotating] = useState(false)
-  const query = useQuery({ queryKey: ['data-key'], queryFn: ({ signal }) => request<KeyStatus>('GET', '/v1/cluster/key', { signal }), staleTime: 0 })
+  const query = useQuery({
+    queryKey: ['data-key'],
+    queryFn: ({ signal }) => request<KeyStatus>('GET', '/v1/cluster/key', { signal }),
+    staleTime: 0,
+  })
   // Rotation ends the session, so the refetch redirects to the sign-in page.
   const rotate = () => rotateDataKey().then(() => query.refetch())
   return (
@@ -18,8 +22,18 @@ export function DataKey() {
       <Loaded query={query} rows={3}>
         {({ id, since, secrets, stale }) => (
           <>
-            <DetailList details={[['ID', id], ['Since', since ? dateTime(since) : 'cluster creation'], ['Secrets', secrets]]} />
-            {stale > 0 && <p className="mt-4 text-warn">An old key still encrypts {count(stale, 'secret')}. Rotate again.</p>}
+            <DetailList
+              details={[
+                ['ID', id],
+                ['Since', since ? dateTime(since) : 'cluster creation'],
+                ['Secrets', secrets],
+              ]}
+            />
+            {stale > 0 && (
+              <p className="mt-4 text-warn">
+                An old key still encrypts {count(stale, 'secret')}. Rotate again.
+              </p>
+            )}
           </>
         )}
       </Loaded>
@@ -27,8 +41,18 @@ export function DataKey() {
         Rotate …
       </button>
       {rotating && (
-        <FormDialog title="Rotate the data key?" submit="Rotate" danger onSubmit={rotate} onClose={() => setRotating(false)}>
-          {() => <p>All secrets are re-encrypted with a new key. All users are signed out, including you.</p>}
+        <FormDialog
+          title="Rotate the data key?"
+          submit="Rotate"
+          danger
+          onSubmit={rotate}
+          onClose={() => setRotating(false)}
+        >
+          {() => (
+            <p>
+              All secrets are re-encrypted with a new key. All users are signed out, including you.
+            </p>
+          )}
         </FormDialog>
       )}
     </Panel>

@@ -19,8 +19,14 @@ export function SettingsPage() {
         <Panel title="This browser">
           <div className="max-w-60">
             <SelectField
-              label="Theme" value={theme} onChange={(event) => setTheme(event.target.value as Theme)}
-              options={[{ value: 'system', label: 'System' }, { value: 'light', label: 'Light' }, { value: 'dark', label: 'Dark' }]}
+              label="Theme"
+              value={theme}
+              onChange={(event) => setTheme(event.target.value as Theme)}
+              options={[
+                { value: 'system', label: 'System' },
+                { value: 'light', label: 'Light' },
+                { value: 'dark', label: 'Dark' },
+              ]}
             />
           </div>
           <p className="mt-4 text-dim">
@@ -37,7 +43,12 @@ export function SettingsPage() {
                   ['This node', details.node],
                   ['Hosts', details.simulated ? 'simulated' : 'real'],
                   ['State store disk', `${bytes(details.store_free)} free`],
-                  ['API', <a key="api" className="link" href="/v1/openapi.json">OpenAPI document</a>],
+                  [
+                    'API',
+                    <a key="api" className="link" href="/v1/openapi.json">
+                      OpenAPI document
+                    </a>,
+                  ],
                 ]}
               />
             )}

@@ -9,7 +9,10 @@ export function StateBackup() {
     <Panel title="Cluster state backup" className="lg:col-span-2">
       <div className="space-y-3">
         <p className="text-dim">
-          The backup contains the cluster state and the key that decrypts its secrets, so store it securely. It does not contain VM disks. To restore it, run <code className="font-mono text-[13px]">novacron state restore FILE</code> while the daemon is stopped.
+          The backup contains the cluster state and the key that decrypts its secrets, so store it
+          securely. It does not contain VM disks. To restore it, run{' '}
+          <code className="font-mono text-[13px]">novacron state restore FILE</code> while the
+          daemon is stopped.
         </p>
         <a className="btn" href={BACKUP_PATH} download="">
           <Download size={14} aria-hidden="true" /> Back up cluster state

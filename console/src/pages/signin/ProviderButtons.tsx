@@ -11,16 +11,26 @@ export function ProviderButtons() {
   const [listed, setListed] = useState<string[]>([])
   // Bypasses the query cache, which signing out clears. The password form reports an unreachable server.
   useEffect(() => {
-    request<SignInProviders>('GET', '/v1/session/providers').then(({ providers }) => setListed(providers), () => undefined)
+    request<SignInProviders>('GET', '/v1/session/providers').then(
+      ({ providers }) => setListed(providers),
+      () => undefined,
+    )
   }, [])
-  return [...new Set([lastProvider(), ...listed])].map((name) => name && <ProviderButton key={name} name={name} />)
+  return [...new Set([lastProvider(), ...listed])].map(
+    (name) => name && <ProviderButton key={name} name={name} />,
+  )
 }
 
 export function ProviderButton({ name, primary }: { name: string; primary?: boolean }) {
   const { problem, busy, submit } = useSubmit(() => startSignIn(name))
   return (
     <>
-      <button type="button" className={`btn w-full ${primary ? 'btn-primary' : ''}`} disabled={busy} onClick={submit}>
+      <button
+        type="button"
+        className={`btn w-full ${primary ? 'btn-primary' : ''}`}
+        disabled={busy}
+        onClick={submit}
+      >
         <span className="truncate">Sign in with {name}</span>
       </button>
       {problem && <ProblemBox error={problem} compact />}

@@ -12,7 +12,10 @@ export function ProviderPage() {
   const [hasResponse] = useState(hasProviderResponse)
   const [error, setError] = useState<unknown>()
   useEffect(() => {
-    if (hasProviderResponse()) finish(provider).then((href) => navigate({ href, replace: true })).catch(setError)
+    if (hasProviderResponse())
+      finish(provider)
+        .then((href) => navigate({ href, replace: true }))
+        .catch(setError)
   }, [provider, navigate])
   return (
     <SignInLayout title="Sign in to NovaCron">

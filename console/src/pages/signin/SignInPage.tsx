@@ -65,7 +65,10 @@ export function SignInPage() {
           <PasswordForm enter={enter} />
           <ProviderButtons />
           <hr className="border-line" />
-          <p className="text-dim">No password? Run this command on a NovaCron host to get a sign-in link. The link works once and expires in five minutes.</p>
+          <p className="text-dim">
+            No password? Run this command on a NovaCron host to get a sign-in link. The link works
+            once and expires in five minutes.
+          </p>
           <CommandLine text="novacron web" />
         </div>
       )}

@@ -13,11 +13,14 @@ export const lastProvider = () => localStorage.getItem(LAST)
 
 /** Remembers the page to return to after sign-in. A path starting with two slashes would name another host. */
 export function rememberReturnPath(): void {
-  if (!/^\/(\/|signin)/.test(location.pathname)) sessionStorage.setItem(WANTED, location.pathname + location.search)
+  if (!/^\/(\/|signin)/.test(location.pathname))
+    sessionStorage.setItem(WANTED, location.pathname + location.search)
 }
 
 export async function startSignIn(provider: string): Promise<void> {
-  const { url, attempt } = await request<SignInAttempt>('POST', '/v1/session/attempts', { body: { provider } })
+  const { url, attempt } = await request<SignInAttempt>('POST', '/v1/session/attempts', {
+    body: { provider },
+  })
   sessionStorage.setItem(ATTEMPT, attempt)
   location.assign(url)
 }
@@ -27,11 +30,17 @@ export const hasProviderResponse = () => /[?&](code|error)=/.test(location.searc
 
 /** Removes the response from the address bar and history, signs in with it, and returns the page to open. */
 export async function finish(name: string): Promise<string> {
-  const { code, state, iss, error, error_description } = Object.fromEntries(new URLSearchParams(location.search))
+  const { code, state, iss, error, error_description } = Object.fromEntries(
+    new URLSearchParams(location.search),
+  )
   history.replaceState(history.state, '', location.pathname)
   const attempt = take(ATTEMPT)
   // Check this before showing the error, because anyone can put an error text in a link.
-  if (!attempt) throw refused('this sign-in was not started in this tab, or was started at another address', `sign in again here, at ${location.origin}`)
+  if (!attempt)
+    throw refused(
+      'this sign-in was not started in this tab, or was started at another address',
+      `sign in again here, at ${location.origin}`,
+    )
   if (error) throw refused(`the provider reported ${error}`, error_description)
   await signIn({ provider: { name, attempt, code, state, iss } })
   localStorage.setItem(LAST, name)
@@ -44,4 +53,5 @@ function take(key: string): string | null {
   return value
 }
 
-const refused = (message: string, hint?: string) => new Problem({ status: 401, code: 'unauthenticated', message, hint })
+const refused = (message: string, hint?: string) =>
+  new Problem({ status: 401, code: 'unauthenticated', message, hint })

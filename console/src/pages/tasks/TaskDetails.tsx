@@ -26,14 +26,30 @@ export function TaskDetails({ task }: { task: Task }) {
         <DetailList
           details={[
             ['State', taskMark(task)],
-            ...when(state === 'running', ['Step', live ? <TaskProgress task={task} whole /> : 'none reported yet']),
+            ...when(state === 'running', [
+              'Step',
+              live ? <TaskProgress task={task} whole /> : 'none reported yet',
+            ]),
             ['Requested by', `${task.meta.owner}, ${dateTime(task.meta.created)}`],
             ...when(outcome, ['Finished', outcome && dateTime(outcome.finished)]),
             [outcome ? 'Duration' : 'Elapsed', took(task, now)],
             ...migrationDetails(task),
           ]}
         />
-        {error && <ProblemBox compact error={new Problem({ status: 0, code: error.code, message: error.message, field: error.field ?? undefined, hint: error.hint ?? undefined })} />}
+        {error && (
+          <ProblemBox
+            compact
+            error={
+              new Problem({
+                status: 0,
+                code: error.code,
+                message: error.message,
+                field: error.field ?? undefined,
+                hint: error.hint ?? undefined,
+              })
+            }
+          />
+        )}
         <TargetLinks task={task} />
       </div>
       <div className="min-w-0 space-y-3">
@@ -49,7 +65,12 @@ function migrationDetails(task: Task): Detail[] {
   const { method, forecast, measured } = task.status.migration ?? {}
   const channels = method && method.channels > 1 ? ` on ${method.channels} channels` : ''
   return [
-    ...when(method, ['Method', method?.post_copy ? 'post-copy' : `pre-copy${channels}${method?.compressed ? ', compressed' : ''}`]),
+    ...when(method, [
+      'Method',
+      method?.post_copy
+        ? 'post-copy'
+        : `pre-copy${channels}${method?.compressed ? ', compressed' : ''}`,
+    ]),
     ...when(forecast, ['Expected', forecast && formatMigrationStats(forecast)]),
     ...when(measured, ['Measured', measured && formatMigrationStats(measured)]),
   ]
@@ -66,7 +87,12 @@ function TargetLinks({ task }: { task: Task }) {
   return (
     <p className="flex gap-3">
       {['serial', 'logs', 'events'].map((tab) => (
-        <Link key={tab} to="/p/$project/vms/$name/$tab" params={{ ...params, tab }} className="link">
+        <Link
+          key={tab}
+          to="/p/$project/vms/$name/$tab"
+          params={{ ...params, tab }}
+          className="link"
+        >
           {tab.charAt(0).toUpperCase() + tab.slice(1)} of {target.name}
         </Link>
       ))}
@@ -109,7 +135,11 @@ function TargetEvents({ task }: { task: Task }) {
   return (
     <section className="min-w-0">
       <h3 className="mb-1 font-medium">Events for {target.name} during this task</h3>
-      {events.length > 0 ? <EventList events={events} brief /> : query.isPending ? null : <p className="text-dim">No events.</p>}
+      {events.length > 0 ? (
+        <EventList events={events} brief />
+      ) : query.isPending ? null : (
+        <p className="text-dim">No events.</p>
+      )}
       {query.error && <ProblemBox error={query.error} compact retry={() => void query.refetch()} />}
     </section>
   )

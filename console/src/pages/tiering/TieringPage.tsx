@@ -20,26 +20,44 @@ type Plan = TieringReport['plans'][number]
 const REFRESH_MS = 15_000
 const MOVES_SHOWN = 50
 
-const signed = (gain?: number | null): string => (typeof gain === 'number' ? gain.toLocaleString('en', { signDisplay: 'exceptZero' }) : '–')
+const signed = (gain?: number | null): string =>
+  typeof gain === 'number' ? gain.toLocaleString('en', { signDisplay: 'exceptZero' }) : '–'
 
 export function TieringPage() {
   const policies = useList('tiering-policy', '').data?.items ?? []
-  const versions = policies.map(({ meta, status }) => `${meta.revision}/${status.moves.filter((move) => move.finished).length}`)
+  const versions = policies.map(
+    ({ meta, status }) => `${meta.revision}/${status.moves.filter((move) => move.finished).length}`,
+  )
   const query = useQuery<TieringReport>({
     queryKey: ['tiering-plan', versions],
     queryFn: ({ signal }) => request<TieringReport>('GET', '/v1/cluster/tiering-plan', { signal }),
     placeholderData: keepPreviousData,
     refetchInterval: REFRESH_MS,
   })
-  const create = <DialogButton label="Create a policy" className="btn btn-primary">{(close) => <PolicyDialog onClose={close} />}</DialogButton>
+  const create = (
+    <DialogButton label="Create a policy" className="btn btn-primary">
+      {(close) => <PolicyDialog onClose={close} />}
+    </DialogButton>
+  )
   return (
     <Page title="Tiering" actions={create}>
       <Loaded query={query}>
         {(report) => (
           <div className="flex flex-col gap-4">
             <Tiers report={report} />
-            {policies.map((policy) => <Policy key={policy.meta.uid} policy={policy} plan={report.plans.find((plan) => plan.policy === policy.meta.name)} />)}
-            {report.plans.length === 0 && <Empty text="A policy moves busy volumes to fast pools and idle ones to slow pools." command={<CommandLine text="novacron tiering policy create auto" />} />}
+            {policies.map((policy) => (
+              <Policy
+                key={policy.meta.uid}
+                policy={policy}
+                plan={report.plans.find((plan) => plan.policy === policy.meta.name)}
+              />
+            ))}
+            {report.plans.length === 0 && (
+              <Empty
+                text="A policy moves busy volumes to fast pools and idle ones to slow pools."
+                command={<CommandLine text="novacron tiering policy create auto" />}
+              />
+            )}
           </div>
         )}
       </Loaded>
@@ -48,19 +66,44 @@ export function TieringPage() {
 }
 
 function Tiers({ report: { tiers, monthly_saving: saving } }: { report: TieringReport }) {
-  if (tiers.length === 0) return <Empty text="No pool has a tier yet." command={<CommandLine text="novacron pool set default --tier warm" />} />
+  if (tiers.length === 0)
+    return (
+      <Empty
+        text="No pool has a tier yet."
+        command={<CommandLine text="novacron pool set default --tier warm" />}
+      />
+    )
   return (
     <Panel title="Tiers">
       <Rows
-        label="Tiers" titles={['Tier', 'Space', 'Volumes', 'Monthly cost', 'Pools']}
-        rows={tiers.map(({ tier, pools, capacity, free, volumes, used, monthly_cost: cost }) => [tier, [
+        label="Tiers"
+        titles={['Tier', 'Space', 'Volumes', 'Monthly cost', 'Pools']}
+        rows={tiers.map(({ tier, pools, capacity, free, volumes, used, monthly_cost: cost }) => [
           tier,
-          capacity > 0 ? <div key="space" className="min-w-48 pr-6"><Meter label={`${bytes(capacity - free)} used`} used={capacity - free} total={capacity} text={`${bytes(free)} free`} /></div> : '–',
-          `${volumes} (${bytes(used)})`, cost?.toFixed(2) ?? '–', pools.join(', '),
-        ]])}
+          [
+            tier,
+            capacity > 0 ? (
+              <div key="space" className="min-w-48 pr-6">
+                <Meter
+                  label={`${bytes(capacity - free)} used`}
+                  used={capacity - free}
+                  total={capacity}
+                  text={`${bytes(free)} free`}
+                />
+              </div>
+            ) : (
+              '–'
+            ),
+            `${volumes} (${bytes(used)})`,
+            cost?.toFixed(2) ?? '–',
+            pools.join(', '),
+          ],
+        ])}
       />
       <p className="mt-2 text-dim">
-        {typeof saving === 'number' ? `Saving: ${saving.toFixed(2)} a month, against keeping all volumes in the most expensive pool.` : 'Give each pool a cost to see the saving.'}
+        {typeof saving === 'number'
+          ? `Saving: ${saving.toFixed(2)} a month, against keeping all volumes in the most expensive pool.`
+          : 'Give each pool a cost to see the saving.'}
       </p>
     </Panel>
   )
@@ -69,7 +112,9 @@ function Tiers({ report: { tiers, monthly_saving: saving } }: { report: TieringR
 function Policy({ policy, plan }: { policy: TieringPolicy; plan?: Plan }) {
   const actions = (
     <span className="inline-flex items-center gap-1">
-      <DialogButton label="Edit" className="btn btn-quiet h-7 px-2">{(close) => <PolicyDialog policy={policy} onClose={close} />}</DialogButton>
+      <DialogButton label="Edit" className="btn btn-quiet h-7 px-2">
+        {(close) => <PolicyDialog policy={policy} onClose={close} />}
+      </DialogButton>
       <RowDelete target={refOf('tiering-policy', policy)} />
     </span>
   )
@@ -77,11 +122,21 @@ function Policy({ policy, plan }: { policy: TieringPolicy; plan?: Plan }) {
     <Panel title={`Policy ${policy.meta.name}`} actions={actions}>
       {plan && (
         <div className="flex flex-col gap-4">
-          <p>{count(plan.volumes, 'volume')}: {plan.summary}. {bytes(plan.budget_left)} of the daily budget is left.</p>
+          <p>
+            {count(plan.volumes, 'volume')}: {plan.summary}. {bytes(plan.budget_left)} of the daily
+            budget is left.
+          </p>
           <HeatMap rows={plan.heat} />
           <Moves label="Planned moves" moves={plan.moves} />
           {plan.blocked.length > 0 && (
-            <Rows label="Volumes that cannot move" titles={['Cannot move', 'Reason']} rows={plan.blocked.map(({ volume, reason }) => [volume.uid, [`${volume.project ?? ''}/${volume.name}`, reason]])} />
+            <Rows
+              label="Volumes that cannot move"
+              titles={['Cannot move', 'Reason']}
+              rows={plan.blocked.map(({ volume, reason }) => [
+                volume.uid,
+                [`${volume.project ?? ''}/${volume.name}`, reason],
+              ])}
+            />
           )}
           <Moves label="Recorded moves" moves={policy.status.moves.slice(-MOVES_SHOWN).reverse()} />
         </div>
@@ -94,11 +149,30 @@ function Moves({ label, moves }: { label: string; moves: Plan['moves'] }) {
   if (moves.length === 0) return null
   return (
     <Rows
-      label={label} titles={[label, 'Pools', 'Size', 'State', 'Ended', 'Predicted gain', 'Measured gain', 'Reason']}
-      rows={moves.map((move) => [`${move.number}-${move.volume.uid}`, [
-        `${move.volume.project ?? ''}/${move.volume.name}`, `${move.from} → ${move.to}`, bytes(move.bytes), <StateMark key="state" state={move.state} />,
-        <Ago key="ended" time={move.finished} />, signed(move.predicted_gain), signed(move.measured_gain), move.error ? `${move.reason} (${move.error})` : move.reason,
-      ]])}
+      label={label}
+      titles={[
+        label,
+        'Pools',
+        'Size',
+        'State',
+        'Ended',
+        'Predicted gain',
+        'Measured gain',
+        'Reason',
+      ]}
+      rows={moves.map((move) => [
+        `${move.number}-${move.volume.uid}`,
+        [
+          `${move.volume.project ?? ''}/${move.volume.name}`,
+          `${move.from} → ${move.to}`,
+          bytes(move.bytes),
+          <StateMark key="state" state={move.state} />,
+          <Ago key="ended" time={move.finished} />,
+          signed(move.predicted_gain),
+          signed(move.measured_gain),
+          move.error ? `${move.reason} (${move.error})` : move.reason,
+        ],
+      ])}
     />
   )
 }

@@ -21,7 +21,13 @@ export function TieringButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Heat and archive of ${volume.meta.name}`} title="Heat and archive" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Heat and archive of ${volume.meta.name}`}
+        title="Heat and archive"
+        onClick={() => setOpen(true)}
+      >
         <Flame size={14} aria-hidden="true" />
       </button>
       {open && <TieringDialog volume={volume} onClose={() => setOpen(false)} />}
@@ -33,27 +39,55 @@ function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => voi
   const [{ name, uid }, project] = [volume.meta, projectOf(volume)]
   const heat = useQuery({
     queryKey: ['volume-heat', uid],
-    queryFn: ({ signal }) => request<VolumeHeat>('GET', `${objectPath('volume', project, name)}/heat`, { signal }),
+    queryFn: ({ signal }) =>
+      request<VolumeHeat>('GET', `${objectPath('volume', project, name)}/heat`, { signal }),
   })
   const repositories = useNames('repository')
   const [repository, setRepository] = useState('')
   const [skipDamaged, setSkipDamaged] = useState(false)
   const isArchived = volume.status.state === 'archived'
-  const submit = () => (isArchived ? startVerb('volume', volume, 'recall', { skip_damaged: skipDamaged }) : startVerb('volume', volume, 'archive', { repository }))
-  const command = isArchived ? `recall ${name}${skipDamaged ? ' --skip-damaged' : ''}` : `archive ${name} --repository ${repository || 'NAME'}`
+  const submit = () =>
+    isArchived
+      ? startVerb('volume', volume, 'recall', { skip_damaged: skipDamaged })
+      : startVerb('volume', volume, 'archive', { repository })
+  const command = isArchived
+    ? `recall ${name}${skipDamaged ? ' --skip-damaged' : ''}`
+    : `archive ${name} --repository ${repository || 'NAME'}`
   return (
-    <FormDialog title={`Heat and archive of ${name}`} submit={isArchived ? 'Recall' : 'Archive'} onSubmit={submit} onClose={onClose} disabled={!isArchived && !repository}>
+    <FormDialog
+      title={`Heat and archive of ${name}`}
+      submit={isArchived ? 'Recall' : 'Archive'}
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!isArchived && !repository}
+    >
       {(problem) => (
         <>
-          <Loaded query={heat} rows={1}>{(row) => <HeatMap rows={[row]} />}</Loaded>
-          {isArchived ? <p>The volume is archived: {volume.status.reason}. Attaching it or starting its VM also recalls it.</p> : (
+          <Loaded query={heat} rows={1}>
+            {(row) => <HeatMap rows={[row]} />}
+          </Loaded>
+          {isArchived ? (
+            <p>
+              The volume is archived: {volume.status.reason}. Attaching it or starting its VM also
+              recalls it.
+            </p>
+          ) : (
             <SelectField
-              label="Archive to" value={repository} options={choices(repositories, 'Choose a repository')} error={errorAt(problem, 'repository')}
-              hint="Frees its space in the pool. The volume must be detached, or its VM stopped." onChange={(event) => setRepository(event.target.value)}
+              label="Archive to"
+              value={repository}
+              options={choices(repositories, 'Choose a repository')}
+              error={errorAt(problem, 'repository')}
+              hint="Frees its space in the pool. The volume must be detached, or its VM stopped."
+              onChange={(event) => setRepository(event.target.value)}
             />
           )}
           {isArchived && <SkipDamaged checked={skipDamaged} onChange={setSkipDamaged} />}
-          {volume.status.lost?.size ? <p className="text-warn">The last restore wrote zeros in place of {bytes(volume.status.lost.size)} of damaged data.</p> : null}
+          {volume.status.lost?.size ? (
+            <p className="text-warn">
+              The last restore wrote zeros in place of {bytes(volume.status.lost.size)} of damaged
+              data.
+            </p>
+          ) : null}
           <CommandLine text={inProject(`novacron volume ${command}`, project)} />
         </>
       )}

@@ -13,7 +13,9 @@ export function policyForm(policy?: TieringPolicy) {
   return {
     name: policy?.meta.name ?? '',
     apply: spec?.apply ?? false,
-    selector: Object.entries(spec?.selector ?? {}).map(([key, value]) => `${key}=${value}`).join(', '),
+    selector: Object.entries(spec?.selector ?? {})
+      .map(([key, value]) => `${key}=${value}`)
+      .join(', '),
     projects: spec?.projects.join(', ') ?? '',
     pins: spec?.pins.map(({ tier, label, value }) => `${tier}:${label}=${value}`).join(', ') ?? '',
     windows: spec?.windows.map(({ from, to }) => `${from}-${to}`).join(', ') ?? '',
@@ -42,13 +44,22 @@ function matches(field: string, text: string, pattern: RegExp, example: string):
 
 /** An empty field takes its default. */
 export function policySpec(form: PolicyForm): Spec<'tiering-policy'> {
-  const percent = (field: 'low_watermark' | 'high_watermark') => matches(field, form[field], /^(\d+)$/, '80').map(([digits]) => Number(digits))[0]
+  const percent = (field: 'low_watermark' | 'high_watermark') =>
+    matches(field, form[field], /^(\d+)$/, '80').map(([digits]) => Number(digits))[0]
   return {
     apply: form.apply,
-    selector: Object.fromEntries(matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general').map(([key = '', value = '']) => [key, value])),
+    selector: Object.fromEntries(
+      matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general').map(
+        ([key = '', value = '']) => [key, value],
+      ),
+    ),
     projects: splitList(form.projects),
-    pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label = '', value = '']) => ({ tier: tier as Schemas['PoolTier'], label, value })),
-    windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from = '', to = '']) => ({ from, to })),
+    pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(
+      ([tier, label = '', value = '']) => ({ tier: tier as Schemas['PoolTier'], label, value }),
+    ),
+    windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(
+      ([from = '', to = '']) => ({ from, to }),
+    ),
     time_zone: form.time_zone.trim() || undefined,
     low_watermark: percent('low_watermark'),
     high_watermark: percent('high_watermark'),
@@ -68,11 +79,27 @@ export function policyPatch(form: PolicyForm, old: TieringPolicy): SpecPatch<'ti
   return { ...resetUndefined(spec), selector: replaceEntries(old.spec.selector, spec.selector) }
 }
 
-export function policyCommand({ name, apply, selector, projects, pins, windows, ...single }: PolicyForm): string {
-  const flags = (flag: string, values: string[]): string[] => values.map((value) => `--${flag} ${shellQuote(value)}`)
+export function policyCommand({
+  name,
+  apply,
+  selector,
+  projects,
+  pins,
+  windows,
+  ...single
+}: PolicyForm): string {
+  const flags = (flag: string, values: string[]): string[] =>
+    values.map((value) => `--${flag} ${shellQuote(value)}`)
   return [
-    'novacron tiering policy create', name ? shellQuote(name) : 'NAME', ...flags('label', splitList(selector)), ...flags('pin', splitList(pins)), ...flags('window', splitList(windows)),
+    'novacron tiering policy create',
+    name ? shellQuote(name) : 'NAME',
+    ...flags('label', splitList(selector)),
+    ...flags('pin', splitList(pins)),
+    ...flags('window', splitList(windows)),
     ...flags('projects', projects.trim() ? [splitList(projects).join(',')] : []),
-    ...Object.entries(single).flatMap(([key, value]) => flags(key.replace('_', '-'), value ? [value] : [])), ...(apply ? ['--apply'] : []),
+    ...Object.entries(single).flatMap(([key, value]) =>
+      flags(key.replace('_', '-'), value ? [value] : []),
+    ),
+    ...(apply ? ['--apply'] : []),
   ].join(' ')
 }

@@ -7,7 +7,12 @@ import { Dialog } from '../../components/Dialog'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
-const DAYS = [['', 'never'], ['1', 'in a day'], ['30', 'in 30 days'], ['365', 'in a year']] as const
+const DAYS = [
+  ['', 'never'],
+  ['1', 'in a day'],
+  ['30', 'in 30 days'],
+  ['365', 'in a year'],
+] as const
 
 export function CreateToken({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
@@ -17,21 +22,54 @@ export function CreateToken({ onClose }: { onClose: () => void }) {
   const roles = useList('role', '').data?.items ?? []
   const [secret, setSecret] = useState<string>()
   const submit = async () => {
-    const expires = days ? new Date(Date.now() + Number(days) * 86_400_000).toISOString() : undefined
+    const expires = days
+      ? new Date(Date.now() + Number(days) * 86_400_000).toISOString()
+      : undefined
     setSecret((await createToken(name, description, expires, role || undefined)).secret)
   }
   if (secret) return <NewSecret secret={secret} onClose={onClose} />
   return (
-    <FormDialog title="Create a token" submit="Create" onSubmit={submit} onClose={onClose} stays disabled={!name}>
+    <FormDialog
+      title="Create a token"
+      submit="Create"
+      onSubmit={submit}
+      onClose={onClose}
+      stays
+      disabled={!name}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} placeholder="ci" error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
-          <TextField label="Description (optional)" value={description} onChange={(e) => setDescription(e.target.value)} />
-          <SelectField
-            label="Permissions" value={role} onChange={(e) => setRole(e.target.value)}
-            options={[{ value: '', label: 'All of your permissions' }, ...roles.map(({ meta: { name } }) => ({ value: name, label: `Limited to role ${name}` }))]}
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            placeholder="ci"
+            error={errorAt(problem, 'meta.name')}
+            onChange={(e) => setName(e.target.value)}
           />
-          <SelectField label="Expires" value={days} onChange={(e) => setDays(e.target.value)} options={DAYS.map(([value, label]) => ({ value, label }))} />
+          <TextField
+            label="Description (optional)"
+            value={description}
+            onChange={(e) => setDescription(e.target.value)}
+          />
+          <SelectField
+            label="Permissions"
+            value={role}
+            onChange={(e) => setRole(e.target.value)}
+            options={[
+              { value: '', label: 'All of your permissions' },
+              ...roles.map(({ meta: { name } }) => ({
+                value: name,
+                label: `Limited to role ${name}`,
+              })),
+            ]}
+          />
+          <SelectField
+            label="Expires"
+            value={days}
+            onChange={(e) => setDays(e.target.value)}
+            options={DAYS.map(([value, label]) => ({ value, label }))}
+          />
         </>
       )}
     </FormDialog>
@@ -43,7 +81,9 @@ function NewSecret({ secret, onClose }: { secret: string; onClose: () => void })
     <Dialog title="New API token" onClose={onClose}>
       <p className="mb-3">Copy it now. It is shown only once.</p>
       <div className="flex gap-2">
-        <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{secret}</code>
+        <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">
+          {secret}
+        </code>
         <CopyButton text={secret} />
       </div>
     </Dialog>

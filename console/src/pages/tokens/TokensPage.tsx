@@ -12,20 +12,62 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateToken } from './CreateToken'
 
-const PURPOSES = { api: 'API', sign_in: 'sign-in link', session: 'session', invitation: 'invitation' }
+const PURPOSES = {
+  api: 'API',
+  sign_in: 'sign-in link',
+  session: 'session',
+  invitation: 'invitation',
+}
 
 const COLUMNS: Column<Token>[] = [
   nameColumn(),
-  { id: 'purpose', title: 'Type', width: '8rem', narrow: true, sort: (token) => token.spec.purpose, cell: (token) => PURPOSES[token.spec.purpose] },
-  { id: 'user', title: 'User', width: '9rem', choice: 'shown', sort: (token) => token.spec.user?.name ?? '', cell: (token) => token.spec.user?.name ?? <Dash /> },
-  { id: 'description', title: 'Description', width: '16rem', choice: 'shown', cell: (token) => token.spec.description || <Dash /> },
-  { id: 'owner', title: 'Created by', width: '9rem', choice: 'shown', sort: (token) => token.meta.owner, cell: (token) => token.meta.owner },
   {
-    id: 'expires', title: 'Expires', width: '11rem', sort: (token) => token.spec.expires ?? '~',
+    id: 'purpose',
+    title: 'Type',
+    width: '8rem',
+    narrow: true,
+    sort: (token) => token.spec.purpose,
+    cell: (token) => PURPOSES[token.spec.purpose],
+  },
+  {
+    id: 'user',
+    title: 'User',
+    width: '9rem',
+    choice: 'shown',
+    sort: (token) => token.spec.user?.name ?? '',
+    cell: (token) => token.spec.user?.name ?? <Dash />,
+  },
+  {
+    id: 'description',
+    title: 'Description',
+    width: '16rem',
+    choice: 'shown',
+    cell: (token) => token.spec.description || <Dash />,
+  },
+  {
+    id: 'owner',
+    title: 'Created by',
+    width: '9rem',
+    choice: 'shown',
+    sort: (token) => token.meta.owner,
+    cell: (token) => token.meta.owner,
+  },
+  {
+    id: 'expires',
+    title: 'Expires',
+    width: '11rem',
+    sort: (token) => token.spec.expires ?? '~',
     cell: (token) => (token.spec.expires ? dateTime(token.spec.expires) : 'never'),
   },
   ageColumn(),
-  { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (token) => <RowDelete target={refOf('token', token)} verb="Revoke" /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '3.5rem',
+    narrow: true,
+    right: true,
+    cell: (token) => <RowDelete target={refOf('token', token)} verb="Revoke" />,
+  },
 ]
 
 export function TokensPage() {
@@ -33,9 +75,20 @@ export function TokensPage() {
   return (
     <>
       <ListPage
-        title="Tokens" id="tokens" query={useList('token', '')} columns={COLUMNS}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('token', row))} verb="Revoke" onDone={clear} />}
-        empty={<Empty text="No tokens." command={<CommandLine text="novacron token create ci" />} />}
+        title="Tokens"
+        id="tokens"
+        query={useList('token', '')}
+        columns={COLUMNS}
+        bulk={(rows, clear) => (
+          <BulkDelete
+            targets={rows.map((row) => refOf('token', row))}
+            verb="Revoke"
+            onDone={clear}
+          />
+        )}
+        empty={
+          <Empty text="No tokens." command={<CommandLine text="novacron token create ci" />} />
+        }
         actions={
           <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
             Create a token

@@ -13,16 +13,29 @@ import { reportPath } from './report'
 
 /** The length of the timestamp prefix that identifies each period. */
 const PERIODS: Record<string, number> = { hour: 16, day: 10, month: 7 }
-const METRICS: [keyof Consumption, string][] = [['vcpu_hours', 'vCPU hours'], ['memory_gib_hours', 'Memory GiB hours'], ['storage_gib_hours', 'Storage GiB hours']]
+const METRICS: [keyof Consumption, string][] = [
+  ['vcpu_hours', 'vCPU hours'],
+  ['memory_gib_hours', 'Memory GiB hours'],
+  ['storage_gib_hours', 'Storage GiB hours'],
+]
 const ROWS_MAX = 1000
 
 export function UsagePage() {
   const project = useProject()
   const system = useSystemRole()
-  const { since = '', until = '', by = 'day', of = '' } = readListSearch(useSearch({ strict: false }))
+  const {
+    since = '',
+    until = '',
+    by = 'day',
+    of = '',
+  } = readListSearch(useSearch({ strict: false }))
   const { set } = useListState()
   const path = reportPath(system && of === 'all' ? undefined : project, by, since, until)
-  const query = useQuery({ queryKey: ['usage', path], queryFn: ({ signal }) => request<UsageReport>('GET', path, { signal }), staleTime: 0 })
+  const query = useQuery({
+    queryKey: ['usage', path],
+    queryFn: ({ signal }) => request<UsageReport>('GET', path, { signal }),
+    staleTime: 0,
+  })
   const download = query.data && (
     <a className="btn" href={`${path}&format=csv`} download="">
       <Download size={14} aria-hidden="true" /> Download CSV
@@ -32,34 +45,77 @@ export function UsagePage() {
     <Page title="Usage" actions={download}>
       <div className="mb-3 flex flex-wrap items-end gap-2">
         {system && (
-          <SelectField label="Scope" value={of} options={[{ value: '', label: `project ${project}` }, { value: 'all', label: 'all projects' }]} onChange={(event) => set({ of: event.target.value })} />
+          <SelectField
+            label="Scope"
+            value={of}
+            options={[
+              { value: '', label: `project ${project}` },
+              { value: 'all', label: 'all projects' },
+            ]}
+            onChange={(event) => set({ of: event.target.value })}
+          />
         )}
-        <SelectField label="Interval" value={by} options={Object.keys(PERIODS).map((value) => ({ value, label: value }))} onChange={(event) => set({ by: event.target.value })} />
-        <TextField label="From" type="date" value={since} onChange={(event) => set({ since: event.target.value })} />
-        <TextField label="To" type="date" value={until} onChange={(event) => set({ until: event.target.value })} />
+        <SelectField
+          label="Interval"
+          value={by}
+          options={Object.keys(PERIODS).map((value) => ({ value, label: value }))}
+          onChange={(event) => set({ by: event.target.value })}
+        />
+        <TextField
+          label="From"
+          type="date"
+          value={since}
+          onChange={(event) => set({ since: event.target.value })}
+        />
+        <TextField
+          label="To"
+          type="date"
+          value={until}
+          onChange={(event) => set({ until: event.target.value })}
+        />
       </div>
       <Loaded query={query}>
-        {(report) => (report.rows.length === 0 ? <Empty text="No usage in this period. Running VMs and volumes are metered." /> : <Report report={report} by={by} />)}
+        {(report) =>
+          report.rows.length === 0 ? (
+            <Empty text="No usage in this period. Running VMs and volumes are metered." />
+          ) : (
+            <Report report={report} by={by} />
+          )
+        }
       </Loaded>
     </Page>
   )
 }
 
 function Report({ report: { since, rows, total }, by }: { report: UsageReport; by: string }) {
-  const cells = (used: Consumption) => METRICS.map(([metric]) => <td key={metric} className="text-right">{used[metric].toFixed(2)}</td>)
+  const cells = (used: Consumption) =>
+    METRICS.map(([metric]) => (
+      <td key={metric} className="text-right">
+        {used[metric].toFixed(2)}
+      </td>
+    ))
   return (
     <div className="panel">
-      <table className="w-full text-left max-md:text-xs [&_tr>*]:px-1 [&_tr>*]:py-2 md:[&_tr>*]:px-3" aria-label="Usage">
+      <table
+        className="w-full text-left max-md:text-xs [&_tr>*]:px-1 [&_tr>*]:py-2 md:[&_tr>*]:px-3"
+        aria-label="Usage"
+      >
         <thead className="text-dim">
           <tr className="*:font-medium">
             <th>Time (UTC)</th>
             <th>Project</th>
-            {METRICS.map(([metric, title]) => <th key={metric} className="text-right">{title}</th>)}
+            {METRICS.map(([metric, title]) => (
+              <th key={metric} className="text-right">
+                {title}
+              </th>
+            ))}
           </tr>
         </thead>
         <tbody className="*:border-t *:border-line">
           <tr className="*:font-semibold">
-            <th scope="row" colSpan={2}>Total from {since.slice(0, PERIODS.day)}</th>
+            <th scope="row" colSpan={2}>
+              Total from {since.slice(0, PERIODS.day)}
+            </th>
             {cells(total)}
           </tr>
           {rows.slice(0, ROWS_MAX).map(({ start, project, used }) => (
@@ -71,7 +127,11 @@ function Report({ report: { since, rows, total }, by }: { report: UsageReport; b
           ))}
         </tbody>
       </table>
-      {rows.length > ROWS_MAX && <p className="p-3 text-dim">The first {ROWS_MAX} of {rows.length} rows; the total and the CSV include all rows.</p>}
+      {rows.length > ROWS_MAX && (
+        <p className="p-3 text-dim">
+          The first {ROWS_MAX} of {rows.length} rows; the total and the CSV include all rows.
+        </p>
+      )}
     </div>
   )
 }

@@ -3,8 +3,17 @@
 const DAY_MS = 86_400_000
 
 /** Without a project, reports on all projects. */
-export function reportPath(project: string | undefined, by: string, since: string, until: string): string {
-  const query = new URLSearchParams({ by, ...(since && { since: toTimestamp(since, 0) }), ...(until && { until: toTimestamp(until, DAY_MS) }) })
+export function reportPath(
+  project: string | undefined,
+  by: string,
+  since: string,
+  until: string,
+): string {
+  const query = new URLSearchParams({
+    by,
+    ...(since && { since: toTimestamp(since, 0) }),
+    ...(until && { until: toTimestamp(until, DAY_MS) }),
+  })
   return `/v1${project ? `/projects/${encodeURIComponent(project)}` : ''}/usage?${query}`
 }
 

@@ -16,7 +16,13 @@ const KINDS = [
 
 export function CreateUser({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
-  const { values: spec, set } = useForm<Required<UserSpec>>({ kind: 'person', full_name: '', email: '', organization: null, disabled: false })
+  const { values: spec, set } = useForm<Required<UserSpec>>({
+    kind: 'person',
+    full_name: '',
+    email: '',
+    organization: null,
+    disabled: false,
+  })
   const organizations = useList('organization', '').data?.items ?? []
   const [url, setUrl] = useState<string>()
   const submit = async () => {
@@ -26,18 +32,56 @@ export function CreateUser({ onClose }: { onClose: () => void }) {
   }
   if (url) return <Invitation name={name} url={url} onClose={onClose} />
   return (
-    <FormDialog title="Create a user" submit="Create" stays onSubmit={submit} onClose={onClose} disabled={!name}>
+    <FormDialog
+      title="Create a user"
+      submit="Create"
+      stays
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!name}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} placeholder="ana" error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <SelectField label="Type" value={spec.kind} options={KINDS} onChange={(event) => set({ kind: event.target.value as UserSpec['kind'] })} />
-          <TextField label="Full name (optional)" value={spec.full_name} error={errorAt(problem, 'spec.full_name')} onChange={(event) => set({ full_name: event.target.value })} />
-          <SelectField
-            label="Managed by the administrators of" value={spec.organization ?? ''} error={errorAt(problem, 'spec.organization')}
-            onChange={(event) => set({ organization: event.target.value || null })}
-            options={[{ value: '', label: 'the whole system' }, ...organizations.map(({ meta: { name } }) => ({ value: name, label: `organization ${name}` }))]}
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            placeholder="ana"
+            error={errorAt(problem, 'meta.name')}
+            onChange={(event) => setName(event.target.value)}
           />
-          <TextField label="E-mail (optional)" type="email" value={spec.email} error={errorAt(problem, 'spec.email')} onChange={(event) => set({ email: event.target.value })} />
+          <SelectField
+            label="Type"
+            value={spec.kind}
+            options={KINDS}
+            onChange={(event) => set({ kind: event.target.value as UserSpec['kind'] })}
+          />
+          <TextField
+            label="Full name (optional)"
+            value={spec.full_name}
+            error={errorAt(problem, 'spec.full_name')}
+            onChange={(event) => set({ full_name: event.target.value })}
+          />
+          <SelectField
+            label="Managed by the administrators of"
+            value={spec.organization ?? ''}
+            error={errorAt(problem, 'spec.organization')}
+            onChange={(event) => set({ organization: event.target.value || null })}
+            options={[
+              { value: '', label: 'the whole system' },
+              ...organizations.map(({ meta: { name } }) => ({
+                value: name,
+                label: `organization ${name}`,
+              })),
+            ]}
+          />
+          <TextField
+            label="E-mail (optional)"
+            type="email"
+            value={spec.email}
+            error={errorAt(problem, 'spec.email')}
+            onChange={(event) => set({ email: event.target.value })}
+          />
         </>
       )}
     </FormDialog>

@@ -7,12 +7,25 @@ import { Dialog } from '../../components/Dialog'
 import { Checkbox } from '../../components/form/Checkbox'
 import { FormDialog } from '../../components/form/FormDialog'
 
-export function Invitation({ name, url, onClose }: { name: string; url: string; onClose: () => void }) {
+export function Invitation({
+  name,
+  url,
+  onClose,
+}: {
+  name: string
+  url: string
+  onClose: () => void
+}) {
   return (
     <Dialog title={`Password link for ${name}`} onClose={onClose}>
-      <p className="mb-3">Anyone with this link can set the password of {name}, so send it only to them. It works once, expires in three days, and is not shown again.</p>
+      <p className="mb-3">
+        Anyone with this link can set the password of {name}, so send it only to them. It works
+        once, expires in three days, and is not shown again.
+      </p>
       <div className="flex gap-2">
-        <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{url}</code>
+        <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">
+          {url}
+        </code>
         <CopyButton text={url} />
       </div>
     </Dialog>
@@ -25,12 +38,26 @@ export function ResetPassword({ user, onClose }: { user: User; onClose: () => vo
   const [url, setUrl] = useState<string>()
   if (url) return <Invitation name={name} url={url} onClose={onClose} />
   return (
-    <FormDialog title={`Reset the password of ${name}`} submit="Reset" danger stays onSubmit={async () => setUrl((await resetPassword(name, factor)).url)} onClose={onClose}>
+    <FormDialog
+      title={`Reset the password of ${name}`}
+      submit="Reset"
+      danger
+      stays
+      onSubmit={async () => setUrl((await resetPassword(name, factor)).url)}
+      onClose={onClose}
+    >
       {() => (
         <>
-          <p>This revokes the current password and all sessions, and creates a link to set a new password.</p>
+          <p>
+            This revokes the current password and all sessions, and creates a link to set a new
+            password.
+          </p>
           {user.status.second_factor && (
-            <Checkbox label="Also reset two-factor authentication" checked={factor} onChange={setFactor} />
+            <Checkbox
+              label="Also reset two-factor authentication"
+              checked={factor}
+              onChange={setFactor}
+            />
           )}
         </>
       )}

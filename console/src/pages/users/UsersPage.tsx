@@ -25,23 +25,68 @@ function stateOf({ spec, status }: User): State {
   if (status.lock && Date.parse(status.lock.until) > Date.now()) return 'locked'
   return spec.kind === 'person' && !status.password && !status.identity ? 'invited' : 'enabled'
 }
-const STYLES: Record<State, string> = { disabled: 'stopped', locked: 'suspect', invited: 'pending', enabled: 'ready' }
+const STYLES: Record<State, string> = {
+  disabled: 'stopped',
+  locked: 'suspect',
+  invited: 'pending',
+  enabled: 'ready',
+}
 
-const kindOf = ({ spec, status }: User) => (status.identity ? `by ${status.identity.provider}` : spec.kind)
+const kindOf = ({ spec, status }: User) =>
+  status.identity ? `by ${status.identity.provider}` : spec.kind
 
 const COLUMNS: Column<User>[] = [
   nameColumn(),
-  { id: 'full_name', title: 'Full name', width: '9rem', sort: (user) => user.spec.full_name, cell: (user) => user.spec.full_name || <Dash /> },
-  { id: 'email', title: 'E-mail', width: '11rem', choice: 'shown', sort: (user) => user.spec.email, cell: (user) => user.spec.email || <Dash /> },
-  { id: 'kind', title: 'Kind', width: '6rem', sort: kindOf, cell: kindOf },
-  { id: 'state', title: 'State', width: '6.5rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={STYLES[stateOf(user)]} word={stateOf(user)} /> },
-  { id: 'factor', title: '2FA', width: '4rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no') },
   {
-    id: 'sign_in', title: 'Last sign-in', width: '7rem', right: true, choice: 'shown', sort: (user) => user.status.sign_in?.at ?? '',
+    id: 'full_name',
+    title: 'Full name',
+    width: '9rem',
+    sort: (user) => user.spec.full_name,
+    cell: (user) => user.spec.full_name || <Dash />,
+  },
+  {
+    id: 'email',
+    title: 'E-mail',
+    width: '11rem',
+    choice: 'shown',
+    sort: (user) => user.spec.email,
+    cell: (user) => user.spec.email || <Dash />,
+  },
+  { id: 'kind', title: 'Kind', width: '6rem', sort: kindOf, cell: kindOf },
+  {
+    id: 'state',
+    title: 'State',
+    width: '6.5rem',
+    narrow: true,
+    sort: stateOf,
+    cell: (user) => <StateMark state={STYLES[stateOf(user)]} word={stateOf(user)} />,
+  },
+  {
+    id: 'factor',
+    title: '2FA',
+    width: '4rem',
+    choice: 'shown',
+    sort: (user) => user.status.second_factor ?? '',
+    cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no'),
+  },
+  {
+    id: 'sign_in',
+    title: 'Last sign-in',
+    width: '7rem',
+    right: true,
+    choice: 'shown',
+    sort: (user) => user.status.sign_in?.at ?? '',
     cell: (user) => (user.status.sign_in ? <Age from={user.status.sign_in.at} /> : <Dash />),
   },
   ageColumn(),
-  { id: 'actions', title: '', width: '5rem', narrow: true, right: true, cell: (user) => <Actions user={user} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '5rem',
+    narrow: true,
+    right: true,
+    cell: (user) => <Actions user={user} />,
+  },
 ]
 
 function Actions({ user }: { user: User }) {
@@ -50,13 +95,21 @@ function Actions({ user }: { user: User }) {
   const change = (done: Promise<void>) => {
     done.catch((error: unknown) => notifyError(`${user.meta.name} was not changed`, error))
   }
-  const items = [{ label: disabled ? 'Enable' : 'Disable', onSelect: () => change(disableUser(user, !disabled)) }]
-  if (kind === 'person' && !user.status.identity) items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
+  const items = [
+    {
+      label: disabled ? 'Enable' : 'Disable',
+      onSelect: () => change(disableUser(user, !disabled)),
+    },
+  ]
+  if (kind === 'person' && !user.status.identity)
+    items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
   if (user.status.lock) items.push({ label: 'Unlock', onSelect: () => change(unlockUser(user)) })
   return (
     <span className="flex justify-end">
       <Menu
-        label={`More for ${user.meta.name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />}
+        label={`More for ${user.meta.name}`}
+        className="btn btn-quiet btn-icon h-7 w-7"
+        button={<Ellipsis size={14} aria-hidden="true" />}
         items={items}
       />
       <RowDelete target={refOf('user', user)} />
@@ -75,9 +128,22 @@ export function UsersPage() {
   return (
     <>
       <ListPage
-        title="Users" id="users" query={useList('user', '')} columns={COLUMNS} actions={create} signature={stateOf}
-        bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('user', row))} onDone={clear} />}
-        empty={<Empty text="No users yet. Local access on a cluster host needs no account." action={create} command={<CommandLine text="novacron user create ana" />} />}
+        title="Users"
+        id="users"
+        query={useList('user', '')}
+        columns={COLUMNS}
+        actions={create}
+        signature={stateOf}
+        bulk={(rows, clear) => (
+          <BulkDelete targets={rows.map((row) => refOf('user', row))} onDone={clear} />
+        )}
+        empty={
+          <Empty
+            text="No users yet. Local access on a cluster host needs no account."
+            action={create}
+            command={<CommandLine text="novacron user create ana" />}
+          />
+        }
       />
       {creating && <CreateUser onClose={() => setCreating(false)} />}
     </>

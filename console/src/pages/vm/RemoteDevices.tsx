@@ -10,13 +10,23 @@ export function RemoteDevices({ vm }: { vm: Vm }) {
     ? [
         ['Name there', `${info.name} (${info.id})`],
         ['Firmware', words(info.firmware)],
-        ...info.disks.map((disk, index): [string, ReactNode] => [`Disk ${index}`, `${bytes(disk.size)}, ${disk.path}`]),
-        ...info.nics.map((nic, index): [string, ReactNode] => [`NIC ${index}`, `${nic.mac} on ${nic.network}`]),
+        ...info.disks.map((disk, index): [string, ReactNode] => [
+          `Disk ${index}`,
+          `${bytes(disk.size)}, ${disk.path}`,
+        ]),
+        ...info.nics.map((nic, index): [string, ReactNode] => [
+          `NIC ${index}`,
+          `${nic.mac} on ${nic.network}`,
+        ]),
       ]
     : []
   return (
     <Panel title={`On hypervisor ${vm.spec.remote?.hypervisor ?? ''}`}>
-      {info ? <DetailList details={details} /> : <p className="text-dim">The VM has not been created there yet.</p>}
+      {info ? (
+        <DetailList details={details} />
+      ) : (
+        <p className="text-dim">The VM has not been created there yet.</p>
+      )}
     </Panel>
   )
 }

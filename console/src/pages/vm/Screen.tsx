@@ -18,7 +18,11 @@ export function Screen({ vm }: { vm: Vm }) {
       <Empty
         text={`The screen is available only while the VM is running; it is ${vm.status.state}.`}
         action={
-          <button type="button" className="btn btn-primary" onClick={() => void runVerb([vm], 'start')}>
+          <button
+            type="button"
+            className="btn btn-primary"
+            onClick={() => void runVerb([vm], 'start')}
+          >
             Start
           </button>
         }
@@ -45,7 +49,13 @@ function ScreenView({ vm }: { vm: Vm }) {
     <div ref={guest} className="flex min-h-64 flex-1 flex-col bg-page" data-guest="">
       <div className="mb-2 flex flex-wrap items-center gap-2">
         <span role="status">
-          {rfb ? <StateMark state="ready" word="connected" /> : broken ? <StateMark state="pending" word={`${broken}; reconnecting`} /> : <StateMark state="starting" word="connecting" />}
+          {rfb ? (
+            <StateMark state="ready" word="connected" />
+          ) : broken ? (
+            <StateMark state="pending" word={`${broken}; reconnecting`} />
+          ) : (
+            <StateMark state="starting" word="connecting" />
+          )}
         </span>
         <Checkbox className="ml-auto" label="Scale to fit" checked={scale} onChange={setScale} />
         <button type="button" className="btn" disabled={!rfb} onClick={() => setTyping(true)}>
@@ -54,11 +64,20 @@ function ScreenView({ vm }: { vm: Vm }) {
         <button type="button" className="btn" disabled={!rfb} onClick={() => rfb?.sendCtrlAltDel()}>
           <Keyboard size={14} aria-hidden="true" /> Ctrl-Alt-Del
         </button>
-        <button type="button" className="btn" onClick={() => void guest.current?.requestFullscreen()}>
+        <button
+          type="button"
+          className="btn"
+          onClick={() => void guest.current?.requestFullscreen()}
+        >
           <Maximize2 size={14} aria-hidden="true" /> Full screen
         </button>
       </div>
-      <div ref={box} className="min-h-0 flex-1 overflow-hidden rounded-lg border border-line bg-[#10141c]" role="region" aria-label={`Screen of ${vm.meta.name}`} />
+      <div
+        ref={box}
+        className="min-h-0 flex-1 overflow-hidden rounded-lg border border-line bg-[#10141c]"
+        role="region"
+        aria-label={`Screen of ${vm.meta.name}`}
+      />
       {typing && rfb && <TypeText rfb={rfb} name={vm.meta.name} onClose={() => setTyping(false)} />}
     </div>
   )

@@ -14,7 +14,12 @@ import { isReachable } from './guestStream'
 import { SerialLine, type LineState } from './serialLine'
 
 // Dark in both themes, because guests choose their colours for a dark background.
-const THEME = { background: '#10141c', foreground: '#dfe4ee', cursor: '#8ba2ff', selectionBackground: '#3b4a75' }
+const THEME = {
+  background: '#10141c',
+  foreground: '#dfe4ee',
+  cursor: '#8ba2ff',
+  selectionBackground: '#3b4a75',
+}
 
 export function Serial({ vm }: { vm: Vm }) {
   const reachable = isReachable(vm)
@@ -24,7 +29,11 @@ export function Serial({ vm }: { vm: Vm }) {
       <Empty
         text={`The serial console is available only while the VM is running; it is ${vm.status.state}.`}
         action={
-          <button type="button" className="btn btn-primary" onClick={() => void runVerb([vm], 'start')}>
+          <button
+            type="button"
+            className="btn btn-primary"
+            onClick={() => void runVerb([vm], 'start')}
+          >
             Start
           </button>
         }
@@ -45,8 +54,13 @@ function SerialTerminal({ vm }: { vm: Vm }) {
   useEffect(() => {
     if (!box.current) return
     const term = new Terminal({
-      fontFamily: getComputedStyle(document.documentElement).getPropertyValue('--font-mono') || 'monospace',
-      fontSize: 13, theme: THEME, scrollback: 10_000, cursorBlink: !matchMedia('(prefers-reduced-motion: reduce)').matches, screenReaderMode: false,
+      fontFamily:
+        getComputedStyle(document.documentElement).getPropertyValue('--font-mono') || 'monospace',
+      fontSize: 13,
+      theme: THEME,
+      scrollback: 10_000,
+      cursorBlink: !matchMedia('(prefers-reduced-motion: reduce)').matches,
+      screenReaderMode: false,
     })
     const fit = new FitAddon()
     term.loadAddon(fit)
@@ -58,7 +72,9 @@ function SerialTerminal({ vm }: { vm: Vm }) {
       state: setState,
     })
     term.onData((text) => connection.send(text))
-    term.onBinary((text) => connection.sendBytes(Uint8Array.from(text, (char) => char.charCodeAt(0))))
+    term.onBinary((text) =>
+      connection.sendBytes(Uint8Array.from(text, (char) => char.charCodeAt(0))),
+    )
     const resized = new ResizeObserver(() => fit.fit())
     resized.observe(box.current)
     terminal.current = term
@@ -76,7 +92,11 @@ function SerialTerminal({ vm }: { vm: Vm }) {
       terminal.current?.paste(await navigator.clipboard.readText())
       terminal.current?.focus()
     } catch {
-      notify({ tone: 'bad', title: 'The browser did not allow reading the clipboard', text: 'Use Ctrl-Shift-V in the terminal' })
+      notify({
+        tone: 'bad',
+        title: 'The browser did not allow reading the clipboard',
+        text: 'Use Ctrl-Shift-V in the terminal',
+      })
     }
   }
   return (
@@ -86,11 +106,19 @@ function SerialTerminal({ vm }: { vm: Vm }) {
         <button type="button" className="btn ml-auto" onClick={() => void paste()}>
           <ClipboardPaste size={14} aria-hidden="true" /> Paste
         </button>
-        <button type="button" className="btn" onClick={() => void guest.current?.requestFullscreen()}>
+        <button
+          type="button"
+          className="btn"
+          onClick={() => void guest.current?.requestFullscreen()}
+        >
           <Maximize2 size={14} aria-hidden="true" /> Full screen
         </button>
       </div>
-      <div className="min-h-0 flex-1 rounded-lg border border-line bg-[#10141c] p-2" role="region" aria-label={`Serial console of ${vm.meta.name}`}>
+      <div
+        className="min-h-0 flex-1 rounded-lg border border-line bg-[#10141c] p-2"
+        role="region"
+        aria-label={`Serial console of ${vm.meta.name}`}
+      >
         <div ref={box} className="h-full" />
       </div>
     </div>
@@ -102,7 +130,9 @@ function LineMark({ state }: { state: LineState }) {
     <span role="status">
       {state.state === 'open' && <StateMark state="ready" word="connected" />}
       {state.state === 'connecting' && <StateMark state="starting" word="connecting" />}
-      {state.state === 'broken' && <StateMark state="pending" word={`${state.reason}; reconnecting`} />}
+      {state.state === 'broken' && (
+        <StateMark state="pending" word={`${state.reason}; reconnecting`} />
+      )}
     </span>
   )
 }

@@ -12,18 +12,34 @@ import { ForcePowerDialog, type ForceAction } from '../vms/ForcePowerDialog'
 import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
 
-export function VmActions({ vm, onDeleted, onRenamed }: { vm: Vm; onDeleted: () => void; onRenamed: (name: string) => void }) {
+export function VmActions({
+  vm,
+  onDeleted,
+  onRenamed,
+}: {
+  vm: Vm
+  onDeleted: () => void
+  onRenamed: (name: string) => void
+}) {
   const params = { project: projectOf(vm), name: vm.meta.name }
   return (
     <>
       <PowerButton vm={vm} />
       {supports(vm, 'console') && (
-        <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'serial' }} className="btn max-sm:hidden">
+        <Link
+          to="/p/$project/vms/$name/$tab"
+          params={{ ...params, tab: 'serial' }}
+          className="btn max-sm:hidden"
+        >
           <SquareTerminal size={15} aria-hidden="true" /> Serial
         </Link>
       )}
       {supports(vm, 'screen') && (
-        <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'screen' }} className="btn max-sm:hidden">
+        <Link
+          to="/p/$project/vms/$name/$tab"
+          params={{ ...params, tab: 'screen' }}
+          className="btn max-sm:hidden"
+        >
           <Monitor size={15} aria-hidden="true" /> Screen
         </Link>
       )}
@@ -42,7 +58,11 @@ function PowerButton({ vm }: { vm: Vm }) {
   return (
     <span className="inline-flex">
       {up ? (
-        <button type="button" className={`${main} btn-primary`} onClick={run(verbs.resume ? 'resume' : 'start')}>
+        <button
+          type="button"
+          className={`${main} btn-primary`}
+          onClick={run(verbs.resume ? 'resume' : 'start')}
+        >
           <Play size={14} aria-hidden="true" /> {verbs.resume ? 'Resume' : 'Start'}
         </button>
       ) : (
@@ -51,11 +71,14 @@ function PowerButton({ vm }: { vm: Vm }) {
         </button>
       )}
       <Menu
-        label={`Power actions for ${vm.meta.name}`} className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
+        label={`Power actions for ${vm.meta.name}`}
+        className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
         button={<ChevronDown size={14} aria-hidden="true" />}
         items={powerItems(vm, setConfirming)}
       />
-      {confirming && <ForcePowerDialog vm={vm} verb={confirming} onClose={() => setConfirming(undefined)} />}
+      {confirming && (
+        <ForcePowerDialog vm={vm} verb={confirming} onClose={() => setConfirming(undefined)} />
+      )}
     </span>
   )
 }

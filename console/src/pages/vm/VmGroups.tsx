@@ -14,7 +14,12 @@ export function VmGroups({ vm }: { vm: Vm }) {
   const groups = useList('group', projectOf(vm)).data?.items ?? []
   const memberOf = groups.filter((group) => vm.spec.groups.includes(group.meta.name))
   const change = (
-    <button type="button" className="btn" disabled={groups.length === 0} onClick={() => setOpen(true)}>
+    <button
+      type="button"
+      className="btn"
+      disabled={groups.length === 0}
+      onClick={() => setOpen(true)}
+    >
       Change
     </button>
   )
@@ -28,22 +33,41 @@ export function VmGroups({ vm }: { vm: Vm }) {
           </li>
         ))}
       </ul>
-      {open && <GroupsDialog vm={vm} names={groups.map((group) => group.meta.name)} onClose={() => setOpen(false)} />}
+      {open && (
+        <GroupsDialog
+          vm={vm}
+          names={groups.map((group) => group.meta.name)}
+          onClose={() => setOpen(false)}
+        />
+      )}
     </Panel>
   )
 }
 
 function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose: () => void }) {
   const [chosen, setChosen] = useState(vm.spec.groups)
-  const toggle = (name: string, on: boolean) => setChosen((before) => (on ? [...before, name] : before.filter((item) => item !== name)))
+  const toggle = (name: string, on: boolean) =>
+    setChosen((before) => (on ? [...before, name] : before.filter((item) => item !== name)))
   return (
-    <FormDialog title={`Placement groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchObject('vm', vm, { spec: { groups: chosen } })} onClose={onClose}>
+    <FormDialog
+      title={`Placement groups of ${vm.meta.name}`}
+      submit="Save"
+      onSubmit={() => patchObject('vm', vm, { spec: { groups: chosen } })}
+      onClose={onClose}
+    >
       {() => (
         <>
           {names.map((name) => (
-            <Checkbox key={name} label={name} checked={chosen.includes(name)} onChange={(checked) => toggle(name, checked)} />
+            <Checkbox
+              key={name}
+              label={name}
+              checked={chosen.includes(name)}
+              onChange={(checked) => toggle(name, checked)}
+            />
           ))}
-          <p className="text-dim">A placed VM stays on its node. The policies apply at its next placement.</p>
+          <p className="text-dim">
+            A placed VM stays on its node. The policies apply at its next placement.
+          </p>
         </>
       )}
     </FormDialog>

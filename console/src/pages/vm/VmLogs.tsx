@@ -13,16 +13,27 @@ export function VmLogs({ vm }: { vm: Vm }) {
   const { name, project } = vm.meta
   const command = `novacron logs ${name} --follow${source === 'serial' ? '' : ` --source ${source}`}`
   return (
-    <LogView object={objectPath('vm', project ?? 'default', name)} name={name} source={source} command={command}>
+    <LogView
+      object={objectPath('vm', project ?? 'default', name)}
+      name={name}
+      source={source}
+      command={command}
+    >
       <div role="radiogroup" aria-label="Log source" className="flex">
-        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).filter((item) => item !== 'qemu' || driverOf(vm) === 'qemu').map((item) => (
-          <button
-            key={item} type="button" role="radio" aria-checked={source === item} onClick={() => set({ source: item === 'serial' ? '' : item })}
-            className={`btn first:rounded-r-none last:-ml-px last:rounded-l-none ${source === item ? 'bg-accent-soft text-accent' : ''}`}
-          >
-            {item === 'serial' && vm.spec.container ? 'Output' : SOURCES[item]}
-          </button>
-        ))}
+        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[])
+          .filter((item) => item !== 'qemu' || driverOf(vm) === 'qemu')
+          .map((item) => (
+            <button
+              key={item}
+              type="button"
+              role="radio"
+              aria-checked={source === item}
+              onClick={() => set({ source: item === 'serial' ? '' : item })}
+              className={`btn first:rounded-r-none last:-ml-px last:rounded-l-none ${source === item ? 'bg-accent-soft text-accent' : ''}`}
+            >
+              {item === 'serial' && vm.spec.container ? 'Output' : SOURCES[item]}
+            </button>
+          ))}
       </div>
     </LogView>
   )

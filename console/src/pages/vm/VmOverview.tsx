@@ -21,7 +21,8 @@ export function VmOverview({ vm }: { vm: Vm }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <MetricCharts
-        path={`/v1/projects/${projectOf(vm)}/vms/${vm.meta.name}`} unknown={hasOnlyUserNetwork ? UNKNOWN : {}}
+        path={`/v1/projects/${projectOf(vm)}/vms/${vm.meta.name}`}
+        unknown={hasOnlyUserNetwork ? UNKNOWN : {}}
         dashboard={`/p/${projectOf(vm)}/dashboards/vm?vm=${vm.meta.name}`}
       />
       <DetailsPanel vm={vm} />
@@ -34,7 +35,13 @@ export function VmOverview({ vm }: { vm: Vm }) {
 }
 
 const UNKNOWN = { Network: 'Traffic on user networks is not measured.' }
-const CAUSES = { guest: 'guest shutdown', requested: 'stop requested', crash: 'crash', host_boot: 'host reboot', lease: 'node lease expired' }
+const CAUSES = {
+  guest: 'guest shutdown',
+  requested: 'stop requested',
+  crash: 'crash',
+  host_boot: 'host reboot',
+  lease: 'node lease expired',
+}
 /** Details that a VM on a remote hypervisor does not have. */
 const LOCAL_ONLY = ['Image', 'Guest', 'Uptime', 'Restart']
 
@@ -56,11 +63,22 @@ function DetailsPanel({ vm }: { vm: Vm }) {
   if (runtime?.pid) details.splice(6, 0, ['Process', runtime.pid])
   if (driverOf(vm) !== 'qemu') details.unshift(['Driver', driverOf(vm)])
   if (runtime?.restarts) details.push(['Restarts', runtime.restarts])
-  if (runtime?.exit) details.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
-  if (runtime?.exit?.detail) details.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
+  if (runtime?.exit)
+    details.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
+  if (runtime?.exit?.detail)
+    details.push([
+      'Exit detail',
+      <code key="detail" className="font-mono text-[13px]">
+        {runtime.exit.detail}
+      </code>,
+    ])
   return (
     <Panel title="Details">
-      <DetailList details={vm.spec.remote ? details.filter(([label]) => !LOCAL_ONLY.includes(label)) : details} />
+      <DetailList
+        details={
+          vm.spec.remote ? details.filter(([label]) => !LOCAL_ONLY.includes(label)) : details
+        }
+      />
     </Panel>
   )
 }
@@ -94,12 +112,19 @@ function Disks({ vm }: { vm: Vm }) {
             <li key={disk.name} className="flex flex-wrap items-center gap-x-3">
               <span className="w-16 text-dim">{disk.name}</span>
               {disk.volume && (
-                <Link to="/p/$project/volumes" params={{ project }} search={{ q: disk.volume }} className="link">
+                <Link
+                  to="/p/$project/volumes"
+                  params={{ project }}
+                  search={{ q: disk.volume }}
+                  className="link"
+                >
                   {disk.volume}
                 </Link>
               )}
               {volume && <span>{bytes(volume.spec.size)}</span>}
-              {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
+              {volume && volume.status.state !== 'ready' && (
+                <StateMark state={volume.status.state} title={volume.status.reason} />
+              )}
               {disk.owned && <span className="chip">deleted with the VM</span>}
             </li>
           )
@@ -110,7 +135,9 @@ function Disks({ vm }: { vm: Vm }) {
             <span className="w-16 text-dim">nic {index}</span>
             <span>network {nic.network ?? 'user'}</span>
             {runtime?.nics[index] && <CopyText text={runtime.nics[index].mac} />}
-            {runtime?.nics[index]?.unplugged && <span className="text-warn">unplugged: {runtime.nics[index].unplugged}</span>}
+            {runtime?.nics[index]?.unplugged && (
+              <span className="text-warn">unplugged: {runtime.nics[index].unplugged}</span>
+            )}
           </li>
         ))}
       </ul>
@@ -121,7 +148,9 @@ function Disks({ vm }: { vm: Vm }) {
 function LastTasks({ vm }: { vm: Vm }) {
   const now = useNow()
   const all = useList('task', projectOf(vm)).data?.items ?? []
-  const tasks: Task[] = newestFirst(all.filter((task) => task.spec.target.uid === vm.meta.uid)).slice(0, 6)
+  const tasks: Task[] = newestFirst(
+    all.filter((task) => task.spec.target.uid === vm.meta.uid),
+  ).slice(0, 6)
   return (
     <Panel title="Recent tasks">
       <ul className="space-y-1.5">
@@ -130,7 +159,9 @@ function LastTasks({ vm }: { vm: Vm }) {
             <span className="w-28 shrink-0">{taskMark(task)}</span>
             <span className="min-w-0 flex-1 truncate">
               {task.spec.action}
-              {task.status.outcome?.error && <span className="text-bad">: {task.status.outcome.error.message}</span>}
+              {task.status.outcome?.error && (
+                <span className="text-bad">: {task.status.outcome.error.message}</span>
+              )}
             </span>
             <span className="text-dim">{took(task, now)}</span>
           </li>

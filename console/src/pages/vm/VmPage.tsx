@@ -20,18 +20,40 @@ import { VmOverview } from './VmOverview'
 
 const Serial = lazy(() => import('./Serial').then((module) => ({ default: module.Serial })))
 const Screen = lazy(() => import('./Screen').then((module) => ({ default: module.Screen })))
-const VmHardware = lazy(() => import('./hardware/VmHardware').then((module) => ({ default: module.VmHardware })))
-const VmSnapshots = lazy(() => import('./snapshots/VmSnapshots').then((module) => ({ default: module.VmSnapshots })))
-const VmBackups = lazy(() => import('../backups/BackupsPage').then((module) => ({ default: module.VmBackups })))
-const VmPlacement = lazy(() => import('./VmPlacement').then((module) => ({ default: module.VmPlacement })))
+const VmHardware = lazy(() =>
+  import('./hardware/VmHardware').then((module) => ({ default: module.VmHardware })),
+)
+const VmSnapshots = lazy(() =>
+  import('./snapshots/VmSnapshots').then((module) => ({ default: module.VmSnapshots })),
+)
+const VmBackups = lazy(() =>
+  import('../backups/BackupsPage').then((module) => ({ default: module.VmBackups })),
+)
+const VmPlacement = lazy(() =>
+  import('./VmPlacement').then((module) => ({ default: module.VmPlacement })),
+)
 const VmSpec = lazy(() => import('./VmSpec').then((module) => ({ default: module.VmSpec })))
 
 const TABS: [string, string][] = [
-  ['overview', 'Overview'], ['serial', 'Serial'], ['screen', 'Screen'], ['hardware', 'Hardware'], ['snapshots', 'Snapshots'],
-  ['backups', 'Backups'], ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
+  ['overview', 'Overview'],
+  ['serial', 'Serial'],
+  ['screen', 'Screen'],
+  ['hardware', 'Hardware'],
+  ['snapshots', 'Snapshots'],
+  ['backups', 'Backups'],
+  ['placement', 'Placement'],
+  ['logs', 'Logs'],
+  ['events', 'Events'],
+  ['spec', 'Spec'],
 ]
 /** The capability that a tab needs. */
-const TAB_NEEDS: Record<string, Capability> = { serial: 'console', screen: 'screen', snapshots: 'snapshots', backups: 'backups', logs: 'logs' }
+const TAB_NEEDS: Record<string, Capability> = {
+  serial: 'console',
+  screen: 'screen',
+  snapshots: 'snapshots',
+  backups: 'backups',
+  logs: 'logs',
+}
 
 function hasTab(vm: Vm, tab: string): boolean {
   // The scheduler and placement groups do not apply on a remote hypervisor.
@@ -52,12 +74,21 @@ export function VmPage() {
   const vm = missing ? undefined : query.data
   return (
     <Page
-      title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={vm && <Head vm={vm} />}
+      title={name}
+      fill={FULL_HEIGHT_TABS.includes(tab)}
+      extra={vm && <Head vm={vm} />}
       actions={
         vm && (
           <VmActions
-            vm={vm} onDeleted={() => void navigate({ to: '/p/$project/vms', params: { project } })}
-            onRenamed={(renamed) => void navigate({ to: '/p/$project/vms/$name/$tab', params: { project, name: renamed, tab }, replace: true })}
+            vm={vm}
+            onDeleted={() => void navigate({ to: '/p/$project/vms', params: { project } })}
+            onRenamed={(renamed) =>
+              void navigate({
+                to: '/p/$project/vms/$name/$tab',
+                params: { project, name: renamed, tab },
+                replace: true,
+              })
+            }
           />
         )
       }
@@ -76,7 +107,12 @@ export function VmPage() {
           <>
             <Reason vm={current} />
             <Pending vm={current} />
-            <Tabs label="VM" base={`/p/${project}/vms/${name}`} tabs={TABS.filter(([id]) => hasTab(current, id))} current={tab} />
+            <Tabs
+              label="VM"
+              base={`/p/${project}/vms/${name}`}
+              tabs={TABS.filter(([id]) => hasTab(current, id))}
+              current={tab}
+            />
             <Suspense fallback={<Skeleton />}>
               <Tab tab={tab} vm={current} />
             </Suspense>
@@ -129,9 +165,11 @@ function Head({ vm }: { vm: Vm }) {
           {vm.status.migration && `, migrating to ${vm.status.migration.to}`}
         </span>
       )}
-      {endpoints(vm, location.hostname).slice(0, 1).map((address) => (
-        <CopyText key={address} text={address} />
-      ))}
+      {endpoints(vm, location.hostname)
+        .slice(0, 1)
+        .map((address) => (
+          <CopyText key={address} text={address} />
+        ))}
       {Object.entries(vm.meta.labels ?? {}).map(([key, value]) => (
         <span key={key} className="chip">
           {value ? `${key}=${value}` : key}
@@ -145,5 +183,11 @@ function Reason({ vm }: { vm: Vm }) {
   const reason = vm.status.reason ?? vm.status.warning
   if (!reason) return null
   const failed = vm.status.state === 'failed'
-  return <p className={`mb-3 rounded-md px-3 py-2 ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(reason)}</p>
+  return (
+    <p
+      className={`mb-3 rounded-md px-3 py-2 ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}
+    >
+      {sentence(reason)}
+    </p>
+  )
 }

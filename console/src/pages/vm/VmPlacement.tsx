@@ -49,7 +49,9 @@ function Nodes({ explanation }: { explanation: Explanation }) {
 }
 
 function Fit({ fit, own }: { fit: NodeFit; own: boolean }) {
-  const points = fit.scores.filter((score) => score.points > 0).map((score) => `${score.name} ${score.points} of ${score.most}`)
+  const points = fit.scores
+    .filter((score) => score.points > 0)
+    .map((score) => `${score.name} ${score.points} of ${score.most}`)
   return (
     <tr className="align-top" data-node={fit.node}>
       <td className="py-1.5 pr-4 whitespace-nowrap">
@@ -60,7 +62,9 @@ function Fit({ fit, own }: { fit: NodeFit; own: boolean }) {
       </td>
       <td className="py-1.5 pr-4 text-right tabular-nums">{fit.score ?? '–'}</td>
       <td className="py-1.5">
-        {fit.reasons.length === 0 ? points.join(', ') : fit.reasons.map((reason) => <p key={reason}>{reason}</p>)}
+        {fit.reasons.length === 0
+          ? points.join(', ')
+          : fit.reasons.map((reason) => <p key={reason}>{reason}</p>)}
       </td>
     </tr>
   )

@@ -8,7 +8,11 @@ export function isReachable(vm: Vm): boolean {
   return ['running', 'paused', 'stopping', 'starting'].includes(vm.status.state)
 }
 
-export async function streamUrl(vm: Vm, stream: 'serial' | 'screen', extra: Record<string, string> = {}): Promise<string> {
+export async function streamUrl(
+  vm: Vm,
+  stream: 'serial' | 'screen',
+  extra: Record<string, string> = {},
+): Promise<string> {
   const ticket = await openTicket(projectOf(vm), vm.meta.name, stream)
   const url = new URL(ticket.url, window.location.href)
   url.protocol = window.location.protocol === 'https:' ? 'wss:' : 'ws:'

@@ -3,7 +3,8 @@ import type { Vm } from '../../api/types'
 import { asProblem } from '../../api/client'
 import { retryDelay, streamUrl } from './guestStream'
 
-export type LineState = { state: 'connecting' } | { state: 'open' } | { state: 'broken'; reason: string }
+export type LineState =
+  { state: 'connecting' } | { state: 'open' } | { state: 'broken'; reason: string }
 
 interface Hooks {
   /** A connection opened; its replay replaces the terminal's content. */
@@ -61,7 +62,11 @@ export class SerialLine {
       this.hooks.state({ state: 'open' })
     }
     socket.onmessage = (event: MessageEvent<ArrayBuffer | string>) =>
-      this.hooks.data(typeof event.data === 'string' ? new TextEncoder().encode(event.data) : new Uint8Array(event.data))
+      this.hooks.data(
+        typeof event.data === 'string'
+          ? new TextEncoder().encode(event.data)
+          : new Uint8Array(event.data),
+      )
     socket.onclose = (event) => this.retry(event.reason || 'the connection was closed')
   }
 

@@ -20,22 +20,43 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
   return (
     <FormDialog
-      title={`Clone ${vm.meta.name}`} submit="Clone" disabled={!name} onClose={onClose}
+      title={`Clone ${vm.meta.name}`}
+      submit="Clone"
+      disabled={!name}
+      onClose={onClose}
       onSubmit={() => cloneVm(vm, name, snapshot || undefined, start, noLabels)}
     >
       {(problem) => (
         <>
           <TextField
-            label="Name" data-autofocus="" value={name} error={errorAt(problem, 'name')} onChange={(e) => setName(e.target.value)}
-            hint={ports.length > 0 ? `Port forwards are not copied from ${vm.meta.name}` : undefined}
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'name')}
+            onChange={(e) => setName(e.target.value)}
+            hint={
+              ports.length > 0 ? `Port forwards are not copied from ${vm.meta.name}` : undefined
+            }
           />
           <SelectField
-            label="Disks" value={snapshot} error={errorAt(problem, 'snapshot')} onChange={(e) => setSnapshot(e.target.value)}
-            hint={off || snapshot ? undefined : `${vm.meta.name} is not stopped: the clone uses a temporary snapshot`}
-            options={[{ value: '', label: 'Current state' }, ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` }))]}
+            label="Disks"
+            value={snapshot}
+            error={errorAt(problem, 'snapshot')}
+            onChange={(e) => setSnapshot(e.target.value)}
+            hint={
+              off || snapshot
+                ? undefined
+                : `${vm.meta.name} is not stopped: the clone uses a temporary snapshot`
+            }
+            options={[
+              { value: '', label: 'Current state' },
+              ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` })),
+            ]}
           />
           <Checkbox label="Start it" checked={start} onChange={setStart} />
-          {Object.keys(vm.meta.labels ?? {}).length > 0 && <NoLabels checked={noLabels} onChange={setNoLabels} />}
+          {Object.keys(vm.meta.labels ?? {}).length > 0 && (
+            <NoLabels checked={noLabels} onChange={setNoLabels} />
+          )}
         </>
       )}
     </FormDialog>

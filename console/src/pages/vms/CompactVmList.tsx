@@ -14,7 +14,11 @@ export function CompactVmList({ vms, beside }: { vms: Vm[]; beside: string }) {
           <span className="w-24 shrink-0">
             <StateMark state={vm.status.state} title={vm.status.reason} />
           </span>
-          <Link to="/p/$project/vms/$name" params={{ project: projectOf(vm), name: vm.meta.name }} className="min-w-0 flex-1 truncate font-medium hover:text-accent">
+          <Link
+            to="/p/$project/vms/$name"
+            params={{ project: projectOf(vm), name: vm.meta.name }}
+            className="min-w-0 flex-1 truncate font-medium hover:text-accent"
+          >
             {vm.meta.name}
           </Link>
           {vm.meta.project !== beside && <span className="chip">project {vm.meta.project}</span>}

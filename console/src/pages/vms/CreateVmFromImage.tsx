@@ -30,16 +30,34 @@ export function CreateVmFromImage({ image, onClose }: { image: Image; onClose: (
     act()
   }
   return (
-    <FormDialog title={`Create a VM from ${image.meta.name}`} submit="Create" disabled={!name} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Create a VM from ${image.meta.name}`}
+      submit="Create"
+      disabled={!name}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <MachineDetails image={image} />
           <TextField
-            label="Name" data-autofocus="" value={typed} placeholder={name} error={errorAt(problem, 'meta.name')} onChange={(e) => change(() => setTyped(e.target.value))}
+            label="Name"
+            data-autofocus=""
+            value={typed}
+            placeholder={name}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(e) => change(() => setTyped(e.target.value))}
             hint={taken.includes(was) ? `VM ${was} already exists` : undefined}
           />
-          <Checkbox label="Start it" checked={start} onChange={(checked) => change(() => setStart(checked))} />
-          <CommandLine text={`novacron vm create ${name || 'NAME'} --image ${image.meta.name}${start ? ` && novacron start ${name || 'NAME'}` : ''}`} stacked />
+          <Checkbox
+            label="Start it"
+            checked={start}
+            onChange={(checked) => change(() => setStart(checked))}
+          />
+          <CommandLine
+            text={`novacron vm create ${name || 'NAME'} --image ${image.meta.name}${start ? ` && novacron start ${name || 'NAME'}` : ''}`}
+            stacked
+          />
         </>
       )}
     </FormDialog>

@@ -7,13 +7,25 @@ import { runVerb } from './actions'
 
 export type ForceAction = 'reset' | 'cut'
 
-const LABELS: Record<ForceAction, { button: string; title: (name: string) => string; text: string; command: (name: string) => string }> = {
+const LABELS: Record<
+  ForceAction,
+  {
+    button: string
+    title: (name: string) => string
+    text: string
+    command: (name: string) => string
+  }
+> = {
   reset: {
-    button: 'Reset', title: (name) => `Reset ${name}?`, command: (name) => `novacron reset ${name}`,
+    button: 'Reset',
+    title: (name) => `Reset ${name}?`,
+    command: (name) => `novacron reset ${name}`,
     text: 'This is a hard reset: the guest restarts without shutting down.',
   },
   cut: {
-    button: 'Force off', title: (name) => `Force off ${name}?`, command: (name) => `novacron stop ${name} --force --timeout 0s`,
+    button: 'Force off',
+    title: (name) => `Force off ${name}?`,
+    command: (name) => `novacron stop ${name} --force --timeout 0s`,
     text: 'The VM is powered off without a guest shutdown.',
   },
 }
@@ -30,12 +42,14 @@ export function ForcePowerDialog({ vm, verb, onClose }: Props) {
   const { name } = vm.meta
   const confirmAction = () => {
     setBusy(true)
-    const request = verb === 'reset' ? runVerb([vm], 'reset') : runVerb([vm], 'stop', { force: true, timeout: 0 })
+    const request =
+      verb === 'reset' ? runVerb([vm], 'reset') : runVerb([vm], 'stop', { force: true, timeout: 0 })
     void request.finally(onClose)
   }
   return (
     <Dialog
-      title={title(name)} onClose={onClose}
+      title={title(name)}
+      onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>

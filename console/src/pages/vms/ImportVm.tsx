@@ -30,30 +30,64 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
   const submit = async () => {
     abort.current = new AbortController()
     const { signal } = abort.current
-    const { status } = file ? await uploadVmExport(project, image, file, setSending, signal) : await fetchVmExport(project, image, source, signal)
+    const { status } = file
+      ? await uploadVmExport(project, image, file, setSending, signal)
+      : await fetchVmExport(project, image, source, signal)
     signal.throwIfAborted()
-    const vm = await createVmFromImage(project, image, name || (status.content?.machine?.name ?? image), start, crypto.randomUUID())
+    const vm = await createVmFromImage(
+      project,
+      image,
+      name || (status.content?.machine?.name ?? image),
+      start,
+      crypto.randomUUID(),
+    )
     await navigate({ to: '/p/$project/vms/$name', params: { project, name: vm.meta.name } })
   }
   return (
-    <FormDialog title="Import a VM" submit="Import" disabled={!source || !image || clash !== undefined} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title="Import a VM"
+      submit="Import"
+      disabled={!source || !image || clash !== undefined}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <p className="text-dim">
-            For a VM from VMware, Proxmox or libvirt, <Link to="/p/$project/import" params={{ project }} className="link">review its hardware first</Link>.
+            For a VM from VMware, Proxmox or libvirt,{' '}
+            <Link to="/p/$project/import" params={{ project }} className="link">
+              review its hardware first
+            </Link>
+            .
           </p>
-          <FileField hint="A VM export (tar) or an OVA. It is kept as an image that backs the VM’s disks" onFile={setFile} />
-          <TextField
-            label="or URL" type="url" value={url} disabled={file !== undefined} placeholder="https://…/web.tar" error={errorAt(problem, 'spec.source')}
-            hint="http or https; a node fetches it" onChange={(e) => setUrl(e.target.value)}
+          <FileField
+            hint="A VM export (tar) or an OVA. It is kept as an image that backs the VM’s disks"
+            onFile={setFile}
           />
           <TextField
-            label="Name" value={name} placeholder="the exported name" error={clash ?? errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)}
+            label="or URL"
+            type="url"
+            value={url}
+            disabled={file !== undefined}
+            placeholder="https://…/web.tar"
+            error={errorAt(problem, 'spec.source')}
+            hint="http or https; a node fetches it"
+            onChange={(e) => setUrl(e.target.value)}
+          />
+          <TextField
+            label="Name"
+            value={name}
+            placeholder="the exported name"
+            error={clash ?? errorAt(problem, 'meta.name')}
+            onChange={(e) => setName(e.target.value)}
             hint={image && `The image will be ${image}`}
           />
           <Checkbox label="Start it" checked={start} onChange={setStart} />
           {file && sending && <UploadProgress sending={sending} total={file.size} />}
-          <CommandLine text={`novacron import ${source || 'FILE.tar'}${name && ` ${name}`}${start ? ' --start' : ''}`} stacked />
+          <CommandLine
+            text={`novacron import ${source || 'FILE.tar'}${name && ` ${name}`}${start ? ' --start' : ''}`}
+            stacked
+          />
         </>
       )}
     </FormDialog>

@@ -9,12 +9,19 @@ import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { validationError } from '../../components/form/parse'
 import { containerLine, EMPTY_CONTAINER, readContainer, type ContainerForm } from './containerDraft'
 
-const DRIVERS = [{ value: 'containerd', label: 'containerd' }, { value: 'docker', label: 'Docker' }]
+const DRIVERS = [
+  { value: 'containerd', label: 'containerd' },
+  { value: 'docker', label: 'Docker' },
+]
 
 export function LaunchContainer({ project, onClose }: { project: string; onClose: () => void }) {
   const navigate = useNavigate()
-  const images = (useList('image', project).data?.items ?? []).filter((image) => image.status.content?.kind === 'container').map((image) => image.meta.name)
-  const networks = (useList('network', project).data?.items ?? []).filter((network) => network.spec.kind !== 'bridge').map((network) => network.meta.name)
+  const images = (useList('image', project).data?.items ?? [])
+    .filter((image) => image.status.content?.kind === 'container')
+    .map((image) => image.meta.name)
+  const networks = (useList('network', project).data?.items ?? [])
+    .filter((network) => network.spec.kind !== 'bridge')
+    .map((network) => network.meta.name)
   const [form, setForm] = useState(EMPTY_CONTAINER)
   const key = useRef('')
   const imported = images.includes(form.image.trim())
@@ -35,29 +42,93 @@ export function LaunchContainer({ project, onClose }: { project: string; onClose
     await navigate({ to: '/p/$project/vms/$name', params: { project, name: form.name } })
   }
   return (
-    <FormDialog title="Run a container" submit="Run" disabled={!form.image || !form.name} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title="Run a container"
+      submit="Run"
+      disabled={!form.image || !form.name}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Image" data-autofocus="" list="container-images" placeholder="docker.io/library/nginx" {...bind('image')}
-            hint="A reference in a registry, or the name of an imported image" error={errorAt(problem, 'spec.container.image', 'spec.image')}
+            label="Image"
+            data-autofocus=""
+            list="container-images"
+            placeholder="docker.io/library/nginx"
+            {...bind('image')}
+            hint="A reference in a registry, or the name of an imported image"
+            error={errorAt(problem, 'spec.container.image', 'spec.image')}
           />
           <datalist id="container-images">
-            {images.map((name) => <option key={name} value={name} />)}
+            {images.map((name) => (
+              <option key={name} value={name} />
+            ))}
           </datalist>
           <div className="grid gap-3 sm:grid-cols-2">
             <TextField label="Name" {...bind('name')} error={errorAt(problem, 'meta.name')} />
-            <SelectField label="Driver" options={DRIVERS} {...bind('driver')} error={errorAt(problem, 'spec.driver')} />
-            <TextField label="CPUs" inputMode="numeric" {...bind('cpus')} error={errorAt(problem, 'spec.cpus')} />
+            <SelectField
+              label="Driver"
+              options={DRIVERS}
+              {...bind('driver')}
+              error={errorAt(problem, 'spec.driver')}
+            />
+            <TextField
+              label="CPUs"
+              inputMode="numeric"
+              {...bind('cpus')}
+              error={errorAt(problem, 'spec.cpus')}
+            />
             <TextField label="Memory" {...bind('memory')} error={errorAt(problem, 'spec.memory')} />
-            <SelectField label="Network" options={[{ value: '', label: 'Default' }, ...networks.map((name) => ({ value: name, label: name }))]} {...bind('network')} />
-            <TextField label="Ports" placeholder="8080:80" {...bind('ports')} error={errorAt(problem, 'spec.nics')} />
-            <TextArea label="Environment" rows={2} hint="One NAME=value per line" {...bind('env')} />
-            <TextArea label="Volumes" rows={2} hint="One NAME:PATH:SIZE per line" {...bind('volumes')} error={errorAt(problem, 'spec.disks')} />
-            {!imported && <TextField label="Registry user" {...bind('username')} error={errorAt(problem, 'spec.container.username')} />}
-            {!imported && <TextField label="Registry password" type="password" {...bind('password')} error={errorAt(problem, 'spec.container.password')} />}
+            <SelectField
+              label="Network"
+              options={[
+                { value: '', label: 'Default' },
+                ...networks.map((name) => ({ value: name, label: name })),
+              ]}
+              {...bind('network')}
+            />
+            <TextField
+              label="Ports"
+              placeholder="8080:80"
+              {...bind('ports')}
+              error={errorAt(problem, 'spec.nics')}
+            />
+            <TextArea
+              label="Environment"
+              rows={2}
+              hint="One NAME=value per line"
+              {...bind('env')}
+            />
+            <TextArea
+              label="Volumes"
+              rows={2}
+              hint="One NAME:PATH:SIZE per line"
+              {...bind('volumes')}
+              error={errorAt(problem, 'spec.disks')}
+            />
+            {!imported && (
+              <TextField
+                label="Registry user"
+                {...bind('username')}
+                error={errorAt(problem, 'spec.container.username')}
+              />
+            )}
+            {!imported && (
+              <TextField
+                label="Registry password"
+                type="password"
+                {...bind('password')}
+                error={errorAt(problem, 'spec.container.password')}
+              />
+            )}
           </div>
-          <TextArea label="Command" rows={2} hint="One argument per line; empty for the image’s own" {...bind('command')} />
+          <TextArea
+            label="Command"
+            rows={2}
+            hint="One argument per line; empty for the image’s own"
+            {...bind('command')}
+          />
           <CommandLine text={containerLine(form)} stacked />
         </>
       )}

@@ -7,5 +7,14 @@ import { DetailList } from '../../components/Page'
 export function MachineDetails({ image }: { image: Image }) {
   const machine = image.status.content?.machine
   if (!machine) return null
-  return <DetailList details={[['Exported as', machine.name], ['CPUs', machine.cpus], ['Memory', bytes(machine.memory)], ['Disks', machineDisks(image)]]} />
+  return (
+    <DetailList
+      details={[
+        ['Exported as', machine.name],
+        ['CPUs', machine.cpus],
+        ['Memory', bytes(machine.memory)],
+        ['Disks', machineDisks(image)],
+      ]}
+    />
+  )
 }

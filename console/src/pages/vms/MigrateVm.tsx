@@ -19,11 +19,17 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const here = vm.status.placement?.node
   // A VM stays on the local nodes, or on the hosts of its remote hypervisor, which applies its own limits.
   const hypervisor = vm.spec.remote?.hypervisor ?? undefined
-  const peers = (useList('node', '').data?.items ?? []).filter((node) => node.status.remote?.hypervisor === hypervisor)
+  const peers = (useList('node', '').data?.items ?? []).filter(
+    (node) => node.status.remote?.hypervisor === hypervisor,
+  )
   const nodes = peers.map((node) => node.meta.name).filter((name) => name !== here)
   const disks = new Set(vm.spec.disks.map((disk) => disk.volume))
-  const used = (useList('volume', vm.meta.project ?? '').data?.items ?? []).filter((volume) => disks.has(volume.meta.name)).map((volume) => volume.spec.pool)
-  const pools = (useList('pool', '').data?.items ?? []).filter((pool) => !pool.spec.shared).map((pool) => pool.meta.name)
+  const used = (useList('volume', vm.meta.project ?? '').data?.items ?? [])
+    .filter((volume) => disks.has(volume.meta.name))
+    .map((volume) => volume.spec.pool)
+  const pools = (useList('pool', '').data?.items ?? [])
+    .filter((pool) => !pool.spec.shared)
+    .map((pool) => pool.meta.name)
   const local = pools.some((name) => used.includes(name))
   const [to, setTo] = useState('')
   const [pool, setPool] = useState('')
@@ -32,45 +38,92 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [mode, setMode] = useState('auto')
   const [bandwidth, setBandwidth] = useState('')
   const runs = !hypervisor && ['running', 'paused'].includes(vm.status.state)
-  const live = () => ({ max_downtime_ms: Number(downtime), mode, bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth') })
+  const live = () => ({
+    max_downtime_ms: Number(downtime),
+    mode,
+    bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth'),
+  })
   return (
     <FormDialog
-      title={`Migrate ${vm.meta.name}`} submit="Migrate" disabled={nodes.length === 0} onClose={onClose}
-      onSubmit={() => migrateVm(vm, { to: to || undefined, pool: pool || undefined, deadline: quantityField('deadline', deadline, 'duration'), ...(runs && live()) })}
+      title={`Migrate ${vm.meta.name}`}
+      submit="Migrate"
+      disabled={nodes.length === 0}
+      onClose={onClose}
+      onSubmit={() =>
+        migrateVm(vm, {
+          to: to || undefined,
+          pool: pool || undefined,
+          deadline: quantityField('deadline', deadline, 'duration'),
+          ...(runs && live()),
+        })
+      }
     >
       {(problem) => (
         <>
           <SelectField
-            label="Target node" data-autofocus="" value={to} error={errorAt(problem, 'to')} onChange={(e) => setTo(e.target.value)}
-            hint={nodes.length === 0 ? 'There is no other node' : `Currently on ${here ?? 'no node'}${hypervisor ? '' : '. Local disks are migrated too'}`}
-            options={[{ value: '', label: 'Let the scheduler choose' }, ...nodes.map((name) => ({ value: name, label: name }))]}
+            label="Target node"
+            data-autofocus=""
+            value={to}
+            error={errorAt(problem, 'to')}
+            onChange={(e) => setTo(e.target.value)}
+            hint={
+              nodes.length === 0
+                ? 'There is no other node'
+                : `Currently on ${here ?? 'no node'}${hypervisor ? '' : '. Local disks are migrated too'}`
+            }
+            options={[
+              { value: '', label: 'Let the scheduler choose' },
+              ...nodes.map((name) => ({ value: name, label: name })),
+            ]}
           />
           {local && pools.length > 1 && (
             <SelectField
-              label="Target pool" value={pool} error={errorAt(problem, 'pool')} onChange={(e) => setPool(e.target.value)}
+              label="Target pool"
+              value={pool}
+              error={errorAt(problem, 'pool')}
+              onChange={(e) => setPool(e.target.value)}
               hint="Local disks are copied to this pool"
-              options={[{ value: '', label: 'Same pool name' }, ...pools.map((name) => ({ value: name, label: name }))]}
+              options={[
+                { value: '', label: 'Same pool name' },
+                ...pools.map((name) => ({ value: name, label: name })),
+              ]}
             />
           )}
           {!hypervisor && (
             <TextField
-              label="Deadline" placeholder="such as 30m" value={deadline} error={errorAt(problem, 'deadline')}
-              onChange={(e) => setDeadline(e.target.value)} hint="The default is 10 minutes, plus time for local disks"
+              label="Deadline"
+              placeholder="such as 30m"
+              value={deadline}
+              error={errorAt(problem, 'deadline')}
+              onChange={(e) => setDeadline(e.target.value)}
+              hint="The default is 10 minutes, plus time for local disks"
             />
           )}
           {runs && (
             <>
               <TextField
-                label="Maximum downtime (ms)" type="number" min={1} value={downtime} error={errorAt(problem, 'max_downtime_ms')}
-                onChange={(e) => setDowntime(e.target.value)} hint="Live migration pauses the guest only to copy the last of its memory"
+                label="Maximum downtime (ms)"
+                type="number"
+                min={1}
+                value={downtime}
+                error={errorAt(problem, 'max_downtime_ms')}
+                onChange={(e) => setDowntime(e.target.value)}
+                hint="Live migration pauses the guest only to copy the last of its memory"
               />
               <SelectField
-                label="Mode" value={mode} options={MODES} onChange={(e) => setMode(e.target.value)}
+                label="Mode"
+                value={mode}
+                options={MODES}
+                onChange={(e) => setMode(e.target.value)}
                 hint="With post-copy, the guest resumes before all memory is copied, and restarts if either node fails meanwhile"
               />
               <TextField
-                label="Bandwidth" placeholder="such as 100MiB/s" value={bandwidth} error={errorAt(problem, 'bandwidth')}
-                onChange={(e) => setBandwidth(e.target.value)} hint="Limits the memory transfer. Unlimited by default"
+                label="Bandwidth"
+                placeholder="such as 100MiB/s"
+                value={bandwidth}
+                error={errorAt(problem, 'bandwidth')}
+                onChange={(e) => setBandwidth(e.target.value)}
+                hint="Limits the memory transfer. Unlimited by default"
               />
             </>
           )}

@@ -19,31 +19,61 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
   const run = (verb: 'start' | 'stop' | 'restart') => () => void runVerb(can(verb), verb)
   return (
     <>
-      <button type="button" className="btn" disabled={can('start').length === 0} onClick={run('start')}>
+      <button
+        type="button"
+        className="btn"
+        disabled={can('start').length === 0}
+        onClick={run('start')}
+      >
         <Play size={14} aria-hidden="true" /> Start
       </button>
-      <button type="button" className="btn" disabled={can('stop').length === 0} onClick={run('stop')}>
+      <button
+        type="button"
+        className="btn"
+        disabled={can('stop').length === 0}
+        onClick={run('stop')}
+      >
         <Square size={13} aria-hidden="true" /> Stop
       </button>
-      <button type="button" className="btn" disabled={can('restart').length === 0} onClick={run('restart')}>
+      <button
+        type="button"
+        className="btn"
+        disabled={can('restart').length === 0}
+        onClick={run('restart')}
+      >
         <RotateCcw size={14} aria-hidden="true" /> Restart
       </button>
-      <button type="button" className="btn" disabled={!vms.every((vm) => supports(vm, 'snapshots'))} onClick={() => setOverlay('snapshot')}>
+      <button
+        type="button"
+        className="btn"
+        disabled={!vms.every((vm) => supports(vm, 'snapshots'))}
+        onClick={() => setOverlay('snapshot')}
+      >
         <Camera size={14} aria-hidden="true" /> Snapshot
       </button>
       <button type="button" className="btn" onClick={() => setOverlay('label')}>
         <Tag size={14} aria-hidden="true" /> Label
       </button>
-      <button type="button" className="btn btn-danger" disabled={free.length === 0} title={free.length === 0 ? 'All of them are protected' : undefined} onClick={() => setOverlay('delete')}>
+      <button
+        type="button"
+        className="btn btn-danger"
+        disabled={free.length === 0}
+        title={free.length === 0 ? 'All of them are protected' : undefined}
+        onClick={() => setOverlay('delete')}
+      >
         <Trash2 size={14} aria-hidden="true" /> Delete
       </button>
       {over === 'snapshot' && <TakeSnapshot vms={vms} onClose={() => setOverlay(undefined)} />}
       {over === 'label' && <LabelDialog vms={vms} onClose={() => setOverlay(undefined)} />}
       {over === 'delete' && (
         <DeleteDialog
-          targets={free.map((vm) => refOf('vm', vm))} running={can('stop').filter((vm) => !vm.spec.protected).map((vm) => vm.meta.name)}
+          targets={free.map((vm) => refOf('vm', vm))}
+          running={can('stop')
+            .filter((vm) => !vm.spec.protected)
+            .map((vm) => vm.meta.name)}
           kept={vms.filter((vm) => vm.spec.protected).map((vm) => vm.meta.name)}
-          onClose={() => setOverlay(undefined)} onDone={onDone}
+          onClose={() => setOverlay(undefined)}
+          onDone={onDone}
         />
       )}
     </>

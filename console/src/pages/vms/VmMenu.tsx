@@ -1,5 +1,16 @@
 // The action menu of one VM.
-import { Camera, Copy, Download, Ellipsis, MoveRight, Shield, ShieldOff, Tag, TextCursorInput, Trash2 } from 'lucide-react'
+import {
+  Camera,
+  Copy,
+  Download,
+  Ellipsis,
+  MoveRight,
+  Shield,
+  ShieldOff,
+  Tag,
+  TextCursorInput,
+  Trash2,
+} from 'lucide-react'
 import { useState } from 'react'
 import { refOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
@@ -27,39 +38,83 @@ interface Props {
 }
 
 export function VmMenu({ vm, className, rest, onDeleted, onRenamed }: Props) {
-  const [over, setOverlay] = useState<'snapshot' | 'clone' | 'migrate' | 'label' | 'rename' | 'export' | 'delete' | ForceAction>()
+  const [over, setOverlay] = useState<
+    'snapshot' | 'clone' | 'migrate' | 'label' | 'rename' | 'export' | 'delete' | ForceAction
+  >()
   const close = () => setOverlay(undefined)
   const verbs = verbsFor(vm)
   const size = 14
-  const needing = (capability: Capability, item: MenuItem): MenuItem[] => (supports(vm, capability) ? [item] : [])
+  const needing = (capability: Capability, item: MenuItem): MenuItem[] =>
+    supports(vm, capability) ? [item] : []
   return (
     <>
       <Menu
-        label={`More for ${vm.meta.name}`} className={className} button={<Ellipsis size={16} aria-hidden="true" />}
+        label={`More for ${vm.meta.name}`}
+        className={className}
+        button={<Ellipsis size={16} aria-hidden="true" />}
         items={[
           ...(rest ? [] : powerItems(vm, setOverlay)),
-          ...needing('snapshots', { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOverlay('snapshot') }),
-          ...needing('clone', { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOverlay('clone') }),
-          ...needing('migration', { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOverlay('migrate') }),
-          { label: 'Rename …', icon: <TextCursorInput size={size} />, onSelect: () => setOverlay('rename') },
+          ...needing('snapshots', {
+            label: 'Take a snapshot …',
+            icon: <Camera size={size} />,
+            onSelect: () => setOverlay('snapshot'),
+          }),
+          ...needing('clone', {
+            label: 'Clone …',
+            icon: <Copy size={size} />,
+            onSelect: () => setOverlay('clone'),
+          }),
+          ...needing('migration', {
+            label: 'Migrate …',
+            icon: <MoveRight size={size} />,
+            onSelect: () => setOverlay('migrate'),
+          }),
+          {
+            label: 'Rename …',
+            icon: <TextCursorInput size={size} />,
+            onSelect: () => setOverlay('rename'),
+          },
           { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOverlay('label') },
-          { label: vm.spec.protected ? 'Unprotect' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
-          ...needing('export', { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOverlay('export') }),
-          { label: 'Delete …', icon: <Trash2 size={size} />, onSelect: () => setOverlay('delete'), danger: true },
+          {
+            label: vm.spec.protected ? 'Unprotect' : 'Protect',
+            icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />,
+            onSelect: () => void protect(vm, !vm.spec.protected),
+          },
+          ...needing('export', {
+            label: 'Export …',
+            icon: <Download size={size} />,
+            onSelect: () => setOverlay('export'),
+          }),
+          {
+            label: 'Delete …',
+            icon: <Trash2 size={size} />,
+            onSelect: () => setOverlay('delete'),
+            danger: true,
+          },
         ]}
       />
       {over === 'snapshot' && <TakeSnapshot vms={[vm]} onClose={close} />}
       {over === 'clone' && <CloneVm vm={vm} onClose={close} />}
       {over === 'migrate' && <MigrateVm vm={vm} onClose={close} />}
       {over === 'rename' && (
-        <RenameDialog target={refOf('vm', vm)} hint="Its snapshots and the volumes created with it are renamed too" onClose={close} onRenamed={onRenamed} />
+        <RenameDialog
+          target={refOf('vm', vm)}
+          hint="Its snapshots and the volumes created with it are renamed too"
+          onClose={close}
+          onRenamed={onRenamed}
+        />
       )}
       {over === 'label' && <LabelDialog vms={[vm]} onClose={close} />}
       {over === 'export' && <ExportVm vm={vm} onClose={close} />}
-      {(over === 'reset' || over === 'cut') && <ForcePowerDialog vm={vm} verb={over} onClose={close} />}
+      {(over === 'reset' || over === 'cut') && (
+        <ForcePowerDialog vm={vm} verb={over} onClose={close} />
+      )}
       {over === 'delete' && (
         <DeleteDialog
-          targets={[refOf('vm', vm)]} running={verbs.stop ? [vm.meta.name] : []} onClose={close} onDone={onDeleted}
+          targets={[refOf('vm', vm)]}
+          running={verbs.stop ? [vm.meta.name] : []}
+          onClose={close}
+          onDone={onDeleted}
           unprotect={vm.spec.protected}
         />
       )}

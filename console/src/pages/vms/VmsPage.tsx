@@ -17,8 +17,12 @@ import { VM_COLUMNS, vmSignature, vmTexts } from './columns'
 import { VmBulk } from './VmBulk'
 
 const ImportVm = lazy(() => import('./ImportVm').then((module) => ({ default: module.ImportVm })))
-const CreateRemoteVm = lazy(() => import('../hypervisors/CreateRemoteVm').then((module) => ({ default: module.CreateRemoteVm })))
-const LaunchContainer = lazy(() => import('./LaunchContainer').then((module) => ({ default: module.LaunchContainer })))
+const CreateRemoteVm = lazy(() =>
+  import('../hypervisors/CreateRemoteVm').then((module) => ({ default: module.CreateRemoteVm })),
+)
+const LaunchContainer = lazy(() =>
+  import('./LaunchContainer').then((module) => ({ default: module.LaunchContainer })),
+)
 
 const STATES = ['running', 'stopped', 'paused', 'failed', 'pending']
 
@@ -44,7 +48,12 @@ export function VmsPage() {
   return (
     <>
       <ListPage
-        title="VMs" id="vms" query={query} columns={VM_COLUMNS} texts={vmTexts} signature={vmSignature}
+        title="VMs"
+        id="vms"
+        query={query}
+        columns={VM_COLUMNS}
+        texts={vmTexts}
+        signature={vmSignature}
         href={(vm) => `/p/${project}/vms/${vm.meta.name}`}
         keys={{ s: start }}
         actions={
@@ -64,7 +73,12 @@ export function VmsPage() {
         }
         where={(vm, state) => !state.state || vm.status.state === state.state}
         toolbar={(state) => (
-          <select className="input w-auto" aria-label="Filter by state" value={state.state} onChange={(event) => state.set({ state: event.target.value })}>
+          <select
+            className="input w-auto"
+            aria-label="Filter by state"
+            value={state.state}
+            onChange={(event) => state.set({ state: event.target.value })}
+          >
             <option value="">Any state</option>
             {STATES.map((item) => (
               <option key={item}>{item}</option>
@@ -72,11 +86,21 @@ export function VmsPage() {
           </select>
         )}
         bulk={(vms, clear) => <VmBulk vms={vms} onDone={clear} />}
-        empty={<Empty text="No VMs yet." action={launch} command={<CommandLine text="novacron launch micro hello" />} />}
+        empty={
+          <Empty
+            text="No VMs yet."
+            action={launch}
+            command={<CommandLine text="novacron launch micro hello" />}
+          />
+        }
       />
       {creatingRemote && (
         <Suspense>
-          <CreateRemoteVm project={project} driver={remoteDriver} onClose={() => setCreatingRemote(false)} />
+          <CreateRemoteVm
+            project={project}
+            driver={remoteDriver}
+            onClose={() => setCreatingRemote(false)}
+          />
         </Suspense>
       )}
       {launching && (

@@ -9,13 +9,21 @@ import { VmCpu, VmMemory } from '../../components/metrics/VmCells'
 import { urgency, verbsFor } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
-import { addressUnknown, endpoints, privateAddress, UNKNOWN_ADDRESS } from '../../components/vm/connect'
+import {
+  addressUnknown,
+  endpoints,
+  privateAddress,
+  UNKNOWN_ADDRESS,
+} from '../../components/vm/connect'
 import { driverOf, imageOf, supports } from '../../components/vm/driver'
 import { runVerb } from './actions'
 import { VmMenu } from './VmMenu'
 
 export function portText(port: PortForward): string {
-  const address = !port.address || port.address === '127.0.0.1' ? '' : `${port.address.includes(':') ? `[${port.address}]` : port.address}:`
+  const address =
+    !port.address || port.address === '127.0.0.1'
+      ? ''
+      : `${port.address.includes(':') ? `[${port.address}]` : port.address}:`
   return `${address}${port.host}:${port.guest}${port.protocol === 'udp' ? '/udp' : ''}`
 }
 
@@ -29,26 +37,40 @@ function vmAddresses(vm: Vm): string[] {
 
 export function vmTexts(vm: Vm): string[] {
   return [
-    vm.status.state, vm.status.placement?.node ?? '', imageOf(vm) ?? '', driverOf(vm), vm.status.runtime?.agent?.os ?? '',
-    ...vmAddresses(vm), privateAddress(vm) ?? '', ...vmPorts(vm).map(portText), ...endpoints(vm, location.hostname),
+    vm.status.state,
+    vm.status.placement?.node ?? '',
+    imageOf(vm) ?? '',
+    driverOf(vm),
+    vm.status.runtime?.agent?.os ?? '',
+    ...vmAddresses(vm),
+    privateAddress(vm) ?? '',
+    ...vmPorts(vm).map(portText),
+    ...endpoints(vm, location.hostname),
   ]
 }
 
 /** The row flashes when this text changes. */
 export function vmSignature(vm: Vm): string {
-  return [vm.status.state, vm.status.reason, vm.status.placement?.node, ...vmAddresses(vm)].join('|')
+  return [vm.status.state, vm.status.reason, vm.status.placement?.node, ...vmAddresses(vm)].join(
+    '|',
+  )
 }
 
 function NameCell({ vm }: { vm: Vm }) {
   return (
     <>
       <Link
-        to="/p/$project/vms/$name" params={{ project: projectOf(vm), name: vm.meta.name }}
+        to="/p/$project/vms/$name"
+        params={{ project: projectOf(vm), name: vm.meta.name }}
         className="block truncate leading-4.5 font-medium hover:text-accent"
       >
         {vm.meta.name}
       </Link>
-      <Labels labels={driverOf(vm) === 'qemu' ? vm.meta.labels : { [driverOf(vm)]: '', ...vm.meta.labels }} />
+      <Labels
+        labels={
+          driverOf(vm) === 'qemu' ? vm.meta.labels : { [driverOf(vm)]: '', ...vm.meta.labels }
+        }
+      />
     </>
   )
 }
@@ -64,7 +86,13 @@ function AddressCell({ vm }: { vm: Vm }) {
     )
   }
   if (!first) {
-    return addressUnknown(vm) ? <span className="text-dim" title={UNKNOWN_ADDRESS}>{UNKNOWN_ADDRESS}</span> : <Dash />
+    return addressUnknown(vm) ? (
+      <span className="text-dim" title={UNKNOWN_ADDRESS}>
+        {UNKNOWN_ADDRESS}
+      </span>
+    ) : (
+      <Dash />
+    )
   }
   return (
     <>
@@ -86,17 +114,33 @@ function RowActions({ vm }: { vm: Vm }) {
   return (
     <span className="flex justify-end">
       {verbs.start || verbs.resume ? (
-        <button type="button" className={button} aria-label={`${verbs.resume ? 'Resume' : 'Start'} ${name}`} title={verbs.resume ? 'Resume' : 'Start'} onClick={() => void runVerb([vm], verbs.resume ? 'resume' : 'start')}>
+        <button
+          type="button"
+          className={button}
+          aria-label={`${verbs.resume ? 'Resume' : 'Start'} ${name}`}
+          title={verbs.resume ? 'Resume' : 'Start'}
+          onClick={() => void runVerb([vm], verbs.resume ? 'resume' : 'start')}
+        >
           <Play size={14} aria-hidden="true" />
         </button>
       ) : (
-        <button type="button" className={button} aria-label={`Stop ${name}`} title="Stop" disabled={!verbs.stop} onClick={() => void runVerb([vm], 'stop')}>
+        <button
+          type="button"
+          className={button}
+          aria-label={`Stop ${name}`}
+          title="Stop"
+          disabled={!verbs.stop}
+          onClick={() => void runVerb([vm], 'stop')}
+        >
           <Square size={13} aria-hidden="true" />
         </button>
       )}
       <Link
-        to="/p/$project/vms/$name/$tab" params={{ project: projectOf(vm), name, tab: 'serial' }}
-        className={`${button} max-md:hidden ${supports(vm, 'console') ? '' : 'invisible'}`} aria-label={`Serial console of ${name}`} title="Serial console"
+        to="/p/$project/vms/$name/$tab"
+        params={{ project: projectOf(vm), name, tab: 'serial' }}
+        className={`${button} max-md:hidden ${supports(vm, 'console') ? '' : 'invisible'}`}
+        aria-label={`Serial console of ${name}`}
+        title="Serial console"
       >
         <SquareTerminal size={15} aria-hidden="true" />
       </Link>
@@ -107,28 +151,85 @@ function RowActions({ vm }: { vm: Vm }) {
 
 export const VM_COLUMNS: Column<Vm>[] = [
   {
-    id: 'state', title: 'State', width: '7rem', narrow: true, sort: (vm) => urgency(vm.status.state),
+    id: 'state',
+    title: 'State',
+    width: '7rem',
+    narrow: true,
+    sort: (vm) => urgency(vm.status.state),
     cell: (vm) => <StateMark state={vm.status.state} title={vm.status.reason} />,
   },
-  { id: 'name', title: 'Name', narrow: true, sort: (vm) => vm.meta.name, cell: (vm) => <NameCell vm={vm} /> },
   {
-    id: 'node', title: 'Node', width: '5.5rem', choice: 'shown', sort: (vm) => vm.status.placement?.node ?? '',
+    id: 'name',
+    title: 'Name',
+    narrow: true,
+    sort: (vm) => vm.meta.name,
+    cell: (vm) => <NameCell vm={vm} />,
+  },
+  {
+    id: 'node',
+    title: 'Node',
+    width: '5.5rem',
+    choice: 'shown',
+    sort: (vm) => vm.status.placement?.node ?? '',
     cell: (vm) => vm.status.placement?.node ?? <Dash />,
   },
-  { id: 'cpus', title: 'CPUs', width: '4rem', right: true, choice: 'hidden', sort: (vm) => vm.spec.cpus, cell: (vm) => vm.spec.cpus },
-  { id: 'cpu', title: 'CPU', width: '7.5rem', right: true, choice: 'shown', cell: (vm) => <VmCpu vm={vm} /> },
   {
-    id: 'memory', title: 'Memory', width: '8rem', right: true, choice: 'shown', sort: (vm) => vm.spec.memory,
+    id: 'cpus',
+    title: 'CPUs',
+    width: '4rem',
+    right: true,
+    choice: 'hidden',
+    sort: (vm) => vm.spec.cpus,
+    cell: (vm) => vm.spec.cpus,
+  },
+  {
+    id: 'cpu',
+    title: 'CPU',
+    width: '7.5rem',
+    right: true,
+    choice: 'shown',
+    cell: (vm) => <VmCpu vm={vm} />,
+  },
+  {
+    id: 'memory',
+    title: 'Memory',
+    width: '8rem',
+    right: true,
+    choice: 'shown',
+    sort: (vm) => vm.spec.memory,
     cell: (vm) => <VmMemory vm={vm} />,
   },
-  { id: 'reach', title: 'Address', width: '10rem', choice: 'shown', cell: (vm) => <AddressCell vm={vm} /> },
   {
-    id: 'image', title: 'Image', width: '6.5rem', choice: 'shown', sort: (vm) => imageOf(vm) ?? '',
+    id: 'reach',
+    title: 'Address',
+    width: '10rem',
+    choice: 'shown',
+    cell: (vm) => <AddressCell vm={vm} />,
+  },
+  {
+    id: 'image',
+    title: 'Image',
+    width: '6.5rem',
+    choice: 'shown',
+    sort: (vm) => imageOf(vm) ?? '',
     cell: (vm) => imageOf(vm) ?? <Dash />,
   },
   {
-    id: 'owner', title: 'Owner', width: '7rem', choice: 'hidden', sort: (vm) => vm.meta.owner, cell: (vm) => vm.meta.owner,
+    id: 'owner',
+    title: 'Owner',
+    width: '7rem',
+    choice: 'hidden',
+    sort: (vm) => vm.meta.owner,
+    cell: (vm) => vm.meta.owner,
   },
   ageColumn<Vm>(),
-  { id: 'actions', title: '', width: '6.75rem', narrowWidth: '4.75rem', narrow: true, right: true, cell: (vm) => <RowActions vm={vm} /> },
+  {
+    id: 'actions',
+    title: '',
+    width: '6.75rem',
+    narrowWidth: '4.75rem',
+    narrow: true,
+    right: true,
+    cell: (vm) => <RowActions vm={vm} />,
+  },
 ]

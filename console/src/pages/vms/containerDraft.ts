@@ -21,13 +21,27 @@ export interface ContainerForm {
 }
 
 export const EMPTY_CONTAINER: ContainerForm = {
-  driver: 'containerd', image: '', name: '', cpus: '1', memory: '512MiB', network: '', ports: '', command: '', env: '', volumes: '', username: '', password: '',
+  driver: 'containerd',
+  image: '',
+  name: '',
+  cpus: '1',
+  memory: '512MiB',
+  network: '',
+  ports: '',
+  command: '',
+  env: '',
+  volumes: '',
+  username: '',
+  password: '',
 }
 
 export const lines = (text: string): string[] => text.split(/\r?\n/).filter((line) => line.trim())
 
 /** `imported` says that the image is one of the project's. */
-export function readContainer(form: ContainerForm, imported: boolean): { draft: VmDraft; errors: FieldErrors } {
+export function readContainer(
+  form: ContainerForm,
+  imported: boolean,
+): { draft: VmDraft; errors: FieldErrors } {
   const errors: FieldErrors = {}
   const checked = <T>(field: string, value: T | string, fallback: T): T => {
     if (typeof value !== 'string') return value
@@ -36,35 +50,59 @@ export function readContainer(form: ContainerForm, imported: boolean): { draft: 
   }
   const volumes = lines(form.volumes).map((line) => {
     const [name = '', path = '', size = '10GiB'] = line.trim().split(':')
-    if (!name || !path.startsWith('/')) errors['spec.disks'] = `Write “${line}” as NAME:PATH or NAME:PATH:SIZE`
+    if (!name || !path.startsWith('/'))
+      errors['spec.disks'] = `Write “${line}” as NAME:PATH or NAME:PATH:SIZE`
     return { name, path, size: checked<number>('spec.disks', readQuantity(size, 'storage'), 0) }
   })
   const cpus = Number(form.cpus)
-  if (!Number.isInteger(cpus) || cpus < 1) errors['spec.cpus'] = 'Write a whole number from 1 to 1024'
+  if (!Number.isInteger(cpus) || cpus < 1)
+    errors['spec.cpus'] = 'Write a whole number from 1 to 1024'
   const image = form.image.trim()
   const spec: VmDraft['spec'] = {
-    driver: form.driver, run: 'running', cpus, memory: checked<number>('spec.memory', readQuantity(form.memory, 'memory'), 0),
+    driver: form.driver,
+    run: 'running',
+    cpus,
+    memory: checked<number>('spec.memory', readQuantity(form.memory, 'memory'), 0),
     ...(imported && { image }),
     disks: volumes.map(({ name, size }) => ({ name, size })),
-    nics: [{ ...(form.network && { network: form.network }), ports: checked('spec.nics', readPorts(form.ports), []) }],
+    nics: [
+      {
+        ...(form.network && { network: form.network }),
+        ports: checked('spec.nics', readPorts(form.ports), []),
+      },
+    ],
     container: {
       ...(!imported && { image }),
       ...(!imported && form.username && { username: form.username, password: form.password }),
-      command: lines(form.command), env: lines(form.env), mounts: volumes.map(({ name, path }) => ({ disk: name, path })),
+      command: lines(form.command),
+      env: lines(form.env),
+      mounts: volumes.map(({ name, path }) => ({ disk: name, path })),
     },
   }
   return { draft: { meta: { name: form.name }, spec }, errors }
 }
 
 export function containerLine(form: ContainerForm): string {
-  const flag = (name: string, values: string[]) => values.filter(Boolean).flatMap((value) => [`--${name}`, value])
+  const flag = (name: string, values: string[]) =>
+    values.filter(Boolean).flatMap((value) => [`--${name}`, value])
   const command = lines(form.command)
   const words = [
-    'novacron', 'launch', form.image.trim() || 'IMAGE', form.name || 'NAME', '--driver', form.driver,
-    ...flag('cpus', [form.cpus]), ...flag('memory', [form.memory.replaceAll(' ', '')]), ...flag('network', [form.network]),
-    ...flag('port', form.ports.split(/[\s,]+/)), ...flag('env', lines(form.env)), ...flag('mount', lines(form.volumes)),
+    'novacron',
+    'launch',
+    form.image.trim() || 'IMAGE',
+    form.name || 'NAME',
+    '--driver',
+    form.driver,
+    ...flag('cpus', [form.cpus]),
+    ...flag('memory', [form.memory.replaceAll(' ', '')]),
+    ...flag('network', [form.network]),
+    ...flag('port', form.ports.split(/[\s,]+/)),
+    ...flag('env', lines(form.env)),
+    ...flag('mount', lines(form.volumes)),
     ...(form.username ? ['--registry-user', form.username, '--registry-password-stdin'] : []),
     ...(command.length > 0 ? ['--', ...command] : []),
   ]
-  return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(' ')
+  return words
+    .map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
+    .join(' ')
 }

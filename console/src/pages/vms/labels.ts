@@ -13,7 +13,8 @@ export function readLabels(text: string): Record<string, string | null> | string
     const removes = cut < 0 && word.endsWith('-')
     const key = cut >= 0 ? word.slice(0, cut) : removes ? word.slice(0, -1) : word
     const value = cut >= 0 ? word.slice(cut + 1) : ''
-    if (!isKey(key) || !PART.test(value)) return `“${word}” is not a label: up to 63 letters, digits, - _ and .`
+    if (!isKey(key) || !PART.test(value))
+      return `“${word}” is not a label: up to 63 letters, digits, - _ and .`
     labels[key] = removes ? null : value
   }
   return labels

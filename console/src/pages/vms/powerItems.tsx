@@ -13,14 +13,40 @@ const ICON = 14
 export function powerItems(vm: Vm, ask: (verb: ForceAction) => void): MenuItem[] {
   const verbs = verbsFor(vm)
   const run = (verb: Parameters<typeof runVerb>[1]) => () => void runVerb([vm], verb)
-  const needing = (capability: Capability, item: MenuItem): MenuItem[] => (supports(vm, capability) ? [item] : [])
+  const needing = (capability: Capability, item: MenuItem): MenuItem[] =>
+    supports(vm, capability) ? [item] : []
   return [
     { label: 'Start', icon: <Play size={ICON} />, onSelect: run('start'), disabled: !verbs.start },
     { label: 'Stop', icon: <Square size={ICON} />, onSelect: run('stop'), disabled: !verbs.stop },
-    { label: 'Restart', icon: <RotateCcw size={ICON} />, onSelect: run('restart'), disabled: !verbs.restart },
-    ...needing('pause', { label: 'Pause', icon: <Pause size={ICON} />, onSelect: run('pause'), disabled: !verbs.pause }),
-    ...needing('pause', { label: 'Resume', icon: <Play size={ICON} />, onSelect: run('resume'), disabled: !verbs.resume }),
-    ...needing('reset', { label: 'Reset …', icon: <Zap size={ICON} />, onSelect: () => ask('reset'), disabled: !verbs.restart }),
-    { label: 'Force off …', icon: <Power size={ICON} />, onSelect: () => ask('cut'), disabled: !verbs.stop },
+    {
+      label: 'Restart',
+      icon: <RotateCcw size={ICON} />,
+      onSelect: run('restart'),
+      disabled: !verbs.restart,
+    },
+    ...needing('pause', {
+      label: 'Pause',
+      icon: <Pause size={ICON} />,
+      onSelect: run('pause'),
+      disabled: !verbs.pause,
+    }),
+    ...needing('pause', {
+      label: 'Resume',
+      icon: <Play size={ICON} />,
+      onSelect: run('resume'),
+      disabled: !verbs.resume,
+    }),
+    ...needing('reset', {
+      label: 'Reset …',
+      icon: <Zap size={ICON} />,
+      onSelect: () => ask('reset'),
+      disabled: !verbs.restart,
+    }),
+    {
+      label: 'Force off …',
+      icon: <Power size={ICON} />,
+      onSelect: () => ask('cut'),
+      disabled: !verbs.stop,
+    },
   ]
 }

@@ -12,13 +12,18 @@ export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () 
   const project = projectOf(volume)
   const vms = useList('vm', project).data?.items ?? []
   const node = volume.status.location?.node
-  const near = vms.filter((vm) => vm.status.state !== 'deleting' && vm.status.placement?.node === node)
+  const near = vms.filter(
+    (vm) => vm.status.state !== 'deleting' && vm.status.placement?.node === node,
+  )
   const [chosen, setChosen] = useState('')
   const [bus, setBus] = useState<DiskBus | ''>('')
   const vm = chosen || (near[0]?.meta.name ?? '')
   return (
     <FormDialog
-      title={`Attach volume ${volume.meta.name}`} submit="Attach" disabled={!vm} onClose={onClose}
+      title={`Attach volume ${volume.meta.name}`}
+      submit="Attach"
+      disabled={!vm}
+      onClose={onClose}
       onSubmit={() => attach(project, vm, volume.meta.name, bus || undefined)}
     >
       {() =>
@@ -27,10 +32,18 @@ export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () 
         ) : (
           <>
             <SelectField
-              label="VM" data-autofocus="" value={vm} hint="The disk is hot-plugged into a running VM, except on SATA"
-              onChange={(event) => setChosen(event.target.value)} options={near.map((item) => ({ value: item.meta.name, label: item.meta.name }))}
+              label="VM"
+              data-autofocus=""
+              value={vm}
+              hint="The disk is hot-plugged into a running VM, except on SATA"
+              onChange={(event) => setChosen(event.target.value)}
+              options={near.map((item) => ({ value: item.meta.name, label: item.meta.name }))}
             />
-            <BusField vm={near.find((item) => item.meta.name === vm)} value={bus} onChange={setBus} />
+            <BusField
+              vm={near.find((item) => item.meta.name === vm)}
+              value={bus}
+              onChange={setBus}
+            />
           </>
         )
       }

@@ -16,7 +16,13 @@ export function ChangeButton({ volume }: { volume: Volume }) {
   const { name } = volume.meta
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${name}`} title="Change" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Change ${name}`}
+        title="Change"
+        onClick={() => setOpen(true)}
+      >
         <SlidersHorizontal size={14} aria-hidden="true" />
       </button>
       {open && <ChangeDialog volume={volume} onClose={() => setOpen(false)} />}
@@ -26,7 +32,9 @@ export function ChangeButton({ volume }: { volume: Volume }) {
 
 /** Only QEMU applies I/O limits. A detached volume can have them. */
 function useSupportsLimits({ meta, status }: Volume): boolean {
-  const vm = useList('vm', meta.project ?? 'default').data?.items.find((item) => item.meta.name === status.attachment?.vm)
+  const vm = useList('vm', meta.project ?? 'default').data?.items.find(
+    (item) => item.meta.name === status.attachment?.vm,
+  )
   return !vm || driverOf(vm) === 'qemu'
 }
 
@@ -50,17 +58,40 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
     })
   }
   return (
-    <FormDialog title={`Change volume ${volume.meta.name}`} submit="Save" onSubmit={submit} onClose={onClose} disabled={!size}>
+    <FormDialog
+      title={`Change volume ${volume.meta.name}`}
+      submit="Save"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!size}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Size" data-autofocus="" value={size} error={errorAt(problem, 'spec.size')}
+            label="Size"
+            data-autofocus=""
+            value={size}
+            error={errorAt(problem, 'spec.size')}
             hint={`Now ${now}; it can only grow, to a size or by one such as +10GiB. A running guest sees the new size immediately but must grow its own file system.`}
             onChange={(e) => setSize(e.target.value)}
           />
           <div className={hasLimits ? 'grid grid-cols-2 gap-3' : 'hidden'}>
-            <TextField label="IOPS limit" inputMode="numeric" placeholder="unlimited" value={iops} error={errorAt(problem, 'spec.limits.iops')} onChange={(e) => setIops(e.target.value)} />
-            <TextField label="Throughput limit (bytes/s)" placeholder="unlimited" value={bandwidth} error={errorAt(problem, 'spec.limits.bandwidth')} hint="Such as 100MiB" onChange={(e) => setBandwidth(e.target.value)} />
+            <TextField
+              label="IOPS limit"
+              inputMode="numeric"
+              placeholder="unlimited"
+              value={iops}
+              error={errorAt(problem, 'spec.limits.iops')}
+              onChange={(e) => setIops(e.target.value)}
+            />
+            <TextField
+              label="Throughput limit (bytes/s)"
+              placeholder="unlimited"
+              value={bandwidth}
+              error={errorAt(problem, 'spec.limits.bandwidth')}
+              hint="Such as 100MiB"
+              onChange={(e) => setBandwidth(e.target.value)}
+            />
           </div>
         </>
       )}
@@ -71,6 +102,7 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
 /** Returns `null` for an empty field, which removes the limit. */
 function readIops(text: string): number | null {
   if (!text.trim()) return null
-  if (!/^\d+$/.test(text.trim())) throw validationError('spec.limits.iops', `“${text}” is not a number`)
+  if (!/^\d+$/.test(text.trim()))
+    throw validationError('spec.limits.iops', `“${text}” is not a number`)
   return Number(text)
 }

@@ -14,7 +14,13 @@ export function CloneButton({ volume }: { volume: Volume }) {
   const { name } = volume.meta
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Clone ${name}`} title="Clone" onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Clone ${name}`}
+        title="Clone"
+        onClick={() => setOpen(true)}
+      >
         <Copy size={14} aria-hidden="true" />
       </button>
       {open && <CloneDialog volume={volume} onClose={() => setOpen(false)} />}
@@ -34,15 +40,33 @@ function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void 
     return createVolume(project, { meta: { name }, spec: { source, pool, format } })
   }
   return (
-    <FormDialog title={`Clone volume ${volume.meta.name}`} submit="Clone" disabled={!name} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Clone volume ${volume.meta.name}`}
+      submit="Clone"
+      disabled={!name}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(e) => setName(e.target.value)}
+          />
           {snapshots.length > 0 && (
             <SelectField
-              label="Content" value={snapshot} error={errorAt(problem, 'spec.source')} onChange={(e) => setSnapshot(e.target.value)}
+              label="Content"
+              value={snapshot}
+              error={errorAt(problem, 'spec.source')}
+              onChange={(e) => setSnapshot(e.target.value)}
               hint={vm && `Cloning the current state requires ${vm} to be stopped`}
-              options={[{ value: '', label: 'Current state' }, ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` }))]}
+              options={[
+                { value: '', label: 'Current state' },
+                ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` })),
+              ]}
             />
           )}
         </>

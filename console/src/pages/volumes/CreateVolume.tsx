@@ -18,27 +18,64 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
 
   const submit = async () => {
     const count = quantityField('spec.size', size, 'storage')
-    await createVolume(project, { meta: { name }, spec: { size: count, pool, format, image: image || undefined } })
+    await createVolume(project, {
+      meta: { name },
+      spec: { size: count, pool, format, image: image || undefined },
+    })
   }
   return (
-    <FormDialog title="Create a volume" submit="Create" onSubmit={submit} onClose={onClose} disabled={!name || (!size && !image)}>
+    <FormDialog
+      title="Create a volume"
+      submit="Create"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!name || (!size && !image)}
+    >
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
-          <TextField label="Size" value={size} error={errorAt(problem, 'spec.size')} hint={image ? 'Empty: the size of the image' : 'Such as 512MiB or 20GiB'} onChange={(e) => setSize(e.target.value)} />
+          <TextField
+            label="Name"
+            data-autofocus=""
+            value={name}
+            error={errorAt(problem, 'meta.name')}
+            onChange={(e) => setName(e.target.value)}
+          />
+          <TextField
+            label="Size"
+            value={size}
+            error={errorAt(problem, 'spec.size')}
+            hint={image ? 'Empty: the size of the image' : 'Such as 512MiB or 20GiB'}
+            onChange={(e) => setSize(e.target.value)}
+          />
           <div className="grid grid-cols-2 gap-3">
-            <SelectField label="Pool" value={pool} onChange={(e) => setPool(e.target.value)} options={names(pools, 'default')} />
             <SelectField
-              label="Format" value={rawOnly ? 'raw' : format} disabled={rawOnly} onChange={(e) => setFormat(e.target.value === 'raw' ? 'raw' : 'qcow2')}
-              options={[{ value: 'qcow2', label: 'qcow2 (grows, snapshots)' }, { value: 'raw', label: 'raw' }]}
+              label="Pool"
+              value={pool}
+              onChange={(e) => setPool(e.target.value)}
+              options={names(pools, 'default')}
+            />
+            <SelectField
+              label="Format"
+              value={rawOnly ? 'raw' : format}
+              disabled={rawOnly}
+              onChange={(e) => setFormat(e.target.value === 'raw' ? 'raw' : 'qcow2')}
+              options={[
+                { value: 'qcow2', label: 'qcow2 (grows, snapshots)' },
+                { value: 'raw', label: 'raw' },
+              ]}
             />
           </div>
           <SelectField
-            label="Source" value={image} onChange={(e) => setImage(e.target.value)}
+            label="Source"
+            value={image}
+            onChange={(e) => setImage(e.target.value)}
             options={[
               { value: '', label: 'Empty' },
               ...images
-                .filter((item) => item.status.state === 'ready' && (item.status.content?.virtual_size ?? 0) > 0)
+                .filter(
+                  (item) =>
+                    item.status.state === 'ready' && (item.status.content?.virtual_size ?? 0) > 0,
+                )
                 .map((item) => ({ value: item.meta.name, label: `Image ${item.meta.name}` })),
             ]}
           />

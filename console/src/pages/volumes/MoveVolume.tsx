@@ -15,7 +15,14 @@ export function MoveButton({ volume }: { volume: Volume }) {
   const busy = volume.status.state !== 'ready' || Boolean(volume.status.moving)
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Move ${volume.meta.name}`} title="Move to another pool" disabled={busy} onClick={() => setOpen(true)}>
+      <button
+        type="button"
+        className="btn btn-quiet btn-icon h-7 w-7"
+        aria-label={`Move ${volume.meta.name}`}
+        title="Move to another pool"
+        disabled={busy}
+        onClick={() => setOpen(true)}
+      >
         <ArrowRightLeft size={14} aria-hidden="true" />
       </button>
       {open && <MoveDialog volume={volume} onClose={() => setOpen(false)} />}
@@ -23,33 +30,68 @@ export function MoveButton({ volume }: { volume: Volume }) {
   )
 }
 
-const labelOf = ({ meta, spec }: Pool): string => `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
+const labelOf = ({ meta, spec }: Pool): string =>
+  `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
 
 function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const { name } = volume.meta
-  const pools = (useList('pool', '').data?.items ?? []).filter((pool) => pool.meta.name !== volume.spec.pool)
+  const pools = (useList('pool', '').data?.items ?? []).filter(
+    (pool) => pool.meta.name !== volume.spec.pool,
+  )
   const [chosen, setChosen] = useState('')
   const [bandwidth, setBandwidth] = useState('')
   const [reset, setReset] = useState(false)
   const target = pools.find((pool) => pool.meta.name === chosen) ?? pools[0]
   const pool = target?.meta.name ?? ''
-  const becomesRaw = volume.spec.format === 'qcow2' && target !== undefined && target.spec.kind !== 'dir'
+  const becomesRaw =
+    volume.spec.format === 'qcow2' && target !== undefined && target.spec.kind !== 'dir'
   const resets = becomesRaw && reset
-  const submit = async (): Promise<void> => moveVolume(volume, { pool, bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth'), reset_change_tracking: resets })
+  const submit = async (): Promise<void> =>
+    moveVolume(volume, {
+      pool,
+      bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth'),
+      reset_change_tracking: resets,
+    })
   return (
-    <FormDialog title={`Move volume ${name}`} submit="Move" onSubmit={submit} onClose={onClose} disabled={!pool}>
+    <FormDialog
+      title={`Move volume ${name}`}
+      submit="Move"
+      onSubmit={submit}
+      onClose={onClose}
+      disabled={!pool}
+    >
       {(problem) => (
         <>
           <SelectField
-            label="Target pool" data-autofocus="" value={pool} error={errorAt(problem, 'pool')} onChange={(event) => setChosen(event.target.value)}
-            hint={pool ? `Now in ${volume.spec.pool}. A running guest keeps running.` : 'There is no other pool. Create one first.'}
+            label="Target pool"
+            data-autofocus=""
+            value={pool}
+            error={errorAt(problem, 'pool')}
+            onChange={(event) => setChosen(event.target.value)}
+            hint={
+              pool
+                ? `Now in ${volume.spec.pool}. A running guest keeps running.`
+                : 'There is no other pool. Create one first.'
+            }
             options={pools.map((item) => ({ value: item.meta.name, label: labelOf(item) }))}
           />
-          <TextField label="Bandwidth (optional)" value={bandwidth} hint="Per second, such as 100MiB" error={errorAt(problem, 'bandwidth')} onChange={(event) => setBandwidth(event.target.value)} />
+          <TextField
+            label="Bandwidth (optional)"
+            value={bandwidth}
+            hint="Per second, such as 100MiB"
+            error={errorAt(problem, 'bandwidth')}
+            onChange={(event) => setBandwidth(event.target.value)}
+          />
           {becomesRaw && (
-            <Checkbox label="Move even if the next backup must then read the whole volume" checked={reset} onChange={setReset} />
+            <Checkbox
+              label="Move even if the next backup must then read the whole volume"
+              checked={reset}
+              onChange={setReset}
+            />
           )}
-          <CommandLine text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${resets ? ' --reset-change-tracking' : ''}`} />
+          <CommandLine
+            text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${resets ? ' --reset-change-tracking' : ''}`}
+          />
         </>
       )}
     </FormDialog>

@@ -18,7 +18,10 @@ export function Boot({ vm }: { vm: Vm }) {
   const order = bootOrder(vm)
   return (
     <Section
-      title="Boot order" vm={vm} initial={(now) => ({ order: bootOrder(now) })} read={(form: BootForm) => ({ spec: { boot: form.order } })}
+      title="Boot order"
+      vm={vm}
+      initial={(now) => ({ order: bootOrder(now) })}
+      read={(form: BootForm) => ({ spec: { boot: form.order } })}
       fields={(props) => <Fields {...props} />}
     >
       <p className={order.length > 0 ? '' : 'text-dim'}>{order.join(', then ') || 'No drives.'}</p>
@@ -41,10 +44,22 @@ function Fields({ form, set }: FormProps<BootForm>) {
         <li key={name} className="flex items-center gap-2">
           <span className="w-6 text-dim">{index + 1}.</span>
           <span className="min-w-0 flex-1 truncate">{name}</span>
-          <button type="button" className="btn btn-icon" aria-label={`Move ${name} up`} disabled={index === 0} onClick={() => swap(index, index - 1)}>
+          <button
+            type="button"
+            className="btn btn-icon"
+            aria-label={`Move ${name} up`}
+            disabled={index === 0}
+            onClick={() => swap(index, index - 1)}
+          >
             <ArrowUp size={14} aria-hidden="true" />
           </button>
-          <button type="button" className="btn btn-icon" aria-label={`Move ${name} down`} disabled={index === form.order.length - 1} onClick={() => swap(index, index + 1)}>
+          <button
+            type="button"
+            className="btn btn-icon"
+            aria-label={`Move ${name} down`}
+            disabled={index === form.order.length - 1}
+            onClick={() => swap(index, index + 1)}
+          >
             <ArrowDown size={14} aria-hidden="true" />
           </button>
         </li>

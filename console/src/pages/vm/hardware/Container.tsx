@@ -18,18 +18,34 @@ interface ContainerForm {
 }
 
 /** The server omits empty lists. */
-const settingsOf = (vm: Vm): Partial<NonNullable<Vm['spec']['container']>> => vm.spec.container ?? {}
+const settingsOf = (vm: Vm): Partial<NonNullable<Vm['spec']['container']>> =>
+  vm.spec.container ?? {}
 
 export function Container({ vm }: { vm: Vm }) {
   const { command = [], env = [], mounts = [] } = settingsOf(vm)
   const details: [string, ReactNode][] = [
     ['Image', imageOf(vm) ?? '–'],
-    ['Command', command.length > 0 ? <code key="command" className="font-mono text-[13px]">{command.join(' ')}</code> : 'the image’s own'],
+    [
+      'Command',
+      command.length > 0 ? (
+        <code key="command" className="font-mono text-[13px]">
+          {command.join(' ')}
+        </code>
+      ) : (
+        'the image’s own'
+      ),
+    ],
     ['Environment', env.map((pair) => pair.split('=')[0]).join(', ') || '–'],
     ['Mounts', mounts.map((mount) => `${mount.disk} at ${mount.path}`).join(', ') || '–'],
   ]
   return (
-    <Section title="Container" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} />}>
+    <Section
+      title="Container"
+      vm={vm}
+      initial={initialForm}
+      read={read}
+      fields={(props) => <Fields {...props} />}
+    >
       <DetailList details={details} />
     </Section>
   )
@@ -42,7 +58,11 @@ function initialForm(vm: Vm): ContainerForm {
 }
 
 function read({ image, command, env, before }: ContainerForm): VmPatch {
-  const container = { image, ...(command !== before.command && { command: lines(command) }), ...(env !== before.env && { env: lines(env) }) }
+  const container = {
+    image,
+    ...(command !== before.command && { command: lines(command) }),
+    ...(env !== before.env && { env: lines(env) }),
+  }
   return { spec: { container } }
 }
 
@@ -50,11 +70,29 @@ function Fields({ form, set, problem }: FormProps<ContainerForm>) {
   return (
     <div className="space-y-3">
       {form.image !== undefined && (
-        <TextField label="Image" value={form.image} error={errorAt(problem, 'spec.container.image')} onChange={(event) => set({ image: event.target.value })} />
+        <TextField
+          label="Image"
+          value={form.image}
+          error={errorAt(problem, 'spec.container.image')}
+          onChange={(event) => set({ image: event.target.value })}
+        />
       )}
-      <TextArea label="Command" rows={2} hint="One argument per line" value={form.command} onChange={(event) => set({ command: event.target.value })} />
-      <TextArea label="Environment" hint="One NAME=value per line" value={form.env} onChange={(event) => set({ env: event.target.value })} />
-      <p className="text-dim">After a change, the next start discards all files outside the volumes.</p>
+      <TextArea
+        label="Command"
+        rows={2}
+        hint="One argument per line"
+        value={form.command}
+        onChange={(event) => set({ command: event.target.value })}
+      />
+      <TextArea
+        label="Environment"
+        hint="One NAME=value per line"
+        value={form.env}
+        onChange={(event) => set({ env: event.target.value })}
+      />
+      <p className="text-dim">
+        After a change, the next start discards all files outside the volumes.
+      </p>
     </div>
   )
 }

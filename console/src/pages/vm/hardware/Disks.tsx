@@ -25,7 +25,11 @@ export function Disks({ vm }: { vm: Vm }) {
       title="Disks"
       actions={
         supports(vm, 'attach_volumes') && (
-          <button type="button" className="btn btn-quiet h-7 px-2" onClick={() => setAttaching(true)}>
+          <button
+            type="button"
+            className="btn btn-quiet h-7 px-2"
+            onClick={() => setAttaching(true)}
+          >
             <Link2 size={14} aria-hidden="true" /> Attach a volume
           </button>
         )
@@ -33,7 +37,12 @@ export function Disks({ vm }: { vm: Vm }) {
     >
       <ul className="space-y-1">
         {disks.map((disk) => (
-          <DiskLine key={disk.name} vm={vm} disk={disk} volume={volumes.find((item) => item.meta.name === disk.volume)} />
+          <DiskLine
+            key={disk.name}
+            vm={vm}
+            disk={disk}
+            volume={volumes.find((item) => item.meta.name === disk.volume)}
+          />
         ))}
         {disks.length === 0 && <li className="text-dim">None.</li>}
       </ul>
@@ -42,11 +51,22 @@ export function Disks({ vm }: { vm: Vm }) {
   )
 }
 
-function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][number]; volume: Volume | undefined }) {
+function DiskLine({
+  vm,
+  disk,
+  volume,
+}: {
+  vm: Vm
+  disk: Vm['spec']['disks'][number]
+  volume: Volume | undefined
+}) {
   const project = projectOf(vm)
   const name = disk.volume
   const detachDisk = () => {
-    if (name) detach(project, vm.meta.name, name).catch((error: unknown) => notifyError(`Cannot detach ${name}`, error))
+    if (name)
+      detach(project, vm.meta.name, name).catch((error: unknown) =>
+        notifyError(`Cannot detach ${name}`, error),
+      )
   }
   return (
     <li className="flex min-h-8 flex-wrap items-center gap-x-3">
@@ -54,7 +74,12 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
         {disk.name}
       </span>
       {name && (
-        <Link to="/p/$project/volumes" params={{ project }} search={{ q: name }} className="link min-w-0 truncate">
+        <Link
+          to="/p/$project/volumes"
+          params={{ project }}
+          search={{ q: name }}
+          className="link min-w-0 truncate"
+        >
           {name}
         </Link>
       )}
@@ -63,11 +88,19 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
           {bytes(volume.spec.size)} {volume.spec.format}, pool {volume.spec.pool}
         </span>
       )}
-      {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
+      {volume && volume.status.state !== 'ready' && (
+        <StateMark state={volume.status.state} title={volume.status.reason} />
+      )}
       {disk.owned && <span className="chip">deleted with the VM</span>}
       <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
       {name && supports(vm, 'attach_volumes') && (
-        <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={detachDisk}>
+        <button
+          type="button"
+          className="btn btn-quiet btn-icon h-7 w-7"
+          aria-label={`Detach ${name}`}
+          title="Detach"
+          onClick={detachDisk}
+        >
           <Unlink size={14} aria-hidden="true" />
         </button>
       )}
@@ -75,15 +108,34 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
   )
 }
 
-function AttachVolume({ vm, volumes, onClose }: { vm: Vm; volumes: Volume[]; onClose: () => void }) {
+function AttachVolume({
+  vm,
+  volumes,
+  onClose,
+}: {
+  vm: Vm
+  volumes: Volume[]
+  onClose: () => void
+}) {
   const project = projectOf(vm)
   const node = vm.status.placement?.node
-  const free = volumes.filter((volume) => !volume.status.attachment && volume.status.state === 'ready' && (!node || !volume.status.location || volume.status.location.node === node))
+  const free = volumes.filter(
+    (volume) =>
+      !volume.status.attachment &&
+      volume.status.state === 'ready' &&
+      (!node || !volume.status.location || volume.status.location.node === node),
+  )
   const [chosen, setChosen] = useState('')
   const [bus, setBus] = useState<DiskBus | ''>('')
   const name = chosen || (free[0]?.meta.name ?? '')
   return (
-    <FormDialog title={`Attach a volume to ${vm.meta.name}`} submit="Attach" disabled={!name} onClose={onClose} onSubmit={() => attach(project, vm.meta.name, name, bus || undefined)}>
+    <FormDialog
+      title={`Attach a volume to ${vm.meta.name}`}
+      submit="Attach"
+      disabled={!name}
+      onClose={onClose}
+      onSubmit={() => attach(project, vm.meta.name, name, bus || undefined)}
+    >
       {(problem) =>
         free.length === 0 ? (
           <p>
@@ -96,8 +148,15 @@ function AttachVolume({ vm, volumes, onClose }: { vm: Vm; volumes: Volume[]; onC
         ) : (
           <>
             <SelectField
-              label="Volume" data-autofocus="" value={name} error={errorAt(problem, 'volume')} hint="It becomes the last disk"
-              options={free.map((item) => ({ value: item.meta.name, label: `${item.meta.name}, ${bytes(item.spec.size)}` }))}
+              label="Volume"
+              data-autofocus=""
+              value={name}
+              error={errorAt(problem, 'volume')}
+              hint="It becomes the last disk"
+              options={free.map((item) => ({
+                value: item.meta.name,
+                label: `${item.meta.name}, ${bytes(item.spec.size)}`,
+              }))}
               onChange={(event) => setChosen(event.target.value)}
             />
             <BusField vm={vm} value={bus} onChange={setBus} />

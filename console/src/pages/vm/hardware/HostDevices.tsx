@@ -11,7 +11,11 @@ interface DevicesForm {
 
 /** The API omits an empty list. */
 function formOf({ spec }: { spec: Partial<Vm['spec']> }): DevicesForm {
-  return { counts: Object.fromEntries((spec.devices ?? []).map((request) => [request.class, String(request.count)])) }
+  return {
+    counts: Object.fromEntries(
+      (spec.devices ?? []).map((request) => [request.class, String(request.count)]),
+    ),
+  }
 }
 
 export function HostDevices({ vm }: { vm: Vm }) {
@@ -20,14 +24,26 @@ export function HostDevices({ vm }: { vm: Vm }) {
   if (classes.length === 0) return null
   return (
     <Section<DevicesForm>
-      title="Host devices" vm={vm} initial={formOf} read={({ counts }) => ({ spec: { devices: requestsOf(counts) } })}
-      fields={({ form, set, problem }) => <DeviceCounts counts={form.counts} error={errorAt(problem, 'spec.devices')} onChange={(counts) => set({ counts })} />}
+      title="Host devices"
+      vm={vm}
+      initial={formOf}
+      read={({ counts }) => ({ spec: { devices: requestsOf(counts) } })}
+      fields={({ form, set, problem }) => (
+        <DeviceCounts
+          counts={form.counts}
+          error={errorAt(problem, 'spec.devices')}
+          onChange={(counts) => set({ counts })}
+        />
+      )}
     >
       {assigned.length === 0 && <p className="text-dim">None assigned.</p>}
       <ul className="space-y-1">
         {assigned.map((device) => (
           <li key={device.address}>
-            {device.class} <span className="font-mono text-[13px] text-dim">{device.address} ({device.id})</span>
+            {device.class}{' '}
+            <span className="font-mono text-[13px] text-dim">
+              {device.address} ({device.id})
+            </span>
           </li>
         ))}
       </ul>

@@ -20,16 +20,30 @@ export function Machine({ vm }: { vm: Vm }) {
   const machineType = vm.status.runtime?.hardware?.platform?.machine_type
   return (
     <Section
-      title="Machine" vm={vm}
-      initial={({ spec }) => ({ preset: spec.preset, firmware: spec.firmware, cpu_model: spec.cpu_model, tpm: spec.tpm })}
-      read={(form: MachineForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
+      title="Machine"
+      vm={vm}
+      initial={({ spec }) => ({
+        preset: spec.preset,
+        firmware: spec.firmware,
+        cpu_model: spec.cpu_model,
+        tpm: spec.tpm,
+      })}
+      read={(form: MachineForm) => ({ spec: form })}
+      fields={(props) => <Fields {...props} />}
     >
       <DetailList
         details={[
           ['OS preset', PRESETS.find((item) => item.value === preset)?.label ?? preset],
           ['Firmware', FIRMWARES.find((item) => item.value === firmware)?.label ?? firmware],
           ['CPU', CPU_MODELS.find((item) => item.value === cpu_model)?.label ?? cpu_model],
-          ...(cpu ? [['Guest CPU', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [string, string]] : []),
+          ...(cpu
+            ? [
+                ['Guest CPU', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [
+                  string,
+                  string,
+                ],
+              ]
+            : []),
           ...(machineType ? [['Machine type', machineType] as [string, string]] : []),
           ['TPM', tpm ? 'TPM 2.0' : 'none'],
         ]}
@@ -42,15 +56,24 @@ function Fields({ form, set, problem }: FormProps<MachineForm>) {
   return (
     <div className="space-y-3">
       <SelectField
-        label="OS preset" value={form.preset} options={PRESETS} error={errorAt(problem, 'spec.preset')}
+        label="OS preset"
+        value={form.preset}
+        options={PRESETS}
+        error={errorAt(problem, 'spec.preset')}
         onChange={(event) => set({ preset: event.target.value as Preset })}
       />
       <SelectField
-        label="Firmware" value={form.firmware} options={FIRMWARES} error={errorAt(problem, 'spec.firmware')}
+        label="Firmware"
+        value={form.firmware}
+        options={FIRMWARES}
+        error={errorAt(problem, 'spec.firmware')}
         onChange={(event) => set({ firmware: event.target.value as Firmware })}
       />
       <SelectField
-        label="CPU" value={form.cpu_model} options={CPU_MODELS} error={errorAt(problem, 'spec.cpu_model')}
+        label="CPU"
+        value={form.cpu_model}
+        options={CPU_MODELS}
+        error={errorAt(problem, 'spec.cpu_model')}
         onChange={(event) => set({ cpu_model: event.target.value as CpuModel })}
       />
       <Checkbox label="TPM 2.0" checked={form.tpm} onChange={(checked) => set({ tpm: checked })} />

@@ -31,16 +31,26 @@ const DEFAULT_NAME = 'user'
 export function Nics({ vm }: { vm: Vm }) {
   const nics = vm.spec.nics ?? []
   return (
-    <Section title="Network" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} project={projectOf(vm)} />}>
+    <Section
+      title="Network"
+      vm={vm}
+      initial={initialForm}
+      read={read}
+      fields={(props) => <Fields {...props} project={projectOf(vm)} />}
+    >
       <ul className="space-y-2">
         {nics.map((nic, index) => (
           <li key={index} className="flex flex-wrap gap-x-3">
             <span className="w-14 shrink-0 text-dim">NIC {index + 1}</span>
             <span>network {nic.network ?? DEFAULT_NAME}</span>
-            {vm.status.runtime?.nics[index] && <CopyText text={vm.status.runtime.nics[index].mac} />}
+            {vm.status.runtime?.nics[index] && (
+              <CopyText text={vm.status.runtime.nics[index].mac} />
+            )}
             {portForm(nic).security_groups && <span>groups {nic.security_groups.join(', ')}</span>}
             {nic.bandwidth_mbps && <span>{nic.bandwidth_mbps} Mbit/s</span>}
-            <span className="min-w-0 basis-full pl-17 text-dim empty:hidden">{nic.ports.length > 0 && `ports ${nic.ports.map(portText).join(', ')}`}</span>
+            <span className="min-w-0 basis-full pl-17 text-dim empty:hidden">
+              {nic.ports.length > 0 && `ports ${nic.ports.map(portText).join(', ')}`}
+            </span>
           </li>
         ))}
         {nics.length === 0 && <li className="text-dim">None: the guest has no network.</li>}
@@ -50,7 +60,14 @@ export function Nics({ vm }: { vm: Vm }) {
 }
 
 function initialForm(vm: Vm): NicsForm {
-  return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? DEFAULT_NAME, ports: was.ports.map(portText).join(' '), port: portForm(was), was })) }
+  return {
+    nics: (vm.spec.nics ?? []).map((was) => ({
+      network: was.network ?? DEFAULT_NAME,
+      ports: was.ports.map(portText).join(' '),
+      port: portForm(was),
+      was,
+    })),
+  }
 }
 
 function read(form: NicsForm) {
@@ -65,38 +82,72 @@ function read(form: NicsForm) {
 
 function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const names = [...new Set([DEFAULT_NAME, ...networks.map((item) => item.meta.name), ...form.nics.map((nic) => nic.network)])]
+  const names = [
+    ...new Set([
+      DEFAULT_NAME,
+      ...networks.map((item) => item.meta.name),
+      ...form.nics.map((nic) => nic.network),
+    ]),
+  ]
   const bridge = (name: string) => networks.find((item) => item.meta.name === name)?.spec.bridge
   const filtered = (name: string) => isFiltered(networks.find((item) => item.meta.name === name))
   const label = (name: string) => (bridge(name) ? `${name} (bridge ${bridge(name)})` : name)
-  const change = (index: number, part: Partial<NicForm>) => set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
+  const change = (index: number, part: Partial<NicForm>) =>
+    set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
   return (
     <div className="space-y-4">
       {form.nics.map((nic, index) => (
         <fieldset key={index} className="grid items-start gap-3 sm:grid-cols-[10rem_1fr_auto]">
           <legend className="mb-1 text-dim">NIC {index + 1}</legend>
           <SelectField
-            label="Network" value={nic.network} error={errorAt(problem, `spec.nics.${index}.network`, `spec.nics[${index}].network`)}
+            label="Network"
+            value={nic.network}
+            error={errorAt(problem, `spec.nics.${index}.network`, `spec.nics[${index}].network`)}
             options={names.map((name) => ({ value: name, label: label(name) }))}
-            onChange={(event) => change(index, { network: event.target.value, ports: bridge(event.target.value) ? '' : nic.ports, port: filtered(event.target.value) ? nic.port : portForm() })}
+            onChange={(event) =>
+              change(index, {
+                network: event.target.value,
+                ports: bridge(event.target.value) ? '' : nic.ports,
+                port: filtered(event.target.value) ? nic.port : portForm(),
+              })
+            }
           />
           <TextField
-            label="Ports" value={nic.ports} placeholder="8080:80 2222:22" disabled={bridge(nic.network) !== undefined}
+            label="Ports"
+            value={nic.ports}
+            placeholder="8080:80 2222:22"
+            disabled={bridge(nic.network) !== undefined}
             hint={bridge(nic.network) ? 'Not used on a bridge' : '[ADDRESS:]HOST:GUEST[/udp]'}
-            error={errorAt(problem, `spec.nics.${index}.ports`, `spec.nics[${index}].ports`)} onChange={(event) => change(index, { ports: event.target.value })}
+            error={errorAt(problem, `spec.nics.${index}.ports`, `spec.nics[${index}].ports`)}
+            onChange={(event) => change(index, { ports: event.target.value })}
           />
           <button
-            type="button" className="btn btn-icon sm:mt-6" aria-label={`Remove NIC ${index + 1}`} title="Remove"
+            type="button"
+            className="btn btn-icon sm:mt-6"
+            aria-label={`Remove NIC ${index + 1}`}
+            title="Remove"
             onClick={() => set({ nics: form.nics.filter((_, at) => at !== index) })}
           >
             <Trash2 size={14} aria-hidden="true" />
           </button>
-          {filtered(nic.network) && <PortFields form={nic.port} set={(port) => change(index, { port })} errorOf={(field) => errorAt(problem, `spec.nics[${index}].${field}`)} />}
+          {filtered(nic.network) && (
+            <PortFields
+              form={nic.port}
+              set={(port) => change(index, { port })}
+              errorOf={(field) => errorAt(problem, `spec.nics[${index}].${field}`)}
+            />
+          )}
         </fieldset>
       ))}
       <button
-        type="button" className="btn" disabled={form.nics.length >= NICS_MAX}
-        onClick={() => set({ nics: [...form.nics, { network: DEFAULT_NAME, ports: '', port: portForm(), was: {} }] })}
+        type="button"
+        className="btn"
+        disabled={form.nics.length >= NICS_MAX}
+        onClick={() =>
+          set({
+            nics: [...form.nics, { network: DEFAULT_NAME, ports: '', port: portForm(), was: {} }],
+          })
+        }
       >
         <Plus size={14} aria-hidden="true" /> Add a NIC
       </button>

@@ -17,14 +17,20 @@ export function Numa({ vm }: { vm: Vm }) {
   const { numa, pinned } = vm.spec
   return (
     <Section
-      title="NUMA cells" vm={vm} initial={({ spec }) => ({ numa: spec.numa, pinned: spec.pinned })}
-      read={(form: CellsForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
+      title="NUMA cells"
+      vm={vm}
+      initial={({ spec }) => ({ numa: spec.numa, pinned: spec.pinned })}
+      read={(form: CellsForm) => ({ spec: form })}
+      fields={(props) => <Fields {...props} />}
     >
       <DetailList
         details={[
           ['Policy', NUMA_POLICIES.find((item) => item.value === numa)?.label ?? numa],
           ['CPUs', pinned ? 'pinned to physical CPUs' : 'shared with other VMs'],
-          ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [`Cell ${share.cell}`, shareText(share)]),
+          ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [
+            `Cell ${share.cell}`,
+            shareText(share),
+          ]),
         ]}
       />
     </Section>
@@ -35,11 +41,18 @@ function Fields({ form, set, problem }: FormProps<CellsForm>) {
   return (
     <div className="space-y-3">
       <SelectField
-        label="NUMA policy" value={form.numa} options={NUMA_POLICIES} error={errorAt(problem, 'spec.numa')}
+        label="NUMA policy"
+        value={form.numa}
+        options={NUMA_POLICIES}
+        error={errorAt(problem, 'spec.numa')}
         hint="Applies on nodes with several NUMA cells. Stop the VM to change it."
         onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
       />
-      <Checkbox label={PINNING_LABEL} checked={form.pinned} onChange={(checked) => set({ pinned: checked })} />
+      <Checkbox
+        label={PINNING_LABEL}
+        checked={form.pinned}
+        onChange={(checked) => set({ pinned: checked })}
+      />
     </div>
   )
 }

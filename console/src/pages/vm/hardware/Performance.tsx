@@ -15,17 +15,25 @@ export function Performance({ vm }: { vm: Vm }) {
   const states = vm.status.runtime?.tuning ?? []
   return (
     <Section
-      title="Performance" vm={vm} initial={({ spec }) => ({ profile: spec.profile ?? 'balanced' })}
+      title="Performance"
+      vm={vm}
+      initial={({ spec }) => ({ profile: spec.profile ?? 'balanced' })}
       // Without `tuning`, the server copies the profile's current options.
-      read={({ profile }: ProfileForm) => ({ spec: { profile, tuning: null } })} fields={(props) => <Fields {...props} />}
+      read={({ profile }: ProfileForm) => ({ spec: { profile, tuning: null } })}
+      fields={(props) => <Fields {...props} />}
     >
       <DetailList details={[['Profile', vm.spec.profile ?? 'none']]} />
       <ul className="mt-2 space-y-1">
         {states.map(({ setting, text, reason }) => (
           <li key={setting} className="flex items-start gap-2">
-            {reason ? <Minus size={14} className="mt-1 shrink-0 text-dim" aria-hidden="true" /> : <Check size={14} className="mt-1 shrink-0" aria-hidden="true" />}
+            {reason ? (
+              <Minus size={14} className="mt-1 shrink-0 text-dim" aria-hidden="true" />
+            ) : (
+              <Check size={14} className="mt-1 shrink-0" aria-hidden="true" />
+            )}
             <span>
-              {text} <span className="text-dim">{reason ? `not in effect: ${reason}` : 'in effect'}</span>
+              {text}{' '}
+              <span className="text-dim">{reason ? `not in effect: ${reason}` : 'in effect'}</span>
             </span>
           </li>
         ))}
@@ -37,8 +45,12 @@ export function Performance({ vm }: { vm: Vm }) {
 function Fields({ form, set, problem }: FormProps<ProfileForm>) {
   return (
     <SelectField
-      label="Profile" value={form.profile} options={useProfileOptions(form.profile)} error={errorAt(problem, 'spec.profile')}
-      hint="Applies at the next start" onChange={(event) => set({ profile: event.target.value })}
+      label="Profile"
+      value={form.profile}
+      options={useProfileOptions(form.profile)}
+      error={errorAt(problem, 'spec.profile')}
+      hint="Applies at the next start"
+      onChange={(event) => set({ profile: event.target.value })}
     />
   )
 }

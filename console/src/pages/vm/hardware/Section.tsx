@@ -26,7 +26,14 @@ interface Props<F> {
   children: ReactNode
 }
 
-export function Section<F extends object>({ title, vm, initial, read, fields, children }: Props<F>) {
+export function Section<F extends object>({
+  title,
+  vm,
+  initial,
+  read,
+  fields,
+  children,
+}: Props<F>) {
   const [edit, setEdit] = useState<{ base: Vm; form: F }>()
   const button = useRef<HTMLButtonElement>(null)
   const wasOpen = useRef(false)
@@ -39,7 +46,13 @@ export function Section<F extends object>({ title, vm, initial, read, fields, ch
       title={title}
       actions={
         !edit && (
-          <button ref={button} type="button" className="btn btn-quiet h-7 px-2" aria-label={`Edit ${title.toLowerCase()}`} onClick={() => setEdit({ base: vm, form: initial(vm) })}>
+          <button
+            ref={button}
+            type="button"
+            className="btn btn-quiet h-7 px-2"
+            aria-label={`Edit ${title.toLowerCase()}`}
+            onClick={() => setEdit({ base: vm, form: initial(vm) })}
+          >
             <Pencil size={13} aria-hidden="true" /> Edit
           </button>
         )
@@ -47,8 +60,14 @@ export function Section<F extends object>({ title, vm, initial, read, fields, ch
     >
       {edit ? (
         <SectionForm
-          title={title} form={edit.form} base={edit.base} read={read} fields={fields}
-          onChange={(form) => setEdit({ ...edit, form })} onRebase={() => setEdit({ ...edit, base: vm })} onClose={() => setEdit(undefined)}
+          title={title}
+          form={edit.form}
+          base={edit.base}
+          read={read}
+          fields={fields}
+          onChange={(form) => setEdit({ ...edit, form })}
+          onRebase={() => setEdit({ ...edit, base: vm })}
+          onClose={() => setEdit(undefined)}
         />
       ) : (
         children
@@ -68,11 +87,24 @@ interface SectionFormProps<F> {
   onClose: () => void
 }
 
-function SectionForm<F extends object>({ title, base, form, read, fields, onChange, onRebase, onClose }: SectionFormProps<F>) {
+function SectionForm<F extends object>({
+  title,
+  base,
+  form,
+  read,
+  fields,
+  onChange,
+  onRebase,
+  onClose,
+}: SectionFormProps<F>) {
   const box = useRef<HTMLFormElement>(null)
   const [problem, setProblem] = useState<Problem>()
   const [busy, setBusy] = useState(false)
-  useEffect(() => box.current?.querySelector<HTMLElement>('input, select, textarea, button:enabled')?.focus(), [])
+  useEffect(
+    () =>
+      box.current?.querySelector<HTMLElement>('input, select, textarea, button:enabled')?.focus(),
+    [],
+  )
   const save = async () => {
     const patch = read(form)
     if (patch instanceof Problem) {
@@ -94,7 +126,10 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
     // Esc cancels from anywhere in the form.
     // eslint-disable-next-line jsx-a11y/no-noninteractive-element-interactions
     <form
-      ref={box} className="space-y-4" noValidate aria-label={title}
+      ref={box}
+      className="space-y-4"
+      noValidate
+      aria-label={title}
       onSubmit={(event) => {
         event.preventDefault()
         void save()
@@ -108,7 +143,8 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
       {problem && <ProblemBox error={problem} compact />}
       {conflict && (
         <button
-          type="button" className="btn"
+          type="button"
+          className="btn"
           onClick={() => {
             setProblem(undefined)
             onRebase()

@@ -29,15 +29,33 @@ export function TypeText({ rfb, name, onClose }: { rfb: RFB; name: string; onClo
     await typePresses(rfb, all, setDone, abort.current.signal)
   }
   return (
-    <FormDialog title={`Type text into ${name}`} submit="Type" disabled={all.length === 0 || missing.length > 0} onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Type text into ${name}`}
+      submit="Type"
+      disabled={all.length === 0 || missing.length > 0}
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {() => (
         <>
           <TextArea
-            label="Text" data-autofocus="" rows={4} value={text} onChange={(event) => setText(event.target.value)} autoCapitalize="off"
-            error={missing.length > 0 ? `This layout cannot type ${missing.slice(0, 10).join(' ')}` : undefined}
+            label="Text"
+            data-autofocus=""
+            rows={4}
+            value={text}
+            onChange={(event) => setText(event.target.value)}
+            autoCapitalize="off"
+            error={
+              missing.length > 0
+                ? `This layout cannot type ${missing.slice(0, 10).join(' ')}`
+                : undefined
+            }
           />
           <SelectField
-            label="Keyboard layout" value={layout} options={OPTIONS} onChange={(event) => keep(event.target.value)}
+            label="Keyboard layout"
+            value={layout}
+            options={OPTIONS}
+            onChange={(event) => keep(event.target.value)}
             hint="The layout configured in the guest. Typing directly on the screen sends physical key positions and ignores this setting."
           />
           <Checkbox label="Press Enter after it" checked={enter} onChange={setEnter} />

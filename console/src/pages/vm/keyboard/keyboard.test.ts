@@ -6,13 +6,23 @@ import { typePresses } from './typeText'
 
 const IDS = Object.keys(LAYOUTS) as LayoutId[]
 const keyNames = (text: string, id: LayoutId) =>
-  pressesOf(text, id).presses.map(({ code, shift, altgr }) => [shift && 'Shift', altgr && 'AltGr', code].filter(Boolean).join('+'))
+  pressesOf(text, id).presses.map(({ code, shift, altgr }) =>
+    [shift && 'Shift', altgr && 'AltGr', code].filter(Boolean).join('+'),
+  )
 
 test('every layout row matches its row of physical keys', () => {
   for (const id of IDS) {
     const { plain, shift, altgr, both }: Layout = LAYOUTS[id]
-    for (const rows of [plain, shift, altgr, both]) rows?.forEach((row, index) => expect(Array.from(row).length, `${id}: ${row}`).toBeLessThanOrEqual(CODES[index]?.length ?? 0))
-    for (const rows of [plain, shift]) rows.forEach((row, index) => expect(Array.from(row).length, `${id}: ${row}`).toBe(CODES[index]?.length))
+    for (const rows of [plain, shift, altgr, both])
+      rows?.forEach((row, index) =>
+        expect(Array.from(row).length, `${id}: ${row}`).toBeLessThanOrEqual(
+          CODES[index]?.length ?? 0,
+        ),
+      )
+    for (const rows of [plain, shift])
+      rows.forEach((row, index) =>
+        expect(Array.from(row).length, `${id}: ${row}`).toBe(CODES[index]?.length),
+      )
   }
 })
 
@@ -46,9 +56,18 @@ test('any line ending becomes Enter, and untypable characters are reported', () 
 
 test('modifiers surround the key press, and typing stops on abort', async () => {
   const sent: string[] = []
-  const rfb = { sendKey: (_: number, code: string, down?: boolean) => sent.push(`${code}${down === undefined ? '' : down ? ' down' : ' up'}`) } as unknown as RFB
+  const rfb = {
+    sendKey: (_: number, code: string, down?: boolean) =>
+      sent.push(`${code}${down === undefined ? '' : down ? ' down' : ' up'}`),
+  } as unknown as RFB
   const abort = new AbortController()
   const stop = (done: number) => done === 1 && abort.abort()
   await typePresses(rfb, pressesOf('{x', 'it').presses, stop, abort.signal)
-  expect(sent).toEqual(['ShiftLeft down', 'AltRight down', 'BracketLeft', 'AltRight up', 'ShiftLeft up'])
+  expect(sent).toEqual([
+    'ShiftLeft down',
+    'AltRight down',
+    'BracketLeft',
+    'AltRight up',
+    'ShiftLeft up',
+  ])
 })

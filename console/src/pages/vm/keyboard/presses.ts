@@ -39,9 +39,14 @@ export function pressesOf(text: string, id: LayoutId): { presses: Press[]; missi
 }
 
 function keysOf(layout: Layout): Map<string, Press[]> {
-  const keys = new Map<string, Press[]>(Object.entries(CONTROL).map(([char, press]) => [char, [press]]))
+  const keys = new Map<string, Press[]>(
+    Object.entries(CONTROL).map(([char, press]) => [char, [press]]),
+  )
   const levels = [
-    [layout.plain, {}], [layout.shift, { shift: true }], [layout.altgr, { altgr: true }], [layout.both, { shift: true, altgr: true }],
+    [layout.plain, {}],
+    [layout.shift, { shift: true }],
+    [layout.altgr, { altgr: true }],
+    [layout.both, { shift: true, altgr: true }],
   ] as const
   for (const [rows, held] of levels) {
     for (const [row, text] of (rows ?? []).entries()) {

@@ -34,13 +34,19 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   }
   return (
     <Dialog
-      title={`Restore ${vm.meta.name} to ${name}?`} onClose={onClose}
+      title={`Restore ${vm.meta.name} to ${name}?`}
+      onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
             Cancel
           </button>
-          <button type="button" className="btn btn-danger" disabled={busy || (up && !stop)} onClick={confirmRestore}>
+          <button
+            type="button"
+            className="btn btn-danger"
+            disabled={busy || (up && !stop)}
+            onClick={confirmRestore}
+          >
             {up ? 'Stop and restore' : 'Restore'}
           </button>
         </>
@@ -49,8 +55,18 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
       <div className="space-y-3">
         {problem && <ProblemBox error={problem} compact />}
         <DataLossWarning vm={vm} snapshot={snapshot} />
-        {up && <Checkbox multiline checked={stop} onChange={setStop} label={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`} />}
-        <CommandLine text={`novacron snapshot restore ${vm.meta.name} ${name}${up ? ' --stop' : ''}`} stacked />
+        {up && (
+          <Checkbox
+            multiline
+            checked={stop}
+            onChange={setStop}
+            label={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`}
+          />
+        )}
+        <CommandLine
+          text={`novacron snapshot restore ${vm.meta.name} ${name}${up ? ' --stop' : ''}`}
+          stacked
+        />
       </div>
     </Dialog>
   )
@@ -64,12 +80,15 @@ function DataLossWarning({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
   return (
     <>
       <p>
-        The disks of {vm.meta.name} revert to {dateTime(taken)}. <strong>Data written in the {span(now - Date.parse(taken))} since then is lost.</strong>
+        The disks of {vm.meta.name} revert to {dateTime(taken)}.{' '}
+        <strong>Data written in the {span(now - Date.parse(taken))} since then is lost.</strong>
       </p>
       <p className="text-dim">
         {volumes.length > 0 && `Volumes restored: ${volumes.join(', ')}. `}
-        {crash && 'The snapshot is crash-consistent, so file systems may need repair at the next start. '}
-        All snapshots are kept, including newer ones. To keep the current state, take a snapshot first.
+        {crash &&
+          'The snapshot is crash-consistent, so file systems may need repair at the next start. '}
+        All snapshots are kept, including newer ones. To keep the current state, take a snapshot
+        first.
       </p>
     </>
   )

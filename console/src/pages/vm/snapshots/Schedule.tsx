@@ -13,16 +13,22 @@ export function Schedule({ vm }: { vm: Vm }) {
   return (
     <section className="panel mb-3 px-3 py-2" aria-label="Schedule">
       <div className="flex flex-wrap items-center justify-between gap-2">
-        <p>{schedule ? `Schedule: keeps ${describeSchedule(schedule)}, ${describeScheduleTime(schedule)}` : 'No snapshot schedule.'}</p>
+        <p>
+          {schedule
+            ? `Schedule: keeps ${describeSchedule(schedule)}, ${describeScheduleTime(schedule)}`
+            : 'No snapshot schedule.'}
+        </p>
         <button type="button" className="btn" onClick={() => setEditing(true)}>
-          <CalendarClock size={14} aria-hidden="true" /> {schedule ? 'Edit schedule' : 'Add a schedule'}
+          <CalendarClock size={14} aria-hidden="true" />{' '}
+          {schedule ? 'Edit schedule' : 'Add a schedule'}
         </button>
       </div>
       {schedule && runs.length > 0 && (
         <ul className="mt-1 space-y-0.5 text-dim">
           {runs.map((run) => (
             <li key={run.cadence} data-cadence={run.cadence}>
-              {run.cadence}: {run.last_taken ? `last ${dateTime(run.last_taken)}` : 'none yet'}, next {dateTime(run.next)}
+              {run.cadence}: {run.last_taken ? `last ${dateTime(run.last_taken)}` : 'none yet'},
+              next {dateTime(run.next)}
               {run.error && (
                 <span className="block text-bad">
                   {run.error.message}

@@ -16,7 +16,12 @@ export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void 
   const known = useList('snapshot', first?.meta.project ?? 'default').data?.items ?? []
   const [opened] = useState(() => new Date())
   const [typed, setTyped] = useState('')
-  const name = typed.trim() || proposeSnapshotName(opened, vms.flatMap((vm) => snapshotsOf(vm, known).map(shortName)))
+  const name =
+    typed.trim() ||
+    proposeSnapshotName(
+      opened,
+      vms.flatMap((vm) => snapshotsOf(vm, known).map(shortName)),
+    )
   const running = vms.filter((vm) => vm.status.state === 'running').length
   const what = vms.length === 1 ? (first?.meta.name ?? '') : count(vms.length, 'VM')
 
@@ -24,20 +29,35 @@ export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void 
     const failures = await forEachOf(vms, (vm) => createSnapshot(vm, name))
     const [failure] = failures
     if (failure && failures.length === vms.length) throw failure.error
-    if (failure) notifyError(`Cannot snapshot ${failure.item.meta.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`, failure.error)
+    if (failure)
+      notifyError(
+        `Cannot snapshot ${failure.item.meta.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`,
+        failure.error,
+      )
     else if (vms.length > 1) notify({ tone: 'ok', title: `Taking snapshots of ${what}` })
   }
   return (
-    <FormDialog title={`Take a snapshot of ${what}`} submit="Take" onSubmit={submit} onClose={onClose}>
+    <FormDialog
+      title={`Take a snapshot of ${what}`}
+      submit="Take"
+      onSubmit={submit}
+      onClose={onClose}
+    >
       {(problem) => (
         <>
           <TextField
-            label="Name" data-autofocus="" value={typed} placeholder={name} error={errorAt(problem, 'meta.name')}
-            hint="a-z, 0-9 and -" onChange={(event) => setTyped(event.target.value)}
+            label="Name"
+            data-autofocus=""
+            value={typed}
+            placeholder={name}
+            error={errorAt(problem, 'meta.name')}
+            hint="a-z, 0-9 and -"
+            onChange={(event) => setTyped(event.target.value)}
           />
           <p className="text-dim">
             The snapshot includes all disks of {what}, but not memory.
-            {running > 0 && ' If the guest agent responds, file systems are briefly frozen; otherwise the snapshot is crash-consistent.'}
+            {running > 0 &&
+              ' If the guest agent responds, file systems are briefly frozen; otherwise the snapshot is crash-consistent.'}
           </p>
           {vms.length === 1 && <CommandLine text={`novacron snapshot create ${what} ${name}`} />}
         </>

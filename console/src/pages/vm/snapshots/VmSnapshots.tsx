@@ -35,7 +35,8 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
             return (
               <Empty
                 text="No snapshots yet. A snapshot saves the disks so that you can restore them later."
-                action={take} command={<CommandLine text={`novacron snapshot create ${vm.meta.name} before`} />}
+                action={take}
+                command={<CommandLine text={`novacron snapshot create ${vm.meta.name} before`} />}
               />
             )
           const current = currentOf(vm, snapshots)
@@ -47,7 +48,12 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
               </div>
               <ul className="panel divide-y divide-line" aria-label="Snapshots">
                 {treeOf(snapshots).map((branch) => (
-                  <SnapshotRow key={branch.snapshot.meta.uid} vm={vm} branch={branch} current={branch.snapshot.meta.name === current} />
+                  <SnapshotRow
+                    key={branch.snapshot.meta.uid}
+                    vm={vm}
+                    branch={branch}
+                    current={branch.snapshot.meta.name === current}
+                  />
                 ))}
               </ul>
             </>
@@ -69,10 +75,14 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
   const { state, reason, data } = snapshot.status
   return (
     <li
-      className="flex min-h-12 flex-wrap items-center gap-x-4 gap-y-0.5 px-3 py-1.5" data-name={snapshot.meta.name} aria-level={depth + 1}
+      className="flex min-h-12 flex-wrap items-center gap-x-4 gap-y-0.5 px-3 py-1.5"
+      data-name={snapshot.meta.name}
+      aria-level={depth + 1}
       style={{ paddingInlineStart: `${0.75 + Math.min(depth, DEPTH_SHOWN) * 1.25}rem` }}
     >
-      {depth > 0 && <CornerDownRight size={14} className="-mr-2 shrink-0 text-dim" aria-hidden="true" />}
+      {depth > 0 && (
+        <CornerDownRight size={14} className="-mr-2 shrink-0 text-dim" aria-hidden="true" />
+      )}
       <span className="w-20 shrink-0">
         <StateMark state={state} title={reason} />
       </span>
@@ -88,7 +98,10 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
           {consistencyText(snapshot)}
         </span>
       </span>
-      <span className="flex gap-x-4 text-dim max-md:order-last max-md:basis-full" title={(data?.volumes ?? []).join(', ')}>
+      <span
+        className="flex gap-x-4 text-dim max-md:order-last max-md:basis-full"
+        title={(data?.volumes ?? []).join(', ')}
+      >
         <span>
           {data && data.volumes.length > 0 && `${count(data.volumes.length, 'disk')}, `}
           {typeof data?.size === 'number' && `${bytes(data.size)}, `}
@@ -99,13 +112,21 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
         </span>
       </span>
       <span className="flex shrink-0">
-        <button type="button" className="btn btn-quiet h-7 px-2" aria-label={`Restore ${name}`} disabled={state !== 'ready'} onClick={() => setRestoring(true)}>
+        <button
+          type="button"
+          className="btn btn-quiet h-7 px-2"
+          aria-label={`Restore ${name}`}
+          disabled={state !== 'ready'}
+          onClick={() => setRestoring(true)}
+        >
           <History size={14} aria-hidden="true" /> <span className="max-sm:hidden">Restore</span>
         </button>
         <RowRename target={refOf('snapshot', snapshot)} />
         <RowDelete target={refOf('snapshot', snapshot)} />
       </span>
-      {restoring && <RestoreDialog vm={vm} snapshot={snapshot} onClose={() => setRestoring(false)} />}
+      {restoring && (
+        <RestoreDialog vm={vm} snapshot={snapshot} onClose={() => setRestoring(false)} />
+      )}
     </li>
   )
 }

@@ -1,5 +1,12 @@
 import { expect, test } from 'vitest'
-import { commandLine, fieldsOf, describeSchedule, scheduleOf, describeScheduleTime, invalidField } from './schedule'
+import {
+  commandLine,
+  fieldsOf,
+  describeSchedule,
+  scheduleOf,
+  describeScheduleTime,
+  invalidField,
+} from './schedule'
 
 test('fields become a schedule and come back', () => {
   const schedule = { hourly: 0, daily: 7, weekly: 4, monthly: 0, at: '02:00' }
@@ -7,7 +14,9 @@ test('fields become a schedule and come back', () => {
   expect(fields).toEqual({ hourly: '', daily: '7', weekly: '4', monthly: '', at: '02:00' })
   expect(scheduleOf(fields)).toEqual(schedule)
   expect(describeSchedule(schedule)).toBe('7 daily and 4 weekly')
-  expect(commandLine('web', schedule)).toBe('novacron snapshot schedule web --daily 7 --weekly 4 --at 02:00')
+  expect(commandLine('web', schedule)).toBe(
+    'novacron snapshot schedule web --daily 7 --weekly 4 --at 02:00',
+  )
 })
 
 test('an hourly schedule shows only the minute', () => {
@@ -26,5 +35,6 @@ test('only valid counts are accepted', () => {
   const fields = fieldsOf(null)
   expect(invalidField(fields)).toBeUndefined()
   expect(invalidField({ ...fields, daily: '1000' })).toBeUndefined()
-  for (const text of ['x', '-1', '1.5', '1001']) expect(invalidField({ ...fields, weekly: text })).toBe('weekly')
+  for (const text of ['x', '-1', '1.5', '1001'])
+    expect(invalidField({ ...fields, weekly: text })).toBe('weekly')
 })

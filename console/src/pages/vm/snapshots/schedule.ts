@@ -9,24 +9,40 @@ export type Fields = Record<Cadence, string> & { at: string }
 
 export function fieldsOf(schedule: Schedule | null | undefined): Fields {
   const kept = (cadence: Cadence) => String(schedule?.[cadence] || '')
-  return { hourly: kept('hourly'), daily: kept('daily'), weekly: kept('weekly'), monthly: kept('monthly'), at: schedule?.at ?? '00:00' }
+  return {
+    hourly: kept('hourly'),
+    daily: kept('daily'),
+    weekly: kept('weekly'),
+    monthly: kept('monthly'),
+    at: schedule?.at ?? '00:00',
+  }
 }
 
 /** Returns `null` if all counts are zero. */
 export function scheduleOf(fields: Fields): Schedule | null {
   const kept = (cadence: Cadence) => Number(fields[cadence] || 0)
-  const schedule = { hourly: kept('hourly'), daily: kept('daily'), weekly: kept('weekly'), monthly: kept('monthly'), at: fields.at }
+  const schedule = {
+    hourly: kept('hourly'),
+    daily: kept('daily'),
+    weekly: kept('weekly'),
+    monthly: kept('monthly'),
+    at: fields.at,
+  }
   return CADENCES.some((cadence) => schedule[cadence] > 0) ? schedule : null
 }
 
 /** The first field that is not a valid count. */
 export function invalidField(fields: Fields): Cadence | undefined {
-  return CADENCES.find((cadence) => !/^\d{0,4}$/.test(fields[cadence].trim()) || Number(fields[cadence]) > 1000)
+  return CADENCES.find(
+    (cadence) => !/^\d{0,4}$/.test(fields[cadence].trim()) || Number(fields[cadence]) > 1000,
+  )
 }
 
 /** `7 daily and 4 weekly`. */
 export function describeSchedule(schedule: Schedule): string {
-  const kept = CADENCES.filter((cadence) => schedule[cadence] > 0).map((cadence) => `${schedule[cadence]} ${cadence}`)
+  const kept = CADENCES.filter((cadence) => schedule[cadence] > 0).map(
+    (cadence) => `${schedule[cadence]} ${cadence}`,
+  )
   const last = kept.pop() ?? 'no'
   return kept.length > 0 ? `${kept.join(', ')} and ${last}` : last
 }
@@ -39,7 +55,9 @@ export function describeScheduleTime(schedule: Schedule): string {
 
 export function commandLine(vm: string, schedule: Schedule | null): string {
   if (!schedule) return `novacron snapshot schedule ${vm} --none`
-  const kept = CADENCES.filter((cadence) => schedule[cadence] > 0).map((cadence) => ` --${cadence} ${schedule[cadence]}`)
+  const kept = CADENCES.filter((cadence) => schedule[cadence] > 0).map(
+    (cadence) => ` --${cadence} ${schedule[cadence]}`,
+  )
   const at = schedule.at && schedule.at !== '00:00' ? ` --at ${schedule.at}` : ''
   return `novacron snapshot schedule ${vm}${kept.join('')}${at}`
 }

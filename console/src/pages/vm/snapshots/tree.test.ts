@@ -4,12 +4,23 @@ import { currentOf, treeOf } from './tree'
 
 const snapshot = (name: string, minute: number, parent?: string) =>
   ({
-    meta: { name: `web.${name}`, created: `2026-01-01T10:0${minute}:00Z` }, spec: { vm: 'web', ...(parent && { parent: `web.${parent}` }) }, status: { state: 'ready' },
+    meta: { name: `web.${name}`, created: `2026-01-01T10:0${minute}:00Z` },
+    spec: { vm: 'web', ...(parent && { parent: `web.${parent}` }) },
+    status: { state: 'ready' },
   }) as unknown as Snapshot
-const lines = (all: Snapshot[]) => treeOf(all).map(({ snapshot, depth, lost }) => `${'>'.repeat(depth)}${snapshot.meta.name.slice(4)}${lost ? ` (${lost})` : ''}`)
+const lines = (all: Snapshot[]) =>
+  treeOf(all).map(
+    ({ snapshot, depth, lost }) =>
+      `${'>'.repeat(depth)}${snapshot.meta.name.slice(4)}${lost ? ` (${lost})` : ''}`,
+  )
 
 test('each snapshot is nested under its parent, whatever the input order', () => {
-  const all = [snapshot('c', 3, 'a'), snapshot('d', 4, 'b'), snapshot('a', 1), snapshot('b', 2, 'a')]
+  const all = [
+    snapshot('c', 3, 'a'),
+    snapshot('d', 4, 'b'),
+    snapshot('a', 1),
+    snapshot('b', 2, 'a'),
+  ]
   expect(lines(all)).toEqual(['a', '>b', '>>d', '>c'])
 })
 
@@ -25,7 +36,11 @@ test('the current snapshot is the newest, or the one restored since', () => {
   const all = [snapshot('b', 2, 'a'), snapshot('a', 1)]
   const vm = (orders: object) => ({ status: { orders } }) as unknown as Vm
   expect(currentOf(vm({}), all)).toBe('web.b')
-  expect(currentOf(vm({ restore_at: '2026-01-01T10:01:30Z', restore_from: 'web.a' }), all)).toBe('web.b')
-  expect(currentOf(vm({ restore_at: '2026-01-01T10:03:00Z', restore_from: 'web.a' }), all)).toBe('web.a')
+  expect(currentOf(vm({ restore_at: '2026-01-01T10:01:30Z', restore_from: 'web.a' }), all)).toBe(
+    'web.b',
+  )
+  expect(currentOf(vm({ restore_at: '2026-01-01T10:03:00Z', restore_from: 'web.a' }), all)).toBe(
+    'web.a',
+  )
   expect(currentOf(vm({}), [])).toBeUndefined()
 })

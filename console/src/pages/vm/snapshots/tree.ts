@@ -12,19 +12,30 @@ export interface Branch {
 
 /** Depth-first order, with siblings oldest first. `snapshots` belong to one VM. */
 export function treeOf(snapshots: readonly Snapshot[]): Branch[] {
-  const oldest = [...snapshots].sort((a, b) => takenAt(a).localeCompare(takenAt(b)) || a.meta.name.localeCompare(b.meta.name))
+  const oldest = [...snapshots].sort(
+    (a, b) => takenAt(a).localeCompare(takenAt(b)) || a.meta.name.localeCompare(b.meta.name),
+  )
   const children = new Map<string, Snapshot[]>()
   const roots: Branch[] = []
   const seen = new Set<string>()
   for (const snapshot of oldest) {
     const { parent } = snapshot.spec
     // A deleted parent's name may have been reused, so only an older snapshot counts as the parent.
-    if (parent && seen.has(parent)) children.set(parent, [...(children.get(parent) ?? []), snapshot])
-    else roots.push({ snapshot, depth: 0, ...(parent && { lost: parent.slice(parent.indexOf('.') + 1) }) })
+    if (parent && seen.has(parent))
+      children.set(parent, [...(children.get(parent) ?? []), snapshot])
+    else
+      roots.push({
+        snapshot,
+        depth: 0,
+        ...(parent && { lost: parent.slice(parent.indexOf('.') + 1) }),
+      })
     seen.add(snapshot.meta.name)
   }
   const below = (branch: Branch): Branch[] => [
-    branch, ...(children.get(branch.snapshot.meta.name) ?? []).flatMap((snapshot) => below({ snapshot, depth: branch.depth + 1 })),
+    branch,
+    ...(children.get(branch.snapshot.meta.name) ?? []).flatMap((snapshot) =>
+      below({ snapshot, depth: branch.depth + 1 }),
+    ),
   ]
   return roots.flatMap(below)
 }
@@ -32,6 +43,9 @@ export function treeOf(snapshots: readonly Snapshot[]): Branch[] {
 /** The snapshot that the disks are based on: the newest, unless another was restored since. */
 export function currentOf(vm: Vm, snapshots: readonly Snapshot[]): string | undefined {
   const { restore_at: at, restore_from: from } = vm.status.orders
-  const newest = snapshots.reduce<Snapshot | undefined>((last, item) => (last && last.meta.created > item.meta.created ? last : item), undefined)
+  const newest = snapshots.reduce<Snapshot | undefined>(
+    (last, item) => (last && last.meta.created > item.meta.created ? last : item),
+    undefined,
+  )
   return newest && (!at || at < newest.meta.created) ? newest.meta.name : (from ?? undefined)
 }
