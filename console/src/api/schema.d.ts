@@ -6198,11 +6198,14 @@ export interface components {
         DetectedAnomaly: {
             /** @description The sample's position, from 0. */
             index: number;
-            /** @description The unusual aspect: `spike`, `level`, `variability`, `season` or `shape`. */
+            /**
+             * @description What the range follows: the last few samples (`spike`), the recent level (`level`), or the
+             *     time of day or week (`season`).
+             */
             kind: string;
             /**
              * Format: double
-             * @description The expected range of a single value.
+             * @description The range that the value has left.
              */
             lower: number;
             /** Format: double */
@@ -10923,7 +10926,7 @@ export interface components {
             budget_left: components["schemas"]["Bytes"];
             /** @description The last 48 steps of up to 50 volumes, the busiest first. */
             heat: components["schemas"]["VolumeHeat"][];
-            /** @description `learned`, or the baseline in use: `LRU` or `LFU`. */
+            /** @description `learned`, or the baseline in use: `LRU`, `LFU` or `moving average`. */
             method: string;
             /** @description The next moves, in order. */
             moves: components["schemas"]["TieringMove"][];
@@ -11601,7 +11604,7 @@ export interface components {
         VolumeHeat: {
             /** @description The end of the last step. */
             end: components["schemas"]["Time"];
-            /** @description `learned`, or the baseline in use: `LRU` or `LFU`. */
+            /** @description `learned`, or the baseline in use: `LRU`, `LFU` or `moving average`. */
             method: string;
             /** @description The reads and writes in each step, oldest first. */
             operations: number[];
