@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -11,21 +11,21 @@ use serde_json::{Value, json};
 
 use super::create::text;
 use super::daemon::{Daemon, binary};
-use super::report::{Report, median};
+use super::report::{Report, median, percentile};
+use crate::data;
 use crate::guest::{self, Guest};
-use crate::tidy::root;
 
 const ROUNDS: usize = 5;
 const GROUP: &str = "/v1/projects/default/scaling-groups/web";
 
-/// The file, its step, the load of one member, and whether it is seasonal. The load of one member
+/// The file, the load of one member, and whether it is seasonal. The load of one member
 /// is about a twentieth of the mean. A seasonal series has a daily autocorrelation above 0.5.
-const SERIES: [(&str, &str, &str, bool); 5] = [
-    ("azure2019-30d-5min.csv", "5m", "300000", true),
-    ("alibaba2018-8d-5min.csv", "5m", "2", true),
-    ("google2019-28d-5min.csv", "5m", "0.025", false),
-    ("nasa1995-62d-1min.csv.zst", "5m", "2", true),
-    ("worldcup1998-87d-1min.csv.zst", "5m", "500", true),
+const SERIES: [(&str, f64, bool); 5] = [
+    ("azure2019-30d-5min.csv", 300_000.0, true),
+    ("alibaba2018-8d-5min.csv", 2.0, true),
+    ("google2019-28d-5min.csv", 0.025, false),
+    ("nasa1995-62d-1min.csv.zst", 2.0, true),
+    ("worldcup1998-87d-1min.csv.zst", 500.0, true),
 ];
 
 pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
@@ -42,21 +42,26 @@ pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()>
 }
 
 fn replay(report: &mut Report) -> Result<()> {
-    let data = std::env::var_os("NOVACRON_DATA");
-    let data = data.map_or_else(|| root().join("../shared/data"), PathBuf::from).join("load");
-    if !data.is_dir() {
-        println!("skipped: the load series are not in {}", data.display());
-        return Ok(());
-    }
     let daemon = Daemon::start()?;
-    for (name, step, capacity, is_seasonal) in SERIES {
+    let directories = data::directories()?;
+    match data::find_set(&directories, "load") {
+        Some(set) => replay_aggregates(report, &daemon, &set)?,
+        None => println!("skipped: {}", data::missing_set_message("load")),
+    }
+    match data::find_set(&directories, "nab") {
+        Some(set) => replay_nab(report, &daemon, &set)?,
+        None => println!("skipped: {}", data::missing_set_message("nab")),
+    }
+    Ok(())
+}
+
+fn replay_aggregates(report: &mut Report, daemon: &Daemon, set: &Path) -> Result<()> {
+    for (name, capacity, is_seasonal) in SERIES {
         let file = daemon.data().join("series.csv");
-        let content = Command::new("zstd").arg("-dcf").arg(data.join(name)).output()?;
+        let content = Command::new("zstd").arg("-dcf").arg(set.join(name)).output()?;
         ensure!(content.status.success(), "{name} cannot be read");
         std::fs::write(&file, content.stdout)?;
-        let result = simulate(&daemon, &file, step, capacity)?;
-        let [policy, hpa] = ["policy", "hpa"]
-            .map(|rule| result[rule]["under_provisioned"].as_f64().unwrap_or(f64::NAN));
+        let [policy, hpa] = simulate(daemon, &file, capacity, &["--resolution", "5m"])?;
         let title = format!("time under-provisioned vs. HPA at equal VM-hours, {name}");
         let details = format!("{policy:.1} % against {hpa:.1} % of the time");
         report.at_most(&title, policy / hpa, if is_seasonal { 0.5 } else { 1.0 }, "×", &details);
@@ -64,14 +69,47 @@ fn replay(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-fn simulate(daemon: &Daemon, file: &Path, step: &str, capacity: &str) -> Result<Value> {
+/// Replays NAB's measured series, each at its own step.
+fn replay_nab(report: &mut Report, daemon: &Daemon, set: &Path) -> Result<()> {
+    let mut ratios = Vec::new();
+    for category in std::fs::read_dir(set.join("data"))? {
+        let category = category?;
+        if !category.file_name().to_string_lossy().starts_with("real") {
+            continue;
+        }
+        for file in std::fs::read_dir(category.path())? {
+            let file = file?.path();
+            let [policy, hpa] = simulate(daemon, &file, mean_value(&file)? / 20.0, &[])?;
+            ratios.push(if policy == 0.0 { 0.0 } else { policy / hpa });
+        }
+    }
+    let above = ratios.iter().filter(|ratio| **ratio > 1.0).count();
+    let typical = median(&mut ratios);
+    let details = format!("median {typical:.2} ×; {above} of {} above 1", ratios.len());
+    let title = "time under-provisioned vs. HPA at equal VM-hours, worst NAB series";
+    report.at_most(title, percentile(&mut ratios, 100), 1.0, "×", &details);
+    Ok(())
+}
+
+/// The mean of the last column of a CSV file.
+fn mean_value(file: &Path) -> Result<f64> {
+    let text = std::fs::read_to_string(file)?;
+    let values = text.lines().filter_map(|line| line.rsplit(',').next()?.parse::<f64>().ok());
+    let (sum, count) = values.fold((0.0, 0.0), |(sum, count), value| (sum + value, count + 1.0));
+    Ok(sum / count)
+}
+
+/// The percentage of the time in which the policy, and then HPA, is under-provisioned.
+fn simulate(daemon: &Daemon, file: &Path, capacity: f64, more: &[&str]) -> Result<[f64; 2]> {
     let output = Command::new(binary())
         .args(["--data-dir", text(daemon.data())?, "-o", "json", "scaling-group", "simulate"])
-        .args(["--series", text(file)?, "--resolution", step, "--startup", "5m", "--predictive"])
+        .args(["--series", text(file)?, "--startup", "5m", "--predictive"])
         .args(["--min", "1", "--max", "500", "--target", &format!("query={capacity}:load")])
+        .args(more)
         .output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(serde_json::from_slice(&output.stdout)?)
+    let result: Value = serde_json::from_slice(&output.stdout)?;
+    Ok(["policy", "hpa"].map(|rule| result[rule]["under_provisioned"].as_f64().unwrap_or(f64::NAN)))
 }
 
 fn warm_member(report: &mut Report) -> Result<()> {
