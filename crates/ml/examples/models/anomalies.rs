@@ -164,8 +164,9 @@ fn report(series: &[Labelled]) {
 
 pub fn nab() -> Result<()> {
     let Some(directory) = data::find("nab") else { return Ok(()) };
+    let Some(windows) = data::find("nab/windows.json") else { return Ok(()) };
     let labels: BTreeMap<String, Vec<[String; 2]>> =
-        serde_json::from_slice(&std::fs::read(directory.join("windows.json"))?)?;
+        serde_json::from_slice(&std::fs::read(windows)?)?;
     let mut series = Vec::new();
     for (file, labelled) in labels {
         let sample =
