@@ -86,6 +86,7 @@ fix: ## apply formatting and lint fixes, and regenerate the references
 	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --all-features --fix --allow-dirty --allow-staged --quiet
 	@$(MAKE) --no-print-directory docs
+	cd console && npm run --silent format
 
 docs: build ## regenerate docs/reference/ and the console's API types
 	$(XTASK) docs
