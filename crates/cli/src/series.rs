@@ -9,6 +9,7 @@ mod delimited;
 pub mod file;
 mod json;
 mod numbers;
+mod overlaps;
 mod resample;
 mod table;
 #[cfg(test)]
@@ -85,16 +86,19 @@ fn parse(text: &str, options: &ReadOptions, usage: Usage) -> Result<(Series, Vec
         return Err("the resolution must be at least 1 s".to_owned());
     }
     let text = without_code_fence(text);
-    let mut table = if json::is_json(text) { json::read(text)? } else { delimited::read(text)? };
+    let is_json = json::is_json(text);
+    let mut table = if is_json { json::read(text)? } else { delimited::read(text)? };
     let selection = columns::select(&table, options)?;
     let mut notes = Vec::new();
-    if let Some(time) = selection.time {
-        notes.extend(table.drop_rows_without_time(time));
+    let row_numbers = Some(0).filter(|_| selection.value > 0 && table::is_counter(&table.rows, 0));
+    if let Some(key) = selection.time.or(row_numbers) {
+        notes.extend(table.drop_footer(key));
     }
-    let values = numbers::read(&table, selection.value, options.decimal_mark)?;
+    let mark = options.decimal_mark.or(is_json.then_some(DecimalMark::Point));
+    let values = numbers::read(&table, selection.value, mark)?;
     let series = if let Some(time) = selection.time {
         let times = times::read(&table, time, options.time_format)?;
-        columns::check_single_series(&table, &selection, &times)?;
+        notes.extend(overlaps::check(&table, selection.value, &times, options)?);
         resample::regular(times.into_iter().zip(values).collect(), options.resolution, usage)?
     } else if values.len() > usage.steps_max {
         return Err(format!("it has more than {} values", usage.steps_max));

@@ -1,15 +1,12 @@
 //! Chooses the columns with the times and the values.
 
-use std::collections::HashMap;
-
-use novacron_model::Time;
 use novacron_model::text::excerpt;
 
 use super::table::{self, Kind, Table};
 use super::{ReadOptions, Result, times};
 
-const TIME_NAMES: [&str; 7] =
-    ["time", "timestamp", "timestamps", "date", "datetime", "ts", "epoch"];
+const TIME_NAMES: [&str; 8] =
+    ["time", "timestamp", "timestamps", "date", "datetime", "ts", "epoch", "when"];
 /// Parts of the name of a first column that has times, but also of some that have values.
 const TIME_WORDS: [&str; 8] = ["time", "date", "day", "hour", "minute", "second", "epoch", "unix"];
 const IDENTIFIER_NAMES: [&str; 7] = ["id", "index", "row", "no", "nr", "table", "unnamed: 0"];
@@ -38,7 +35,8 @@ pub fn select(table: &Table, options: &ReadOptions) -> Result<Selection> {
 }
 
 pub fn is_time_name(name: &str) -> bool {
-    TIME_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name.trim_start_matches(['_', '@'])))
+    let name = name.trim_start_matches(['_', '@']).to_ascii_lowercase();
+    TIME_NAMES.contains(&name.as_str()) || name.ends_with("_at")
 }
 
 fn find(table: &Table, name: &str) -> Result<usize> {
@@ -70,12 +68,23 @@ fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     if found.is_some() || table.columns_of(Kind::Number).count() < 2 {
         return Ok(found);
     }
+    let has_column = |name: &str| (0..table.kinds.len()).any(|column| table.name(column) == name);
+    if has_column("year") && has_column("month") {
+        return Err("its dates are split into year and month; join them in one column".to_owned());
+    }
+    if numeric().next() == Some(0) { detect_time_in_first(table, value) } else { Ok(None) }
+}
+
+/// Decides whether the first of several columns of numbers has times.
+fn detect_time_in_first(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     let name = table.name(0);
     let may_be_time = table.header.is_empty() || TIME_WORDS.iter().any(|word| name.contains(word));
-    if !may_be_time || numeric().next() != Some(0) {
+    let is_ordered = times::are_ordered(table, 0);
+    if !may_be_time && (!is_ordered || is_identifier(table, 0) || table::is_counter(&table.rows, 0))
+    {
         return Ok(None);
     }
-    if times::are_ordered(table, 0) {
+    if (may_be_time && is_ordered) || times::regular_step(table, 0).is_some() {
         return Ok(Some(0));
     }
     match value {
@@ -87,7 +96,7 @@ fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     }
 }
 
-fn is_identifier(table: &Table, column: usize) -> bool {
+pub fn is_identifier(table: &Table, column: usize) -> bool {
     let name = table.name(column);
     let is_index = column == 0 && name.is_empty() && !table.header.is_empty();
     is_index
@@ -99,7 +108,12 @@ fn is_identifier(table: &Table, column: usize) -> bool {
 fn detect_value(table: &Table, time: Option<usize>) -> Result<Selection> {
     let is_other = |column: &usize| Some(*column) != time && !is_identifier(table, *column);
     let mut candidates: Vec<usize> = table.columns_of(Kind::Number).filter(is_other).collect();
-    candidates.retain(|column| !times::are_timestamps(table, *column));
+    // The size of a growing disk can look like a Unix time, but not like that of its own row.
+    let has_times = |column: usize| {
+        times::are_timestamps(table, column)
+            && time.is_none_or(|time| times::start_together(table, time, column))
+    };
+    candidates.retain(|column| !has_times(*column));
     let is_row_number = |column: usize| {
         time.is_none_or(|time| column < time) && table::is_counter(&table.rows, column)
     };
@@ -121,36 +135,4 @@ fn detect_value(table: &Table, time: Option<usize>) -> Result<Selection> {
     };
     let alternative = candidates.into_iter().find(|column| *column != value);
     Ok(Selection { time, value, alternative })
-}
-
-/// Refuses a table in which a label tells several series apart, because their mean is none of them.
-pub fn check_single_series(table: &Table, selection: &Selection, times: &[Time]) -> Result<()> {
-    let mut first_rows = HashMap::new();
-    let mut repeats = Vec::new();
-    for (time, row) in times.iter().zip(&table.rows) {
-        let first = *first_rows.entry(time.0).or_insert(row);
-        if first.number != row.number {
-            repeats.push((first, row));
-        }
-    }
-    for column in (0..table.kinds.len()).filter(|column| *column != selection.value) {
-        let is_label = table.kinds[column] == Kind::Text || is_identifier(table, column);
-        if !is_label || table::is_counter(&table.rows, column) {
-            continue;
-        }
-        let labels = repeats.iter().map(|(first, row)| (first.cell(column), row.cell(column)));
-        let different: Vec<_> = labels.filter(|(first, other)| first != other).collect();
-        // A few repeated times come from the end of daylight saving time.
-        if let Some((first, other)) =
-            different.first().filter(|_| 4 * different.len() > times.len())
-        {
-            return Err(format!(
-                "it has several series: {} has \"{}\" and \"{}\" at the same time; keep one, or sum them",
-                table.title(column),
-                excerpt(first),
-                excerpt(other)
-            ));
-        }
-    }
-    Ok(())
 }

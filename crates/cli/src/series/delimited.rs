@@ -67,9 +67,18 @@ fn split(text: &str) -> Result<Vec<Row>> {
     };
     match declared.or_else(|| SEPARATORS.into_iter().find(splits_most)) {
         Some(separator) => split_csv(&lines.join("\n"), separator),
-        None if splits_most(&b' ') => Ok(numbered(&lines, split_words)),
-        None => Ok(numbered(&lines, |line| vec![unquote(line)])),
+        None if splits_most(&b' ') => Ok(split_at_spaces(&lines)),
+        None => Ok(single_column(text, &lines)),
     }
+}
+
+/// A spreadsheet saves an empty cell as an empty line, unless the whole text is double-spaced.
+fn single_column(text: &str, lines: &[&str]) -> Vec<Row> {
+    let is_double_spaced = lines.windows(2).all(|pair| pair.contains(&""));
+    let kept = (1..).zip(lines).zip(text.lines()).filter(|((_, line), original)| {
+        !line.is_empty() || (original.trim().is_empty() && !is_double_spaced)
+    });
+    kept.map(|((number, line), _)| Row { number, cells: vec![unquote(line)] }).collect()
 }
 
 /// A line may also start with a spreadsheet's error, such as `#N/A`.
@@ -81,9 +90,9 @@ fn unquote(cell: &str) -> String {
     cell.trim().trim_matches('"').trim().to_owned()
 }
 
-fn numbered(lines: &[&str], split: fn(&str) -> Vec<String>) -> Vec<Row> {
+fn split_at_spaces(lines: &[&str]) -> Vec<Row> {
     let filled = (1..).zip(lines).filter(|(_, line)| !line.is_empty());
-    filled.map(|(number, line)| Row { number, cells: split(line) }).collect()
+    filled.map(|(number, line)| Row { number, cells: split_words(line) }).collect()
 }
 
 fn split_csv(text: &str, separator: u8) -> Result<Vec<Row>> {
@@ -107,7 +116,7 @@ fn split_csv(text: &str, separator: u8) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Splits at spaces, except in quotes and between a date and its time of day.
+/// Splits at spaces, except in quotes and within a date and its time of day.
 fn split_words(line: &str) -> Vec<String> {
     // A sample of `promtool query range`.
     if let Some((value, time)) =
@@ -126,7 +135,7 @@ fn split_words(line: &str) -> Vec<String> {
         }
         for word in part.split_whitespace() {
             match cells.last_mut() {
-                Some(last) if dates::is_clock(word) && dates::is_date(last) => {
+                Some(last) if continues_time(last, word) => {
                     last.push(' ');
                     last.push_str(word);
                 }
@@ -135,6 +144,19 @@ fn split_words(line: &str) -> Vec<String> {
         }
     }
     cells
+}
+
+/// Whether `word` is the time of day of a date, or the `PM`, offset or zone of a time.
+fn continues_time(before: &str, word: &str) -> bool {
+    let is_offset = word.len() >= 5
+        && (word.starts_with('+') || word.starts_with("-0"))
+        && word[1..].chars().all(|letter| letter.is_ascii_digit() || letter == ':');
+    let is_zone = (2..=5).contains(&word.len())
+        && word.chars().all(|letter| letter.is_ascii_uppercase())
+        && (word.ends_with('T') || word == "UTC");
+    let is_half_day = ["am", "pm"].iter().any(|half| half.eq_ignore_ascii_case(word));
+    let is_suffix = before.contains(':') && (is_offset || is_zone || is_half_day);
+    (is_suffix || dates::is_clock(word)) && dates::is_date(before)
 }
 
 /// A damaged first row counts as data, so that it is reported and not taken for the header.
@@ -150,7 +172,8 @@ fn is_data(row: &Row, index: usize, key: usize, kinds: &[Kind]) -> bool {
         // pandas writes the header `,0` for a series without a name.
         Kind::Number if index == 0 && cell.is_empty() => false,
         Kind::Number => {
-            row.width() > 0 && numeric.all(|cell| numbers::is_number(cell) || numbers::is_gap(cell))
+            let is_value = |cell: &str| numbers::is_number(cell) || numbers::is_gap(cell);
+            numbers::plain(cell).is_some() || (row.width() > 0 && numeric.all(is_value))
         }
         _ => starts_with_digit,
     }

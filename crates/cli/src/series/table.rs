@@ -117,11 +117,12 @@ impl Table {
         (0..self.kinds.len()).filter(move |column| self.kinds[*column] == kind)
     }
 
-    /// Removes empty rows and a footer. Returns a note if there was a footer.
-    pub fn drop_rows_without_time(&mut self, time: usize) -> Option<String> {
+    /// Removes empty rows, and the last rows if their `key` is neither a time nor a number.
+    /// Returns a note about those.
+    pub fn drop_footer(&mut self, key: usize) -> Option<String> {
         self.rows.retain(|row| row.width() > 0);
         let is_footer = |row: &&Row| {
-            let cell = row.cell(time);
+            let cell = row.cell(key);
             !cell.starts_with(|first: char| first.is_ascii_digit()) && !dates::is_date(cell)
         };
         let length = self.rows.iter().rev().take_while(is_footer).count();
@@ -129,10 +130,7 @@ impl Table {
             return None;
         }
         let footer = self.rows.split_off(self.rows.len() - length);
-        Some(format!(
-            "ignored the rows from {} {}, which have no time",
-            self.row_noun, footer[0].number
-        ))
+        Some(format!("ignored the footer from {} {}", self.row_noun, footer[0].number))
     }
 }
 

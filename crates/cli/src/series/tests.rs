@@ -66,6 +66,9 @@ fn every_layout_gives_the_same_series() {
         ("Date;Time;CPU", "13.03.2026;18:{m};{c}"),
         ("CPU of web-1\n\ntime,cpu\nUTC,%", "{t},{v}"),
         ("CPU of web-1", "{t},{v}"),
+        ("", "03/13/2026 06:{m}:00 PM {v}"),
+        ("", "2026-03-13 19:{m}:00 +0100 {v}"),
+        ("Date,Time,CPU", "2026-03-13 00:00:00,18:{m},{v}"),
         ("Exported,2026-03-14\ntime,95th", "{t},{v}"),
         ("Id,m1\nStatusCode,Complete\nMessages,\nLabel,CPU", "2026/03/13 18:{m}:00,{v}"),
         ("#group,false\n,table,_start,_time,_value", ",0,2026-03-13T00:00:00Z,{t},{v}"),
@@ -208,6 +211,12 @@ fn problems_are_named() {
         ("time,v\n2026-03-14 10:00 CST,1\n2026-03-14 10:05 CST,2", "is not a time"),
         ("time,v\n18:40,1\n18:45,2", "times of day without dates"),
         ("26/03/11,1\n26/03/12,2", "may start with its year"),
+        ("26/03/13 00:05,1\n26/03/13 00:10,2", "may start with its year"),
+        ("2026-03-14 10:00 CST 1\n2026-03-14 10:05 CST 2", "is not a time"),
+        ("time,v\n0,error\n60,1\n120,2\n180,3", "line 2: \"error\" is not a number"),
+        ("year,month,day,v\n2026,3,1,5\n2026,3,2,4", "split into year and month"),
+        ("used,free\n1,9\n4,6\n5,5\n15,1", "unclear whether column \"used\""),
+        ("date,hour,v\n2026-03-13,0,5\n2026-03-13,1,4\n2026-03-13,2,4", "2 of 3 rows repeat"),
         ("time,v\n1773427200,1\n1773427500000,2", "line 3: \"1773427500000\" is not a plausible"),
         (rounded, "is rounded"),
         ("1773427200\n1773427500\n1773427800", "no column of values"),
@@ -232,6 +241,41 @@ fn times_give_the_step_and_reveal_gaps() {
     assert_eq!(read("minute,count\n0,4\n1,5").unwrap().step, Seconds(60));
     assert_eq!(values("1 1\n60 2\n120 3\n181 4\n241 5\n"), [1.0, 2.0, 3.0, 4.0, 5.0].map(Some));
     assert_eq!(values("value,timestamp\n2,300\n1,0\n,\n"), [Some(1.0), Some(2.0)]);
+}
+
+fn lines(count: u32, line: impl Fn(u32) -> String) -> String {
+    (0..count).map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn times_and_values_are_not_taken_for_each_other() {
+    let used = |step: u32| format!("{},{}", 1_773_427_200 + 60 * step, 2_000_000_000 + 1000 * step);
+    let growing = format!("time,used_bytes,files\n{}", lines(20, |step| used(step) + ",7"));
+    assert_eq!(values(&growing)[19], Some(2_000_019_000.0));
+    assert_eq!(values("t,v\n0,5\n60,3\n120,4"), [5.0, 3.0, 4.0].map(Some));
+    assert_eq!(values("created_at,v\n1773427200,5\n1773427290,3")[0], Some(5.0));
+    let shuffled = lines(20, |row| format!("{},{}", 1_773_427_200 + 60 * (row * 7 % 20), row));
+    assert_eq!(values(&shuffled)[..3], [0.0, 3.0, 6.0].map(Some));
+    assert_eq!(read("time (h),v\n0,5\n0.25,3\n0.5,4").unwrap().step, Seconds(900));
+}
+
+#[test]
+fn only_samples_become_values() {
+    assert_eq!(values("row,value\n1,5\n2,3\n3,4\nTotal,12"), [5.0, 3.0, 4.0].map(Some));
+    assert_eq!(values("cpu\n\n1\n\n2\n3\n\n"), [Some(1.0), None, Some(2.0), Some(3.0)]);
+    assert_eq!(values("1\n\n2\n\n3\n"), [1.0, 2.0, 3.0].map(Some));
+    assert_eq!(values(r#"[[0,"100"],[60,"99.125"]]"#), [100.0, 99.125].map(Some));
+}
+
+#[test]
+fn the_rows_of_two_hosts_are_refused_although_few_times_repeat() {
+    let in_turn = lines(40, |row| format!("{},host{},5", row / 2 * 60 + row % 2 * 7, row % 2));
+    let early = lines(100, |step| format!("{},a,5", step * 300));
+    let late = lines(20, |step| format!("{},b,9", (80 + step) * 300));
+    for rows in [in_turn, format!("{early}\n{late}")] {
+        let problem = read(&format!("time,host,cpu\n{rows}")).unwrap_err();
+        assert!(problem.contains("several series: column \"host\""), "{problem}");
+    }
 }
 
 #[test]

@@ -18,14 +18,19 @@ const SERIAL_DAYS: Range<f64> = 30_000.0..60_000.0;
 const SERIAL_DAY_OF_1970: f64 = 25_569.0;
 const DAY_SECONDS: f64 = 86_400.0;
 /// Words in the name of a column of elapsed times, and their length in seconds.
-const NAMED_UNITS: [(&str, f64); 6] = [
+const NAMED_UNITS: [(&str, f64); 9] = [
     ("ms", 1e-3),
     ("millisecond", 1e-3),
     ("min", 60.0),
     ("minute", 60.0),
+    ("h", 3600.0),
+    ("hr", 3600.0),
     ("hour", 3600.0),
+    ("d", DAY_SECONDS),
     ("day", DAY_SECONDS),
 ];
+/// Fewer numbers in no order can be evenly spaced by chance.
+const SHUFFLED_ROWS_MIN: usize = 12;
 const NOT_A_TIME: &str = "is not a time such as 2026-01-31 12:00:00 or 2026-01-31T12:00:00+01:00";
 
 /// A series without dates starts at the Unix epoch, and its times are shown as time since then.
@@ -52,27 +57,55 @@ pub fn are_ordered(table: &Table, column: usize) -> bool {
     numbers.first() != numbers.last() && (numbers.is_sorted() || numbers.iter().rev().is_sorted())
 }
 
-/// Whether a column has Unix times or day numbers at regular steps, which measured values do not.
-pub fn are_timestamps(table: &Table, column: usize) -> bool {
+/// The usual difference between the sorted numbers of a column, if most differences are that.
+/// Numbers in no order must also be many and distinct, which measured values on a scale are not.
+pub fn regular_step(table: &Table, column: usize) -> Option<f64> {
     let mut numbers = numbers_of(table, column);
+    let count = numbers.len();
     numbers.sort_by(f64::total_cmp);
     numbers.dedup();
-    let (Some(first), Some(last)) = (numbers.first(), numbers.last()) else { return false };
-    let unit = match unix_unit(*first) {
-        Some(unit) if unix_unit(*last) == Some(unit) => unit,
-        _ if SERIAL_DAYS.contains(first)
-            && SERIAL_DAYS.contains(last)
+    let mut steps: Vec<f64> = numbers.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    steps.sort_by(f64::total_cmp);
+    let median = *steps.get(steps.len() / 2)?;
+    let regular = steps.iter().filter(|step| (*step / median - 1.0).abs() < 0.05).count();
+    let is_shuffled = count >= SHUFFLED_ROWS_MIN && 10 * numbers.len() >= 9 * count;
+    (2 * regular > steps.len() && (is_shuffled || are_ordered(table, column))).then_some(median)
+}
+
+/// Whether a column has Unix times or day numbers at regular steps.
+pub fn are_timestamps(table: &Table, column: usize) -> bool {
+    let numbers = numbers_of(table, column);
+    let first = numbers.iter().copied().fold(f64::INFINITY, f64::min);
+    let last = numbers.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let unit = match unix_unit(first) {
+        Some(unit) if unix_unit(last) == Some(unit) => unit,
+        _ if SERIAL_DAYS.contains(&first)
+            && SERIAL_DAYS.contains(&last)
             && has_day_fractions(table, column) =>
         {
             1.0 / DAY_SECONDS
         }
         _ => return false,
     };
-    let mut steps: Vec<f64> = numbers.windows(2).map(|pair| (pair[1] - pair[0]) / unit).collect();
-    steps.sort_by(f64::total_cmp);
-    let Some(median) = steps.get(steps.len() / 2) else { return false };
-    let regular = steps.iter().filter(|step| (*step / median - 1.0).abs() < 0.05).count();
-    *median <= 7.0 * DAY_SECONDS && 2 * regular > steps.len() && are_ordered(table, column)
+    regular_step(table, column).is_some_and(|step| step / unit <= 7.0 * DAY_SECONDS)
+}
+
+/// Whether the first cells of two columns are times within a year of each other.
+pub fn start_together(table: &Table, left: usize, right: usize) -> bool {
+    let seconds = |column: usize| {
+        let cell = table.rows[0].cell(column);
+        let Some(number) = numbers::plain(cell) else {
+            let time =
+                dates::parse(cell, Order::DayFirst).or(dates::parse(cell, Order::MonthFirst));
+            return u32::try_from(time?.0 / 1000).ok().map(f64::from);
+        };
+        let of_serial = (number - SERIAL_DAY_OF_1970) * DAY_SECONDS;
+        unix_unit(number)
+            .map(|unit| number / unit)
+            .or(SERIAL_DAYS.contains(&number).then_some(of_serial))
+    };
+    let both = seconds(left).zip(seconds(right));
+    both.is_some_and(|(left, right)| (left - right).abs() < 366.0 * DAY_SECONDS)
 }
 
 /// Seconds have at most three decimals.
@@ -94,21 +127,22 @@ pub fn read(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<
 
 fn read_dates(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<Vec<Time>> {
     let first = &table.rows[0];
-    let clock = table.columns_of(Kind::Clock).next().filter(|_| !first.cell(column).contains(':'));
+    let has_own_clock = table.rows.iter().any(|row| day_of(row.cell(column)).contains(':'));
+    let clock = table.columns_of(Kind::Clock).next().filter(|_| !has_own_clock);
     let parse_all = |order: Order| -> std::result::Result<Vec<Time>, &Row> {
         let rows = table.rows.iter();
         rows.map(|row| dates::parse(&date_text(row, column, clock), order).ok_or(row)).collect()
     };
     let unreadable = |row: &Row| table.problem(row, &date_text(row, column, clock), NOT_A_TIME);
-    let has_dots = first.cell(column).trim_start_matches(char::is_numeric).starts_with('.');
     let order = match format {
         Some(TimeFormat::DayFirst) => Order::DayFirst,
         Some(TimeFormat::MonthFirst) => Order::MonthFirst,
         _ if starts_with_short_year(table, column) => {
-            let problem = "may start with its year; export years with four digits";
+            let problem = "may start with its year; \
+                           export years with four digits, or give --time-format day-first";
             return Err(table.problem(first, first.cell(column), problem));
         }
-        _ if has_dots => Order::DayFirst,
+        _ if has_dots(table, column) => Order::DayFirst,
         _ => {
             return match (parse_all(Order::DayFirst), parse_all(Order::MonthFirst)) {
                 (Ok(times), Ok(others)) if times != others => {
@@ -126,15 +160,22 @@ fn read_dates(table: &Table, column: usize, format: Option<TimeFormat>) -> Resul
     parse_all(order).map_err(unreadable)
 }
 
+/// A date without the midnight that a data frame adds to it.
+fn day_of(cell: &str) -> &str {
+    let midnights = [" 00:00:00", "T00:00:00", " 00:00", " 0:00"];
+    midnights.iter().find_map(|midnight| cell.strip_suffix(midnight)).unwrap_or(cell)
+}
+
 /// The date, with its time of day if that has a column of its own.
 fn date_text(row: &Row, date: usize, clock: Option<usize>) -> Cow<'_, str> {
     match clock {
-        Some(clock) => format!("{} {}", row.cell(date), row.cell(clock)).into(),
+        Some(clock) => format!("{} {}", day_of(row.cell(date)), row.cell(clock)).into(),
         None => row.cell(date).into(),
     }
 }
 
 /// In dates such as `26/03/11` and `26/03/12`, the last field changes while the first does not.
+/// A single day such as `26/03/11` does not show where its year is.
 fn starts_with_short_year(table: &Table, column: usize) -> bool {
     let fields = |row: &Row| -> Option<[u8; 3]> {
         let mut fields =
@@ -142,7 +183,15 @@ fn starts_with_short_year(table: &Table, column: usize) -> bool {
         Some([fields.next()??, fields.next()??, fields.next()??])
     };
     let dates: Vec<[u8; 3]> = table.rows.iter().filter_map(fields).collect();
-    dates.windows(2).any(|pair| pair[0][..2] == pair[1][..2] && pair[0][2] != pair[1][2])
+    let is_single_day = dates.first().is_some_and(|first| {
+        matches!(first, [13.., ..=12, ..=31]) && dates.iter().all(|date| date == first)
+    });
+    (is_single_day && !has_dots(table, column))
+        || dates.windows(2).any(|pair| pair[0][..2] == pair[1][..2] && pair[0][2] != pair[1][2])
+}
+
+fn has_dots(table: &Table, column: usize) -> bool {
+    table.rows[0].cell(column).trim_start_matches(char::is_numeric).starts_with('.')
 }
 
 fn read_numbers(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<Vec<Time>> {
