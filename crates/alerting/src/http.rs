@@ -44,9 +44,11 @@ pub(crate) async fn send(
     }
     let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
     let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    // With another status, the receiver refuses this notification, and may accept the others.
+    let is_busy = matches!(status.as_u16(), 429 | 503);
     Err(SendError {
         message: format!("the receiver returned {status}{note}"),
-        retry_after: header.and_then(parse_retry_after),
+        retry_after: header.filter(|_| is_busy).and_then(parse_retry_after),
     })
 }
 

@@ -76,7 +76,7 @@ async fn a_hanging_receiver_is_retried_and_blocks_no_other() {
 #[tokio::test]
 async fn a_busy_receiver_gets_no_group_before_the_time_that_it_names() {
     let fixture = with_rule(&["a", "b"]);
-    let mut chat = Receiver::http(vec![Reply::RetryAfter(3)]).await;
+    let mut chat = Receiver::http(vec![Reply::RetryAfter { status: 429, seconds: 3 }]).await;
     let mut spec = route(&chat.url);
     spec["group_by"] = json!(["vm"]);
     fixture.create::<AlertRoute>("chat", &spec);
@@ -86,6 +86,18 @@ async fn a_busy_receiver_gets_no_group_before_the_time_that_it_names() {
     let first = states(&chat.json().await);
     assert!(started.elapsed().as_secs() >= 3, "{:?}", started.elapsed());
     assert_ne!(states(&chat.json().await), first);
+}
+
+#[tokio::test]
+async fn a_refused_group_does_not_delay_the_others() {
+    let fixture = with_rule(&["a", "b"]);
+    let mut chat = Receiver::http(vec![Reply::RetryAfter { status: 413, seconds: 1800 }]).await;
+    let mut spec = route(&chat.url);
+    spec["group_by"] = json!(["vm"]);
+    fixture.create::<AlertRoute>("chat", &spec);
+    let _leader = fixture.lead();
+    let refused = states(&chat.json().await);
+    assert_ne!(states(&chat.json().await), refused);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 pub enum Reply {
     Status(u16),
     Redirect(String),
-    RetryAfter(u64),
+    RetryAfter { status: u16, seconds: u32 },
     Hang,
     Smtp,
 }
@@ -72,7 +72,9 @@ async fn serve(mut stream: BufReader<TcpStream>, reply: Reply, sender: Unbounded
     let head = match reply {
         Reply::Status(status) => format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n"),
         Reply::Redirect(to) => format!("HTTP/1.1 307 X\r\nlocation: {to}\r\n\r\n"),
-        Reply::RetryAfter(seconds) => format!("HTTP/1.1 429 X\r\nretry-after: {seconds}\r\n\r\n"),
+        Reply::RetryAfter { status, seconds } => {
+            format!("HTTP/1.1 {status} X\r\nretry-after: {seconds}\r\n\r\n")
+        }
         Reply::Hang => std::future::pending().await,
         Reply::Smtp => "250 queued\r\n221 bye\r\n".to_owned(),
     };
