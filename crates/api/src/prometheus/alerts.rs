@@ -2,10 +2,10 @@
 //!
 //! Each project is a rule file, with one group for each scope of its rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::monitoring::alert::{AlertScope, AlertState, SEVERITY_LABEL};
-use novacron_model::{Alert, AlertRule, Kind, Object, Project};
+use novacron_model::{Alert, AlertRule, Kind, Meta, Object, Project};
 use novacron_store::{Snapshot, object};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -31,16 +31,23 @@ pub fn rules(form: &Form) -> Reply {
     for alert in active_alerts(form, &state) {
         alerts.entry(alert.spec.rule_uid).or_default().push(alert);
     }
-    let mut groups = BTreeMap::<_, Vec<Value>>::new();
+    let mut entries = Vec::new();
     for rule in readable::<AlertRule>(form, &state) {
-        let file = rule.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
-        let group = if rule.spec.scope == AlertScope::Cluster { "cluster" } else { "project" };
-        let filters =
-            [("file[]", file.as_str()), ("rule_group[]", group), ("rule_name[]", rule.name())];
-        let is_wanted = filters.iter().all(|(name, value)| form.selects(name, value));
-        if wants_alerting && is_wanted && !rule.spec.disabled {
-            let own = alerts.get(&rule.meta.uid).map_or(&[][..], Vec::as_slice);
-            let mut entry = rule_json(&rule, own);
+        let own = alerts.remove(&rule.meta.uid).unwrap_or_default();
+        if !rule.spec.disabled {
+            entries.push((file_of(&rule.meta), rule.spec.scope, rule_json(&rule, &own)));
+        }
+    }
+    // A tenant sees the alerts of the cluster's rules about their project, but not those rules.
+    for own in alerts.values() {
+        entries.push((file_of(&own[0].meta), AlertScope::Cluster, entry(&own[0].spec.rule, own)));
+    }
+    let mut groups = BTreeMap::<_, Vec<Value>>::new();
+    for (file, scope, mut entry) in entries {
+        let group = if scope == AlertScope::Cluster { "cluster" } else { "project" };
+        let name = entry["name"].as_str().unwrap_or_default();
+        let filters = [("file[]", file.as_str()), ("rule_group[]", group), ("rule_name[]", name)];
+        if wants_alerting && filters.iter().all(|(name, value)| form.selects(name, value)) {
             if form.text("exclude_alerts") == Some("true") {
                 entry["alerts"] = json!([]);
             }
@@ -64,6 +71,9 @@ pub fn alerts(form: &Form) -> axum::response::Response {
 fn active_alerts(form: &Form, state: &Snapshot) -> Vec<Object<Alert>> {
     let mut alerts = readable::<Alert>(form, state);
     alerts.retain(|alert| alert.status.state != AlertState::Resolved);
+    // A cluster rule's alert about a project has a copy in that project.
+    let mut seen = BTreeSet::new();
+    alerts.retain(|alert| seen.insert((alert.spec.rule_uid, alert.spec.fingerprint.clone())));
     alerts
 }
 
@@ -90,23 +100,35 @@ where
     objects.filter(is_visible).collect()
 }
 
-fn rule_json(rule: &Object<AlertRule>, alerts: &[Object<Alert>]) -> Value {
+fn file_of(meta: &Meta) -> String {
+    meta.project.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// What the alerts of a rule show of it.
+fn entry(name: &str, alerts: &[Object<Alert>]) -> Value {
     let is_firing = alerts.iter().any(|alert| alert.status.state == AlertState::Firing);
     let state = match (is_firing, alerts.is_empty()) {
         (true, _) => "firing",
         (false, false) => "pending",
         (false, true) => "inactive",
     };
-    let spec = &rule.spec;
-    let mut labels = spec.labels.clone();
-    labels.insert(SEVERITY_LABEL.to_owned(), spec.severity.as_str().to_owned());
-    let mut entry = json!({
-        "type": "alerting", "name": rule.name(), "query": spec.expr, "state": state,
-        "duration": spec.pending.0, "keepFiringFor": spec.keep_firing_for.0,
-        "labels": labels, "annotations": { "summary": spec.summary },
+    json!({
+        "type": "alerting", "name": name, "query": "", "state": state,
+        "duration": 0, "keepFiringFor": 0, "labels": {}, "annotations": {},
         "alerts": alerts.iter().map(alert_json).collect::<Vec<_>>(),
         "health": "ok", "evaluationTime": 0, "lastEvaluation": NO_TIME,
-    });
+    })
+}
+
+fn rule_json(rule: &Object<AlertRule>, alerts: &[Object<Alert>]) -> Value {
+    let spec = &rule.spec;
+    let mut entry = entry(rule.name(), alerts);
+    entry["query"] = json!(spec.expr);
+    entry["duration"] = spec.pending.0.into();
+    entry["keepFiringFor"] = spec.keep_firing_for.0.into();
+    entry["labels"] = json!(spec.labels);
+    entry["labels"][SEVERITY_LABEL] = spec.severity.as_str().into();
+    entry["annotations"]["summary"] = json!(spec.summary);
     if let Some(error) = &rule.status.error {
         entry["health"] = "err".into();
         entry["lastError"] = error.as_str().into();

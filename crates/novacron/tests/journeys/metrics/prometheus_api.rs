@@ -139,3 +139,29 @@ fn rules_and_alerts_are_listed_for_those_who_may_read_them() {
         (&json!("web"), &json!("firing"))
     );
 }
+
+#[test]
+fn a_built_in_alert_is_listed_once_and_its_tenant_does_not_see_the_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = start(dir.path(), "[alerts]\ninterval = 1");
+    let own = tenant(&daemon, "own", "web");
+    let admin = daemon.json(&["token", "create", "grafana"])["secret"].take();
+    let disk = dir.path().join("tiny.raw");
+    std::fs::write(&disk, vec![0; 1 << 20]).unwrap();
+    for line in [
+        &format!("image import {} --name tiny --format raw", disk.display()),
+        "template create web --image tiny --cpus 1 --memory 128MiB",
+        "scaling-group create blind --template web --max 2 --interval 1s --window 3s \
+         --health-check running --target query=50:sum(misspelled) --no-wait",
+    ] {
+        run(&daemon, &format!("--project own {line}"));
+    }
+    let rule = |token: &str| {
+        let url = format!("{}/api/v1/rules", daemon.base_url());
+        let text = get(&url, token, &["rule_name[]=scaling-group-stuck"]);
+        serde_json::from_str::<Value>(&text).unwrap()["data"]["groups"][0]["rules"][0].clone()
+    };
+    eventually("the tenant's alert", || rule(&own)["state"] == "pending");
+    assert_eq!(rule(&own)["query"], "");
+    assert_eq!(rule(admin.as_str().unwrap())["alerts"].as_array().unwrap().len(), 1);
+}
