@@ -3,12 +3,12 @@
 //! The result has the same meaning in both syntaxes, so it can also be sent to another server.
 //! Whatever is invalid in RE2 is passed on, for the `regex` crate to refuse.
 
-/// Perl's classes, which match only ASCII in RE2.
+/// Perl's classes, which match only ASCII in RE2. Its `\s` leaves out the vertical tab.
 const CLASSES: [(&str, &str); 6] = [
     (r"\d", "[:digit:]"),
     (r"\D", "[:^digit:]"),
-    (r"\s", "[:space:]"),
-    (r"\S", "[:^space:]"),
+    (r"\s", r"\t\n\f\r\x20"),
+    (r"\S", r"\x00-\x08\x0B\x0E-\x1F\x21-\x{10FFFF}"),
     (r"\w", "[:word:]"),
     (r"\W", "[:^word:]"),
 ];
