@@ -102,7 +102,8 @@ pub(crate) async fn train(
         to,
         inputs: all.len(),
         inputs_using_model: if model.method() == Method::Learned { all.len() } else { 0 },
-        measure: "share of I/O outside a simulated fast tier, including that of its moves".to_owned(),
+        measure: "share of I/O outside a simulated fast tier, including that of its moves"
+            .to_owned(),
         held_out: errors.map(|(error, baseline_error)| HeldOutError {
             error,
             baseline: model.baseline().name().to_owned(),

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
-use novacron_model::monitoring::metrics::{MetricHistory, Reading};
+use novacron_model::monitoring::metrics::Reading;
 use novacron_model::network::balancer::LoadBalancer;
 use novacron_model::network::balancer::traffic::{Traffic, TrafficQuery};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
@@ -135,15 +135,9 @@ pub trait Gateway: Send + Sync + 'static {
     /// The images that can be imported by name.
     async fn catalogue(&self) -> Result<Catalogue>;
 
-    /// A VM's metrics since `from`, within the last hour. Empty if it has not run on its current
-    /// node.
-    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory>;
-
     /// The latest metrics of these VMs, in the same order. Empty for a VM whose node is
     /// unreachable.
     async fn vm_readings(&self, vms: &[Object<Vm>]) -> Vec<Reading>;
-
-    async fn node_history(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory>;
 
     async fn node_readings(&self, nodes: &[Object<Node>]) -> Vec<Reading>;
 

@@ -1,20 +1,22 @@
-//! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
+//! VM and node metrics for REST and GraphQL. The agents supply the current usage, and the metrics
+//! store the past.
 
-mod remote;
+mod stored;
 
+use novacron_model::compute::vm::Runtime;
 use novacron_model::monitoring::metrics::{
-    MetricHistory, MetricSeries, MetricSummary, MetricSummaryList, POINTS, Reading, STEP,
+    MetricSeries, MetricSummary, MetricSummaryList, POINTS, Reading, STEP,
 };
-use novacron_model::monitoring::query::Projects;
-use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};
+use novacron_model::{Bytes, Meta, Name, Node, Object, Seconds, Time, Vm};
 use novacron_store::object;
 
 use crate::entropy;
-use crate::problem::{ApiError, ApiResult};
+use crate::problem::ApiResult;
 use crate::resource::{Target, Typed, scope_uid};
 use crate::rest::guests;
 use crate::rest::params::bad;
 use crate::state::Api;
+use stored::{Item, Usage};
 
 /// Maximum number of VM names in one request.
 pub const NAMES_MAX: usize = 200;
@@ -22,27 +24,30 @@ pub const NAMES_MAX: usize = 200;
 /// A VM's metrics for the last hour, or since `from`.
 pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<MetricSeries> {
     let vm = guests::vm(api, target)?;
-    let from = from.unwrap_or_else(an_hour_ago);
-    let history = if vm.spec.driver.is_remote() {
-        let projects = Projects::Only(target.project.map(str::to_owned).into_iter().collect());
-        remote::history(api, "vm", vm.name(), projects, from.max(an_hour_ago())).await?
-    } else {
-        api.gateway.vm_history(&vm, from).await?
-    };
-    Ok(with_capacity(size_of_vm(&vm), history))
+    series(&Usage::of_vms(api, target.project), vm_items(api, &[vm]).await?, from).await
 }
 
 /// A node's metrics for the last hour, or since `from`.
 pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> ApiResult<MetricSeries> {
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
-    let from = from.unwrap_or_else(an_hour_ago);
-    let history = if node.status.remote.is_some() {
-        remote::history(api, "node", name, Projects::All, from.max(an_hour_ago())).await?
-    } else {
-        api.gateway.node_history(&node, from).await?
-    };
-    Ok(with_capacity(size_of_node(&node), history))
+    series(&Usage::of_nodes(api), node_items(api, &[node]).await?, from).await
+}
+
+/// The history of the one entry of `items`.
+async fn series(
+    usage: &Usage<'_>,
+    mut items: Vec<Item>,
+    from: Option<Time>,
+) -> ApiResult<MetricSeries> {
+    if items[0].is_elsewhere {
+        usage.complete(&mut items).await;
+    }
+    let Item { summary, created, .. } = items.swap_remove(0);
+    let MetricSummary { name, cpus, memory_max, now, .. } = summary;
+    let from = from.unwrap_or_default().max(start_of_hour()).max(created);
+    let points = usage.history(name.as_str(), from).await?;
+    Ok(MetricSeries { step: Seconds(STEP), cpus, memory_max, now, points })
 }
 
 /// The latest metrics of the named VMs (skipping unknown names), or of all VMs in the project.
@@ -66,38 +71,48 @@ pub async fn of_vms(
             names.iter().filter_map(get).collect()
         }
     };
-    let readings = api.gateway.vm_readings(&vms).await;
-    let pairs = vms.iter().zip(readings);
-    let items = pairs.map(|(vm, reading)| summary(&vm.meta.name, size_of_vm(vm), reading));
-    let mut items = items.collect::<ApiResult<Vec<_>>>()?;
-    let mut missing = Vec::new();
-    for (vm, item) in vms.iter().zip(&mut items) {
-        let runs =
-            vm.status.runtime.as_ref().is_some_and(novacron_model::compute::vm::Runtime::has_guest);
-        let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-        if (runs || vm.spec.driver.is_remote())
-            && item.now.is_none()
-            && node.is_some_and(|it| !api.config.nodes.serves(it.as_str()))
-        {
-            missing.push(item);
-        }
-    }
-    let projects = Projects::Only(project.map(str::to_owned).into_iter().collect());
-    remote::complete(api, "vm", projects, missing).await;
-    Ok(MetricSummaryList { step: Seconds(STEP), items })
+    Ok(list(&Usage::of_vms(api, project), vm_items(api, &vms).await?).await)
 }
 
 /// The latest metrics of all nodes.
 pub async fn of_nodes(api: &Api) -> ApiResult<MetricSummaryList> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
-    let readings = api.gateway.node_readings(&nodes).await;
-    let pairs = nodes.iter().zip(readings);
-    let items = pairs.map(|(node, reading)| summary(&node.meta.name, size_of_node(node), reading));
-    let mut items = items.collect::<ApiResult<Vec<_>>>()?;
-    let mut missing: Vec<&mut MetricSummary> = items.iter_mut().collect();
-    missing.retain(|item| item.now.is_none() && !api.config.nodes.serves(item.name.as_str()));
-    remote::complete(api, "node", Projects::All, missing).await;
-    Ok(MetricSummaryList { step: Seconds(STEP), items })
+    Ok(list(&Usage::of_nodes(api), node_items(api, &nodes).await?).await)
+}
+
+async fn list(usage: &Usage<'_>, mut items: Vec<Item>) -> MetricSummaryList {
+    usage.complete(&mut items).await;
+    let items = items.into_iter().map(|item| item.summary).collect();
+    MetricSummaryList { step: Seconds(STEP), items }
+}
+
+async fn vm_items(api: &Api, vms: &[Object<Vm>]) -> ApiResult<Vec<Item>> {
+    let vm_item = |(vm, reading): (&Object<Vm>, Reading)| {
+        let may_run = vm.status.runtime.as_ref().is_some_and(Runtime::has_guest)
+            || vm.spec.driver.is_remote();
+        let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+        let is_elsewhere = node.is_some_and(|node| !api.config.nodes.serves(node.as_str()));
+        item(&vm.meta, size_of_vm(vm), &reading, may_run && is_elsewhere)
+    };
+    vms.iter().zip(api.gateway.vm_readings(vms).await).map(vm_item).collect()
+}
+
+async fn node_items(api: &Api, nodes: &[Object<Node>]) -> ApiResult<Vec<Item>> {
+    let node_item = |(node, reading): (&Object<Node>, Reading)| {
+        item(&node.meta, size_of_node(node), &reading, !api.config.nodes.serves(node.name()))
+    };
+    nodes.iter().zip(api.gateway.node_readings(nodes).await).map(node_item).collect()
+}
+
+fn item(
+    meta: &Meta,
+    (cpus, memory_max): (u32, Bytes),
+    reading: &Reading,
+    is_elsewhere: bool,
+) -> ApiResult<Item> {
+    let name = Name::new(&meta.name)?;
+    let summary = MetricSummary { name, cpus, memory_max, now: reading.now, trend: Vec::new() };
+    Ok(Item { summary, created: meta.created, is_elsewhere: is_elsewhere && reading.now.is_none() })
 }
 
 /// Parses the `since` parameter.
@@ -123,21 +138,8 @@ pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
         .map_or(remote.unwrap_or_default(), |report| (report.cpus, report.memory))
 }
 
-fn with_capacity((cpus, memory_max): (u32, Bytes), history: MetricHistory) -> MetricSeries {
-    let MetricHistory { now, points } = history;
-    MetricSeries { step: Seconds(STEP), cpus, memory_max, now, points }
-}
-
-fn summary(
-    name: &str,
-    (cpus, memory_max): (u32, Bytes),
-    reading: Reading,
-) -> ApiResult<MetricSummary> {
-    let name = Name::new(name).map_err(|error: Error| ApiError::from(error))?;
-    Ok(MetricSummary { name, cpus, memory_max, now: reading.now, trend: reading.trend })
-}
-
-fn an_hour_ago() -> Time {
-    let span = i64::try_from(STEP).unwrap_or(0) * i64::try_from(POINTS).unwrap_or(0) * 1000;
+/// A time in the first of the last [`POINTS`] steps.
+fn start_of_hour() -> Time {
+    let span = STEP.cast_signed() * 1000 * (i64::try_from(POINTS).unwrap_or(1) - 1);
     Time(entropy::now().0 - span)
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use novacron_agent::AgentHandle;
 use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
-use novacron_model::monitoring::metrics::{MetricHistory, Reading};
+use novacron_model::monitoring::metrics::Reading;
 use novacron_model::network::balancer::LoadBalancer;
 use novacron_model::network::balancer::traffic::{Traffic, TrafficQuery};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
@@ -264,20 +264,9 @@ impl Gateway for LocalGateway {
         Ok(Listing { items: self.catalogue.entries().await? })
     }
 
-    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
-        match placed_on(vm) {
-            Some(node) => Ok(self.agent(node)?.history(vm.meta.uid, from)),
-            None => Ok(MetricHistory::default()),
-        }
-    }
-
     async fn vm_readings(&self, vms: &[Object<Vm>]) -> Vec<Reading> {
         let reading = |vm| Some(self.agents.get(placed_on(vm)?)?.reading(vm.meta.uid));
         vms.iter().map(|vm| reading(vm).unwrap_or_default()).collect()
-    }
-
-    async fn node_history(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory> {
-        Ok(self.agent(&node.meta.name)?.node_history(from))
     }
 
     async fn node_readings(&self, nodes: &[Object<Node>]) -> Vec<Reading> {

@@ -1,13 +1,5 @@
-//! Collects guest and node metrics and keeps one hour of them in memory. They are not persisted: an
-//! agent restart resets the history, and charts show a gap.
-//!
-//! ```text
-//!  actors ── processes ─▶ Meter ◀── every few seconds ── run ── totals ──▶ hypervisor, host
-//!                           │ counter deltas become rates, averaged per time step
-//!                           └──▶ AgentHandle: history, reading
-//! ```
-
-mod history;
+//! Measures the current usage of guests and of the node, every few seconds. The past is in the
+//! metrics store, which [`series`](super::series) feeds.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,14 +7,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use novacron_driver::Handle;
-use novacron_model::monitoring::metrics::{Counters, MetricHistory, MetricSample, Reading, TREND};
+use novacron_model::monitoring::metrics::{Counters, MetricSample, NetworkCounters, Reading};
 use novacron_model::storage::pool::PoolUsage;
-use novacron_model::{Object, Pool, Time};
+use novacron_model::{Bytes, MilliCpu, Object, Pool, Time};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use uuid::Uuid;
 
 use crate::node::Node;
-use history::{History, Values};
 
 /// Number of guests sampled concurrently, so that one with hung disks blocks no other.
 const CONCURRENCY: usize = 16;
@@ -44,7 +35,7 @@ struct Subject {
     /// The process that is currently sampled.
     handle: Option<Handle>,
     last: Option<LastSample>,
-    history: History,
+    traffic: Option<Traffic>,
 }
 
 /// The latest sample of the current process.
@@ -54,21 +45,22 @@ struct LastSample {
     point: MetricSample,
 }
 
+/// The latest counters of a guest's taps. They are read for all guests at once, at each scrape.
+struct Traffic {
+    sampled_at: Instant,
+    totals: NetworkCounters,
+    received: Option<Bytes>,
+    sent: Option<Bytes>,
+}
+
 impl MetricsCollector {
     /// Sets the process to sample from now on; `None` if the VM is not running.
     pub fn set_process(&self, uid: Uuid, handle: Option<&Handle>) {
         let mut subjects = self.lock();
-        match (subjects.get_mut(&uid), handle) {
-            (Some(subject), _) if subject.handle.as_ref() == handle => {}
-            (Some(subject), _) => {
-                subject.handle = handle.cloned();
-                subject.last = None;
-            }
-            (None, Some(handle)) => {
-                let subject = Subject { handle: Some(handle.clone()), ..Subject::default() };
-                subjects.insert(uid, subject);
-            }
-            (None, None) => {}
+        if handle.is_none() {
+            subjects.remove(&uid);
+        } else if subjects.get(&uid).is_none_or(|subject| subject.handle.as_ref() != handle) {
+            subjects.insert(uid, Subject { handle: handle.cloned(), ..Subject::default() });
         }
     }
 
@@ -77,21 +69,20 @@ impl MetricsCollector {
         self.lock().remove(&uid);
     }
 
-    /// The points since `from`.
-    pub fn history(&self, uid: Uuid, from: Time) -> MetricHistory {
-        let subjects = self.lock();
-        let Some(subject) = subjects.get(&uid) else { return MetricHistory::default() };
-        MetricHistory { now: subject.now(), points: subject.history.since(from) }
+    pub fn reading(&self, uid: Uuid) -> Reading {
+        self.lock().get(&uid).and_then(Subject::reading).unwrap_or_default()
     }
 
-    pub fn reading(&self, uid: Uuid, now: Time) -> Reading {
-        let subjects = self.lock();
-        let Some(subject) = subjects.get(&uid) else { return Reading::default() };
-        Reading {
-            now: subject.now(),
-            totals: subject.last.as_ref().map(|last| last.totals).unwrap_or_default(),
-            trend: subject.history.trend(now, TREND),
-        }
+    pub fn record_traffic(&self, uid: Uuid, totals: NetworkCounters, sampled_at: Instant) {
+        let mut subjects = self.lock();
+        let Some(subject) = subjects.get_mut(&uid) else { return };
+        let rate = |count: fn(&NetworkCounters) -> u64| {
+            let before = subject.traffic.as_ref()?;
+            per_second(count(&before.totals), count(&totals), sampled_at - before.sampled_at)
+        };
+        let received = rate(|totals| totals.received).map(Bytes);
+        let sent = rate(|totals| totals.sent).map(Bytes);
+        subject.traffic = Some(Traffic { sampled_at, totals, received, sent });
     }
 
     pub fn set_pool_usage(&self, uid: Uuid, usage: Option<PoolUsage>) {
@@ -128,7 +119,7 @@ impl MetricsCollector {
         };
         let Some(totals) = totals else {
             // The process is gone. The VM's actor registers the next one.
-            (subject.handle, subject.last) = (None, None);
+            subjects.remove(&handle.uid);
             return;
         };
         subject.record(totals, sampled_at, now);
@@ -138,54 +129,48 @@ impl MetricsCollector {
         self.lock().entry(HOST).or_default().record(totals, sampled_at, now);
     }
 
-    /// Drops expired history, and subjects that have neither history nor a process.
-    fn forget_before(&self, now: Time) {
-        self.lock()
-            .retain(|_, subject| subject.history.forget_before(now) || subject.handle.is_some());
-    }
-
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Subject>> {
         self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Subject {
-    fn now(&self) -> Option<MetricSample> {
-        self.last.as_ref().map(|last| last.point)
+    fn reading(&self) -> Option<Reading> {
+        let LastSample { mut totals, mut point, .. } = *self.last.as_ref()?;
+        if let Some(traffic) = self.traffic.as_ref().filter(|_| totals.network.is_none()) {
+            totals.network = Some(traffic.totals);
+            point.network_received = traffic.received;
+            point.network_sent = traffic.sent;
+        }
+        Some(Reading { now: Some(point), totals })
     }
 
     fn record(&mut self, totals: Counters, sampled_at: Instant, now: Time) {
-        let before = self.last.as_ref().map(|last| (last.totals, sampled_at - last.sampled_at));
-        let values = values(&totals, before);
-        self.history.add(now, &values);
-        self.last = Some(LastSample { sampled_at, totals, point: history::to_point(now, &values) });
+        let rate = |count: fn(&Counters) -> Option<u64>| {
+            let before = self.last.as_ref()?;
+            per_second(count(&before.totals)?, count(&totals)?, sampled_at - before.sampled_at)
+        };
+        let point = MetricSample {
+            time: now,
+            // Milliseconds of CPU time per second are thousandths of a CPU.
+            cpu: rate(|totals| u64::try_from(totals.cpu?.as_millis()).ok()).map(MilliCpu),
+            memory: totals.memory,
+            disk_read: rate(|totals| Some(totals.disk?.read)).map(Bytes),
+            disk_written: rate(|totals| Some(totals.disk?.written)).map(Bytes),
+            disk_reads: rate(|totals| Some(totals.disk?.reads)),
+            disk_writes: rate(|totals| Some(totals.disk?.writes)),
+            network_received: rate(|totals| Some(totals.network?.received)).map(Bytes),
+            network_sent: rate(|totals| Some(totals.network?.sent)).map(Bytes),
+        };
+        self.last = Some(LastSample { sampled_at, totals, point });
     }
 }
 
-/// Rates since the previous sample. A counter that decreased was reset, so its rate is unknown.
-fn values(totals: &Counters, before: Option<(Counters, Duration)>) -> Values {
-    let rate = |count: &dyn Fn(&Counters) -> Option<u64>| {
-        let (before, elapsed) = before.as_ref().filter(|(_, elapsed)| !elapsed.is_zero())?;
-        let delta = count(totals)?.checked_sub(count(before)?)?;
-        Some(float(delta) / elapsed.as_secs_f64())
-    };
-    let micros = |cpu: Duration| u64::try_from(cpu.as_micros()).ok();
-    [
-        // Microseconds of CPU time per second are millionths of a CPU.
-        rate(&|totals| micros(totals.cpu?)).map(|millionths| millionths / 1000.0),
-        totals.memory.map(|memory| float(memory.0)),
-        rate(&|totals| Some(totals.disk?.read)),
-        rate(&|totals| Some(totals.disk?.written)),
-        rate(&|totals| Some(totals.disk?.reads)),
-        rate(&|totals| Some(totals.disk?.writes)),
-        rate(&|totals| Some(totals.network?.received)),
-        rate(&|totals| Some(totals.network?.sent)),
-    ]
-}
-
-#[expect(clippy::cast_precision_loss, reason = "differences and sizes are far below 2^53")]
-fn float(count: u64) -> f64 {
-    count as f64
+/// The rounded rate of a counter. One that decreased was reset, so its rate is unknown.
+fn per_second(before: u64, after: u64, elapsed: Duration) -> Option<u64> {
+    let scaled = u128::from(after.checked_sub(before)?) * 1_000_000;
+    let rate = (scaled + elapsed.as_micros() / 2).checked_div(elapsed.as_micros())?;
+    u64::try_from(rate).ok()
 }
 
 /// Samples metrics until the agent shuts down.
@@ -215,35 +200,23 @@ async fn measure(node: &Node) {
         }
     };
     futures::stream::iter(metrics.guests()).for_each_concurrent(CONCURRENCY, sample_guest).await;
-    metrics.forget_before(node.now());
 }
 
 impl crate::AgentHandle {
-    /// A VM's metrics since `from`, within the last hour; empty if it did not run on this node.
-    pub fn history(&self, uid: Uuid, from: Time) -> MetricHistory {
-        self.node.metrics.history(uid, from)
-    }
-
     /// The current metrics of a VM on this node.
     pub fn reading(&self, uid: Uuid) -> Reading {
-        self.node.metrics.reading(uid, self.node.now())
-    }
-
-    /// The node's metrics since `from`, within the last hour.
-    pub fn node_history(&self, from: Time) -> MetricHistory {
-        self.node.metrics.history(HOST, from)
+        self.node.metrics.reading(uid)
     }
 
     /// The node's current metrics.
     pub fn node_reading(&self) -> Reading {
-        self.node.metrics.reading(HOST, self.node.now())
+        self.node.metrics.reading(HOST)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use novacron_model::monitoring::metrics::{DiskCounters, NetworkCounters};
-    use novacron_model::{Bytes, MilliCpu};
+    use novacron_model::monitoring::metrics::DiskCounters;
 
     use super::*;
 
@@ -276,7 +249,7 @@ mod tests {
         metrics.record_guest(&handle(1), Some(first), begin, Time(noon));
         let five = Duration::from_secs(5);
         metrics.record_guest(&handle(1), Some(second), begin + five, Time(noon + 5000));
-        metrics.reading(handle(1).uid, Time(noon + 5000)).now.unwrap()
+        metrics.reading(handle(1).uid).now.unwrap()
     }
 
     #[test]
@@ -309,16 +282,29 @@ mod tests {
         metrics.set_process(old.uid, Some(&old));
         metrics.record_guest(&old, Some(totals(1)), begin, noon);
         metrics.set_process(old.uid, Some(&new));
-        assert_eq!(metrics.reading(old.uid, noon).now, None);
+        assert_eq!(metrics.reading(old.uid).now, None);
         metrics.record_guest(&new, Some(totals(50)), begin + Duration::from_secs(5), noon);
-        assert_eq!(metrics.reading(old.uid, noon).now.unwrap().cpu, None);
+        assert_eq!(metrics.reading(old.uid).now.unwrap().cpu, None);
         // A late sample of the old process.
         metrics.record_guest(&old, Some(totals(9)), begin + Duration::from_secs(6), noon);
-        assert_eq!(metrics.reading(old.uid, noon).totals, totals(50));
+        assert_eq!(metrics.reading(old.uid).totals, totals(50));
         metrics.set_process(old.uid, None);
-        assert_eq!(metrics.reading(old.uid, noon).now, None);
-        assert_eq!(metrics.history(old.uid, noon).points.len(), 1, "history is kept");
-        metrics.forget_before(Time(noon.0 + 3_700_000));
-        assert!(metrics.lock().is_empty(), "expired subjects are removed");
+        assert_eq!(metrics.reading(old.uid).now, None);
+        assert!(metrics.lock().is_empty());
+    }
+
+    #[test]
+    fn the_traffic_of_taps_is_part_of_a_reading() {
+        let metrics = MetricsCollector::default();
+        let (guest, begin) = (handle(1), Instant::now());
+        metrics.set_process(guest.uid, Some(&guest));
+        metrics.record_guest(&guest, Some(totals(1)), begin, Time(0));
+        let counters = |received| NetworkCounters { received, sent: 70 };
+        metrics.record_traffic(guest.uid, counters(1000), begin);
+        metrics.record_traffic(guest.uid, counters(4000), begin + Duration::from_secs(15));
+        let reading = metrics.reading(guest.uid);
+        let now = reading.now.unwrap();
+        assert_eq!((now.network_received, now.network_sent), (Some(Bytes(200)), Some(Bytes(0))));
+        assert_eq!(reading.totals.network, Some(counters(4000)));
     }
 }

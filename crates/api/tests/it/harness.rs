@@ -15,7 +15,7 @@ use novacron_model::cluster::node::NodeSpec;
 use novacron_model::compute::guest_access::{
     ExecEvent, ExecItem, ExecStart, GuestFileKind, GuestListing, STDOUT,
 };
-use novacron_model::monitoring::metrics::{MetricHistory, Reading};
+use novacron_model::monitoring::metrics::Reading;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::{Catalogue, CatalogueEntry};
 use novacron_model::storage::image::Uploaded;
@@ -328,7 +328,6 @@ pub struct FakeGateway {
     pub uploaded: Mutex<Vec<u8>>,
     /// By name of the VM or node.
     pub readings: Mutex<HashMap<String, Reading>>,
-    pub histories: Mutex<HashMap<String, MetricHistory>>,
 }
 
 impl Default for FakeGateway {
@@ -338,7 +337,6 @@ impl Default for FakeGateway {
             progress_changes: watch::Sender::new(0),
             uploaded: Mutex::default(),
             readings: Mutex::default(),
-            histories: Mutex::default(),
         }
     }
 }
@@ -515,20 +513,8 @@ impl Gateway for FakeGateway {
         Ok(Catalogue { items: vec![entry] })
     }
 
-    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
-        Ok(self.history(&vm.meta.name, from))
-    }
-
     async fn vm_readings(&self, vms: &[Object<Vm>]) -> Vec<Reading> {
         vms.iter().map(|vm| self.reading(&vm.meta.name)).collect()
-    }
-
-    async fn node_history(
-        &self,
-        node: &Object<novacron_model::Node>,
-        from: Time,
-    ) -> Result<MetricHistory> {
-        Ok(self.history(&node.meta.name, from))
     }
 
     async fn node_readings(&self, nodes: &[Object<novacron_model::Node>]) -> Vec<Reading> {
@@ -545,12 +531,6 @@ impl Gateway for FakeGateway {
 }
 
 impl FakeGateway {
-    fn history(&self, name: &str, from: Time) -> MetricHistory {
-        let mut history = self.histories.lock().unwrap().get(name).cloned().unwrap_or_default();
-        history.points.retain(|point| point.time >= from);
-        history
-    }
-
     fn reading(&self, name: &str) -> Reading {
         self.readings.lock().unwrap().get(name).cloned().unwrap_or_default()
     }

@@ -1,11 +1,14 @@
 //! VM metrics: REST, GraphQL and Prometheus agree, and the number of series is bounded.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::monitoring::metrics::{
-    Counters, DiskCounters, MetricHistory, MetricSample, Reading,
+use async_trait::async_trait;
+use novacron_model::monitoring::metrics::{Counters, DiskCounters, MetricSample, Reading};
+use novacron_model::monitoring::query::{
+    MetricsQuery, Point, Projects, Query, QueryResult, ResultType, Series,
 };
-use novacron_model::{Bytes, MilliCpu, Time};
+use novacron_model::{Bytes, MilliCpu, Result, Time};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -29,12 +32,38 @@ fn reading() -> Reading {
     Reading {
         now: Some(sample(NOON)),
         totals: Counters { cpu, memory: Some(Bytes::mib(300)), disk: Some(disk), network: None },
-        trend: vec![None, Some(900), Some(1250)],
+    }
+}
+
+/// A store in which a VM named web has always used 900 thousandths of a CPU.
+struct Steady;
+
+#[async_trait]
+impl MetricsQuery for Steady {
+    async fn query(&self, query: Query) -> Result<QueryResult> {
+        assert_eq!(query.projects, Projects::Only(vec!["default".to_owned()]));
+        let times = (query.start.0..=query.end.0).step_by(15_000);
+        let points = times.map(|time| Point { time: Time(time), value: 900.0 }).collect();
+        let labels = [("vm", "web"), ("field", "cpu_seconds_total")];
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        Ok(QueryResult { series: vec![Series { labels, points }], ..QueryResult::default() })
+    }
+
+    async fn series(&self, _: Vec<String>, _: Time, _: Time, _: Projects) -> Result<QueryResult> {
+        Ok(QueryResult::default())
+    }
+
+    fn validate(&self, _: &str) -> Result<ResultType> {
+        Ok(ResultType::Vector)
     }
 }
 
 async fn server(vms: &[&str], limit: usize) -> Server {
-    let server = Server::start_with(|config| config.metrics_vms = limit).await;
+    let server = Server::start_with(|config| {
+        config.metrics_vms = limit;
+        config.metrics = Arc::new(Steady);
+    })
+    .await;
     for name in vms {
         let spec = json!({ "cpus": 2, "memory": 1 << 30 });
         let draft = json!({ "meta": { "name": name }, "spec": spec });
@@ -56,27 +85,20 @@ fn series<'a>(text: &'a str, name: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn vm_metrics_are_returned_from_a_start_time() {
+async fn vm_metrics_start_with_the_vm_or_at_a_given_time() {
     let server = server(&["web"], 10).await;
-    let quarter = |n: i64| Time(NOON.0 + n * 15_000);
-    let points = vec![sample(quarter(0)), sample(quarter(1)), sample(quarter(3))];
-    let history = MetricHistory { now: Some(sample(quarter(3))), points };
-    server.gateway.histories.lock().unwrap().insert("web".to_owned(), history);
-    let path = format!("{VMS}/web/figures?since=");
-    let all = server.get(&format!("{path}{NOON}")).await.expect(StatusCode::OK);
+    let vm = server.get(&format!("{VMS}/web")).await.expect(StatusCode::OK);
+    let created: Time = serde_json::from_value(vm["meta"]["created"].clone()).unwrap();
+    let all = server.get(&format!("{VMS}/web/figures")).await.expect(StatusCode::OK);
     assert_eq!((&all["step"], &all["cpus"]), (&json!(15), &json!(2)));
-    assert_eq!(all["memory_max"], 1_u64 << 30);
-    assert_eq!(all["points"].as_array().unwrap().len(), 3);
-    let point = json!({
-        "time": NOON, "cpu": 1250, "memory": 300 << 20, "disk_written": 4096,
-    });
-    assert_eq!(all["points"][0], point, "unknown values are absent");
-    let some = server.get(&format!("{path}{}", quarter(1))).await.expect(StatusCode::OK);
-    assert_eq!(some["points"].as_array().unwrap().len(), 2);
-    assert_eq!(some["now"]["time"], json!(quarter(3)));
-    // Without `since`, the range is the last hour by the real clock.
-    let recent = server.get(&format!("{VMS}/web/figures")).await.expect(StatusCode::OK);
-    assert!(recent["points"].is_array());
+    assert_eq!((&all["memory_max"], &all["now"]["cpu"]), (&json!(1 << 30), &json!(1250)));
+    // Earlier samples belong to a deleted VM of the same name, and unknown values are absent.
+    let first = json!({ "time": Time(created.0 / 15_000 * 15_000), "cpu": 900 });
+    assert_eq!(all["points"][0], first);
+    let path = format!("{VMS}/web/figures?since=");
+    let later = Time(created.0 + 3_600_000);
+    let none = server.get(&format!("{path}{later}")).await.expect(StatusCode::OK);
+    assert_eq!(none["points"], json!([]));
     server.get(&format!("{path}yesterday")).await.problem(400, "since");
     server.get(&format!("{VMS}/none/figures")).await.problem(404, "");
     server.get("/v1/nodes/none/figures").await.problem(404, "");
@@ -91,7 +113,8 @@ async fn one_response_has_the_metrics_of_many_vms() {
     let stopped = json!({ "name": "db", "cpus": 2, "memory_max": 1 << 30, "trend": [] });
     assert_eq!(all["items"][0], stopped);
     assert_eq!(all["items"][1]["now"]["cpu"], 1250);
-    assert_eq!(all["items"][1]["trend"], json!([null, 900, 1250]));
+    let trend = all["items"][1]["trend"].as_array().unwrap();
+    assert_eq!((trend.len(), &trend[0], &trend[59]), (60, &Value::Null, &json!(900)));
     let named = server.get(&format!("{path}?names=web,gone")).await.expect(StatusCode::OK);
     assert_eq!(named["items"].as_array().unwrap().len(), 1);
     let many = vec!["web"; 201].join(",");
@@ -108,7 +131,7 @@ async fn graphql_and_metrics_agree_with_rest() {
     } }"#;
     let graph = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
     let (item, graph) = (&rest["items"][0], &graph["data"]["vmsFigures"]["items"][0]);
-    assert_eq!((&graph["trend"], &graph["cpus"]), (&item["trend"], &item["cpus"]));
+    assert_eq!((&graph["trend"][59], &graph["cpus"]), (&item["trend"][59], &item["cpus"]));
     assert_eq!(graph["now"]["memory"], item["now"]["memory"]);
     assert_eq!(graph["now"]["networkSent"], Value::Null);
     let text = metrics(&server).await;

@@ -1,5 +1,5 @@
-//! Metrics: resource usage of VMs and nodes during the last hour. The measuring node keeps them in
-//! memory; they never enter the store. An unknown value is absent, never zero.
+//! Metrics: resource usage of VMs and nodes during the last hour.
+//! An unknown value is absent, never zero.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 /// Seconds covered by one data point.
 pub const STEP: u64 = 15;
-/// Number of data points kept: one hour.
+/// Number of data points in a series: one hour.
 pub const POINTS: usize = 240;
 /// Number of data points in a trend: 15 minutes.
 pub const TREND: usize = 60;
@@ -124,15 +124,4 @@ pub struct Reading {
     /// Absent unless the VM or node is running.
     pub now: Option<MetricSample>,
     pub totals: Counters,
-    /// See [`MetricSummary`].
-    pub trend: Vec<Option<u32>>,
-}
-
-/// The last hour of metrics of one VM or node, as held by the measuring node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MetricHistory {
-    /// Absent unless the VM or node is running.
-    pub now: Option<MetricSample>,
-    /// Oldest first.
-    pub points: Vec<MetricSample>,
 }

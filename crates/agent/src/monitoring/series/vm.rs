@@ -9,6 +9,7 @@ use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::monitoring::details::{DiskDetails, GuestDetails, NicDetails};
 use novacron_model::{Bytes, Name, Object, Project, ProjectName, Vm, Volume, key};
 use novacron_store::{Snapshot, object};
+use tokio::time::Instant;
 
 use super::{VM_TOTALS, Writer, seconds, write_totals};
 use crate::node::Node;
@@ -35,6 +36,9 @@ pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
             let labels = [("project", project), ("vm", vm.name())];
             let info = [labels[0], labels[1], ("node", node.name())];
             out.record("novacron_vm_info", &info, 1.0);
+            if let Some(traffic) = details.totals.network {
+                node.metrics.record_traffic(vm.meta.uid, traffic, Instant::now());
+            }
             write_vm(&vm, labels, details, out);
             write_devices(&state, &vm, labels, details, out);
         }

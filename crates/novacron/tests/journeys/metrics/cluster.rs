@@ -40,6 +40,8 @@ fn history_follows_a_guest_and_a_missing_node_gives_a_partial_result() {
     assert!(sample_times(&c, cpu).starts_with(&before));
     assert!(number(&c, &resets) <= resets_before + 1.0);
     wait_for(&c, "count(novacron_vm_info) == 1");
+    let history = c.json(&["vm", "metrics", "web"]);
+    assert!(history["points"][0]["memory"].is_number(), "{history}");
 
     cluster.lab().kill("a").unwrap();
     let partial = query(&c, cpu);
