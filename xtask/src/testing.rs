@@ -29,6 +29,7 @@ const SMOKE_SPECS: &[&str] = &[
     "network/networks.spec.mjs",
     "node/nodes.spec.mjs",
     "storage/snapshots.spec.mjs",
+    "vsphere/hypervisors.spec.mjs",
 ];
 
 /// Makes the tests run at full length.
@@ -67,7 +68,7 @@ pub fn run_test(args: &TestArgs) -> Result<()> {
 fn test_phases(runner: &mut Runner) -> Result<()> {
     runner.run_all(phases::PREPARE)?;
     runner.run("check Rust", |shell| shell.run(&phases::make(&["check"])))?;
-    runner.run_all([&phases::CHECK_CONSOLE])?;
+    runner.run_all([&phases::CHECK_CONSOLE, &phases::BUILD_VSPHERE_SIMULATOR])?;
     runner.run("browser tests", |shell| phases::run_browser_tests(shell, SMOKE_SPECS))?;
     runner.run("Rust tests", |shell| shell.run(&phases::nextest(&[])))
 }
