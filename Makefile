@@ -1,4 +1,4 @@
-# `make help` lists the targets. docs/testing.md describes the builds and tests.
+# `make help` lists the targets. docs/development/testing.md describes the builds and tests.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help

@@ -1,4 +1,4 @@
-# The NovaCron image; see docs/containers.md. Run from the repository root, with BuildKit:
+# The NovaCron image; see docs/start/containers.md. Run from the repository root, with BuildKit:
 #
 #   docker build -f deploy/Dockerfile -t novacron .                     # compiles the checkout
 #   docker build -f deploy/Dockerfile -t novacron --target prebuilt .   # uses deploy/novacron

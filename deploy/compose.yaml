@@ -1,4 +1,4 @@
-# NovaCron with Docker Compose; see docs/containers.md.
+# NovaCron with Docker Compose; see docs/start/containers.md.
 #
 #   docker compose up -d                     # one node
 #   docker compose --profile cluster up -d   # three nodes and PostgreSQL

@@ -1,4 +1,4 @@
-# NovaCron on Kubernetes; see docs/containers.md. Set the image in an overlay.
+# NovaCron on Kubernetes; see docs/start/containers.md. Set the image in an overlay.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: novacron

@@ -84,13 +84,13 @@ fn drivers() -> String {
     let table = novacron_model::compute::driver::markdown();
     format!(
         "# Driver capabilities\n\nGenerated from the code. A request that needs a missing \
-         capability is refused. See [Drivers](../drivers.md).\n\n{table}"
+         capability is refused. See [Drivers](../compute/drivers.md).\n\n{table}"
     )
 }
 
 fn metrics() -> Result<String> {
     let mut text = String::from(
-        "# Metrics\n\nGenerated from the code. [Metrics and logs](../metrics.md) explains how to \
+        "# Metrics\n\nGenerated from the code. [Metrics and logs](../monitoring/metrics.md) explains how to \
          query them. A metric without a unit is a count, or 1 for yes and 0 for no. A histogram has \
          the series `_bucket` (with the label `le`), `_count` and `_sum`.\n",
     );

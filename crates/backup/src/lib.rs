@@ -3,7 +3,7 @@
 //! A [`Repository`] is a directory or an S3 prefix. It holds one [`Namespace`] per [`Key`], and
 //! every operation on backups is a method of the namespace. Any number of processes may use a
 //! namespace at once. Dropping a future cancels its operation and leaves the repository valid.
-//! `docs/backup-format.md` specifies the stored format and the concurrency protocol.
+//! `docs/development/backup-format.md` specifies the stored format and the concurrency protocol.
 //!
 //! ```no_run
 //! # use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! A mark is never withdrawn. If a marked pack holds a chunk that a backup needs, the chunk is
 //! copied to a new pack. This keeps concurrent prunes safe without a lock. The order of the reads
-//! in [`Namespace::prune`] matters; `docs/backup-format.md` explains it.
+//! in [`Namespace::prune`] matters; `docs/development/backup-format.md` explains it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};

@@ -1,5 +1,5 @@
 //! The control plane's rules for each resource kind, and the registry that finds them by
-//! [`KindId`]. See `docs/adding-a-resource.md`.
+//! [`KindId`]. See `docs/development/adding-a-resource.md`.
 
 mod autoscaling;
 mod backup;

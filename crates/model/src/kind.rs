@@ -1,4 +1,4 @@
-//! The registry of resource kinds. See `docs/adding-a-resource.md`.
+//! The registry of resource kinds. See `docs/development/adding-a-resource.md`.
 
 mod descriptor;
 mod reference;

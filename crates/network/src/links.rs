@@ -183,7 +183,7 @@ impl Links {
             None => Err(no_such_bridge(name)),
             Some(link) if link.is_bridge => Ok(link),
             Some(_) => Err(Error::conflict(format!("\"{name}\" is not a Linux bridge"))
-                .hint("add it to a bridge and use that bridge; see docs/networks.md")),
+                .hint("add it to a bridge and use that bridge; see docs/network/networks.md")),
         }
     }
 

@@ -5,7 +5,8 @@ use crate::state::State;
 
 /// The version of states and members that record none.
 pub const FIRST: u32 = 1;
-/// The newest version that this binary supports. `docs/cluster.md` lists what each one added.
+/// The newest version that this binary supports. `docs/cluster/cluster.md` lists what each one
+/// added.
 pub const KNOWN: u32 = 5;
 /// Added identity providers, data key rotation, and quotas of users and grants.
 pub const SSO_AND_KEY_ROTATION: u32 = 3;

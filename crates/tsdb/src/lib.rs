@@ -8,7 +8,7 @@
 //!
 //! The crate has no clock and no network: callers pass the time, and carry [`Selected`] between
 //! nodes. Times are milliseconds since the Unix epoch. The files are described in
-//! `docs/metrics-format.md`.
+//! `docs/development/metrics-format.md`.
 
 mod cast;
 mod chunk;

@@ -58,7 +58,7 @@ fn every_operation_has_a_decision_for_every_role() {
          that have the permission when granted on the system, an organization or a project. A \
          grant also applies to every scope inside its own. GraphQL requires the same permissions. \
          *Per object* means that any authenticated user may call the operation, and access is \
-         checked for each object. See [tenants and roles](../tenants.md).\n\n\
+         checked for each object. See [tenants and roles](../security/tenants.md).\n\n\
          | operation | permission | system | organization | project |\n|---|---|---|---|---|\n",
     );
     for (method, path) in operations() {

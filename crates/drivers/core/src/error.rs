@@ -19,7 +19,7 @@ pub fn disk_locked() -> Error {
 /// The error for a NIC whose bridge does not exist on this host.
 pub fn no_such_bridge(bridge: &str) -> Error {
     Error::conflict(format!("bridge \"{bridge}\" does not exist"))
-        .hint("create the bridge or choose another; see docs/networks.md")
+        .hint("create the bridge or choose another; see docs/network/networks.md")
 }
 
 /// Checks that a live guest may be adopted for `machine`. Both drivers return this error.

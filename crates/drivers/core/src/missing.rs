@@ -29,7 +29,7 @@ impl MissingDriver {
 
     fn error(&self) -> Error {
         Error::unavailable(format!("driver {} is not enabled on this node", self.0.driver))
-            .hint("enable it in the node's settings; see docs/drivers.md")
+            .hint("enable it in the node's settings; see docs/compute/drivers.md")
     }
 }
 

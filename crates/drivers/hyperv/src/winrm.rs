@@ -131,7 +131,8 @@ impl<T: Transport> Winrm<T> {
 fn fault_error(fault: &Fault) -> Error {
     let message = format!("WinRM reported a fault: {}", crate::one_line(fault.message()));
     if fault.subcode == "AccessDenied" {
-        let hint = "use a local account that is a member of Administrators; see docs/hyperv.md";
+        let hint =
+            "use a local account that is a member of Administrators; see docs/compute/hyperv.md";
         return Error::new(Code::Unauthenticated, message).hint(hint);
     }
     Error::unavailable(message)

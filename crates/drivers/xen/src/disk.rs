@@ -133,7 +133,7 @@ fn backing_file(path: &Path) -> io::Result<Option<PathBuf>> {
 
 fn unsupported(drive: &Drive, reason: &str) -> Error {
     Error::unsupported(format!("driver xen cannot use disk \"{}\": {reason}", drive.serial))
-        .hint("docs/xen.md lists the supported pools")
+        .hint("docs/compute/xen.md lists the supported pools")
 }
 
 #[cfg(test)]

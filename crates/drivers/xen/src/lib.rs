@@ -86,7 +86,7 @@ async fn probe() -> Result<(HostInfo, Bytes)> {
     let role = std::fs::read_to_string("/proc/xen/capabilities").unwrap_or_default();
     if !role.contains("control_d") {
         return Err(Error::unsupported("this host is not the dom0 of a Xen hypervisor")
-            .hint("boot it under Xen, or set xen.enabled to false; see docs/xen.md"));
+            .hint("boot it under Xen, or set xen.enabled to false; see docs/compute/xen.md"));
     }
     let info = xl::info().await.map_err(|error| error.hint("run the server as root"))?;
     let dom0 = xl::domains().await?.into_iter().find(|domain| domain.id == 0);

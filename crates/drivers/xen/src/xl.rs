@@ -142,7 +142,7 @@ async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
 
 fn command(program: &str) -> Result<Command> {
     let path = find_program(program).ok_or_else(|| {
-        Error::unsupported(format!("{program} is not installed")).hint("see docs/xen.md")
+        Error::unsupported(format!("{program} is not installed")).hint("see docs/compute/xen.md")
     })?;
     let mut command = Command::new(path);
     // In its own process group, a disk back end does not receive the daemon's Ctrl-C.

@@ -74,7 +74,8 @@ impl Driver {
             return Ok(());
         }
         let message = format!("driver {self} does not support {}", capability.description());
-        Err(Error::unsupported(message).hint("docs/drivers.md lists what each driver supports"))
+        Err(Error::unsupported(message)
+            .hint("docs/compute/drivers.md lists what each driver supports"))
     }
 
     pub fn unsupported(self) -> Vec<Capability> {

@@ -256,6 +256,7 @@ pub fn is_plain(name: &[u8]) -> bool {
 }
 
 fn bad(what: &str) -> Error {
-    Error::invalid("spec.source", format!("the image is not a valid bundle: {what}"))
-        .hint("a bundle is a tar file of image.toml and the files it lists: see docs/images.md")
+    Error::invalid("spec.source", format!("the image is not a valid bundle: {what}")).hint(
+        "a bundle is a tar file of image.toml and the files it lists: see docs/compute/images.md",
+    )
 }

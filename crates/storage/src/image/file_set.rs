@@ -60,8 +60,9 @@ impl FileSet {
             } else {
                 format!("the archive contains several disks: {}", printable(&names.join(", ")))
             };
-            return Err(Error::invalid("spec.source", message)
-                .hint("import one disk, an OVA, or a bundle with image.toml: see docs/images.md"));
+            return Err(Error::invalid("spec.source", message).hint(
+                "import one disk, an OVA, or a bundle with image.toml: see docs/compute/images.md",
+            ));
         };
         let directory = name.rfind('/').map_or("", |slash| &name[..=slash]).to_owned();
         let main = MainFile { path: files[*name].clone(), stated: ImageFormat::of_file_name(name) };

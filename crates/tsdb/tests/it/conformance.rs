@@ -51,7 +51,7 @@ fn a_wrong_value_label_or_step_fails_its_case() {
     }
 }
 
-/// Prints the table in `docs/promql.md`.
+/// Prints the table in `docs/monitoring/promql.md`.
 #[test]
 #[ignore = "needs Prometheus's test cases in NOVACRON_DATA"]
 fn no_case_of_prometheus_fails() {

@@ -23,7 +23,7 @@ pub(super) fn check_available(state: &Snapshot, driver: Driver) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid("spec.driver", format!("no node has the {driver} driver"))
-        .hint("docs/drivers.md describes how to enable it"))
+        .hint("docs/compute/drivers.md describes how to enable it"))
 }
 
 /// Refuses the first field of the spec that needs a capability which its driver lacks.

@@ -97,7 +97,7 @@ fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
         let field = fields.find(|(name, _)| given[name.as_str()] != supported[name.as_str()]);
         let field = format!("spec.{}", field.map_or("", |(name, _)| name.as_str()));
         let message = format!("driver {} does not support setting {field}", base.driver);
-        return Err(Error::unsupported(message).at(field).hint("see docs/hypervisors.md"));
+        return Err(Error::unsupported(message).at(field).hint("see docs/compute/hypervisors.md"));
     }
     if !(1..=CPUS_MAX).contains(&spec.cpus) {
         let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");

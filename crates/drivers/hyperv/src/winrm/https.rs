@@ -74,8 +74,9 @@ impl Transport for Https {
         }
         if status == StatusCode::UNAUTHORIZED {
             let message = format!("WinRM rejected the credentials of user \"{}\"", self.user);
-            return Err(Error::new(Code::Unauthenticated, message)
-                .hint("use a local account and enable Basic authentication; see docs/hyperv.md"));
+            return Err(Error::new(Code::Unauthenticated, message).hint(
+                "use a local account and enable Basic authentication; see docs/compute/hyperv.md",
+            ));
         }
         let is_fault = matches!(status.as_u16(), 400 | 500) && !body.is_empty();
         if status != StatusCode::OK && !is_fault {

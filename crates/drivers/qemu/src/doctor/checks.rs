@@ -177,7 +177,7 @@ pub fn bridges(lacking: Option<&str>) -> Finding {
     let Some(lacking) = lacking else {
         return ok(check, "user and bridge networks are available");
     };
-    let todo = "run the server as root to use bridge networks (docs/networks.md)";
+    let todo = "run the server as root to use bridge networks (docs/network/networks.md)";
     warn(check, format!("only user networks are available: {lacking}"), todo)
 }
 

@@ -13,7 +13,7 @@ use crate::migration::live::parse_ticks;
 use crate::support::cluster::{TestCluster, read};
 use crate::support::daemon::{Daemon, checkout, eventually, processes, state_of};
 
-const GUIDE: &str = "docs/getting-started.md";
+const GUIDE: &str = "docs/start/getting-started.md";
 const SECTION: &str = "Build a cluster";
 /// The prefix of join tokens.
 const TOKEN: &str = "novacron-join-";

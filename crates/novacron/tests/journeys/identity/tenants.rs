@@ -1,4 +1,4 @@
-//! Sets up a tenant with the commands of `docs/tenants.md`, and works as its user.
+//! Sets up a tenant with the commands of `docs/security/tenants.md`, and works as its user.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

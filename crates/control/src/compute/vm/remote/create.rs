@@ -175,8 +175,9 @@ fn usable_hypervisor(
     let Some(hypervisor) = usable.pop() else {
         let named = name.map(|name| format!(" \"{name}\"")).unwrap_or_default();
         let message = format!("project \"{project}\" may use no {driver} hypervisor{named}");
-        return Err(Error::invalid(field, message)
-            .hint("an administrator can add one, or allow the project; see docs/hypervisors.md"));
+        return Err(Error::invalid(field, message).hint(
+            "an administrator can add one, or allow the project; see docs/compute/hypervisors.md",
+        ));
     };
     require_ready(&hypervisor)?;
     Ok(hypervisor)
