@@ -1,4 +1,4 @@
-# Builds the packages for a version tag and attaches them to the GitHub release.
+# Builds the packages and the documentation site for a version tag, and attaches them to the GitHub release.
 name: release
 on:
   push:
@@ -28,9 +28,30 @@ jobs:
           path: dist/
           if-no-files-found: error
 
+  site:
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cargo install --locked mdbook --version 0.5.2
+      - run: docs/build-site
+      - name: Pack the site
+        run: |
+          name=novacron-${GITHUB_REF_NAME#v}-docs
+          mv target/site/book "$name"
+          tar --sort=name --owner=0 --group=0 -czf "$name.tar.gz" "$name"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: site
+          path: novacron-*-docs.tar.gz
+          if-no-files-found: error
+
   # A separate job, so that the build's dependencies never run with a token that can write.
   publish:
-    needs: package
+    needs: [package, site]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -43,9 +64,13 @@ jobs:
         with:
           name: packages
           path: dist
-      - run: sha256sum --check SHA256SUMS
+      - uses: actions/download-artifact@v4
+        with:
+          name: site
+          path: dist
+      - run: sha256sum --check SHA256SUMS && sha256sum novacron-*-docs.tar.gz >> SHA256SUMS
         working-directory: dist
-      - name: Attach the packages to the release
+      - name: Attach the packages and the site to the release
         run: |
           options=(--verify-tag --generate-notes)
           [[ $GITHUB_REF_NAME != *-* ]] || options+=(--prerelease)
