@@ -4,6 +4,7 @@
 //! size rules, because a long list of cases reads well.
 
 mod dependencies;
+mod docs;
 mod functions;
 mod layers;
 mod modules;
@@ -24,6 +25,7 @@ pub fn run() -> Result<()> {
     violations.extend(modules::violations(&sources));
     violations.extend(functions::violations(&sources));
     violations.extend(words::violations(&sources));
+    violations.extend(docs::violations(&root, &sources)?);
     if violations.is_empty() {
         println!("tidy: {} files pass", sources.len());
         return Ok(());
