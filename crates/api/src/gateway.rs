@@ -14,7 +14,7 @@ use novacron_model::storage::catalogue::Catalogue;
 use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::{FileMode, Image, Name, Node, Object, Result, Time, Vm, Volume};
+use novacron_model::{FileMode, Image, Name, Node, Object, Result, Vm, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;

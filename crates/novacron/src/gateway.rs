@@ -18,8 +18,7 @@ use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{
-    Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Time, Vm,
-    Volume, key,
+    Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Vm, Volume, key,
 };
 use novacron_storage::catalogue::Catalogue;
 use novacron_store::{Selection, Store, object};

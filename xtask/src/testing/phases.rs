@@ -46,8 +46,9 @@ pub const CHECK_CONSOLE: Phase = Phase::new("check the console", |shell| {
     Ok(())
 });
 
-pub const BUILD_VSPHERE_SIMULATOR: Phase =
-    Phase::new("build the vSphere simulator", |shell| shell.run(&["setup/vsphere-simulator/build"]));
+pub const BUILD_VSPHERE_SIMULATOR: Phase = Phase::new("build the vSphere simulator", |shell| {
+    shell.run(&["setup/vsphere-simulator/build"])
+});
 
 pub const BUILD_RELEASES: Phase = Phase::new("build the releases", |shell| {
     shell.export_last_line("NOVACRON_RELEASE_BIN", &make(&["release"]))?;

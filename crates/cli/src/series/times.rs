@@ -184,7 +184,7 @@ fn starts_with_short_year(table: &Table, column: usize) -> bool {
     };
     let dates: Vec<[u8; 3]> = table.rows.iter().filter_map(fields).collect();
     let is_single_day = dates.first().is_some_and(|first| {
-        matches!(first, [13.., ..=12, ..=31]) && dates.iter().all(|date| date == first)
+        matches!(first, [13..=99, ..=12, ..=31]) && dates.iter().all(|date| date == first)
     });
     (is_single_day && !has_dots(table, column))
         || dates.windows(2).any(|pair| pair[0][..2] == pair[1][..2] && pair[0][2] != pair[1][2])
