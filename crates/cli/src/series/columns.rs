@@ -2,6 +2,7 @@
 
 use novacron_model::text::excerpt;
 
+use super::dates::is_date;
 use super::table::{self, Kind, Table};
 use super::{ReadOptions, Result, times};
 
@@ -61,10 +62,14 @@ fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
         (0..table.kinds.len()).filter(has_data).find(|column| is_time_name(&table.name(*column)))
     };
     let numeric = || table.columns_of(Kind::Number).filter(|column| Some(*column) != value);
+    // Times in an unknown notation are reported, and not left out.
+    let starts_with_date =
+        |column: &usize| table.rows[0].cell(*column).split(' ').next().is_some_and(is_date);
     let found = (dates().find(varies).or_else(|| dates().next()))
         .or_else(named)
         .or_else(|| numeric().find(|column| times::are_timestamps(table, *column)))
-        .or_else(|| table.columns_of(Kind::Clock).next());
+        .or_else(|| table.columns_of(Kind::Clock).next())
+        .or_else(|| table.columns_of(Kind::Text).find(starts_with_date));
     if found.is_some() || table.columns_of(Kind::Number).count() < 2 {
         return Ok(found);
     }
