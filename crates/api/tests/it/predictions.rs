@@ -176,7 +176,9 @@ async fn a_supplied_series_gets_one_score_per_value() {
     let result = server.post("/v1/anomalies/detect", body).await.expect(StatusCode::OK);
     assert_eq!(result["scores"].as_array().unwrap().len(), 400);
     let first = &result["anomalies"][0];
-    assert_eq!((&first["index"], &first["upper"]), (&json!(300), &json!(5.0)), "{result}");
+    assert_eq!(first["index"], 300, "{result}");
+    // The range of a constant series allows only for rounding.
+    assert!((5.0..5.0001).contains(&first["upper"].as_f64().unwrap()), "{first}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -64,7 +64,7 @@ fn malformed_and_oversized_queries_are_invalid() {
         "nothing(x)",
         "{}",
         "x\0",
-        "x{a=~\"\\\\w{9999}\"}",
+        "x{a=~\"\\\\pL{9999}\"}",
     ];
     for query in long.iter().map(String::as_str).chain(short) {
         assert!(matches!(check(query), Err(Error::Invalid(_))), "{query}: {:?}", check(query));
