@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_backup::Transfer;
+use novacron_base::Backoff;
 use novacron_driver::backup::Backups;
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Live;
@@ -46,20 +47,19 @@ const LOCATION: &str = "location";
 
 /// The actor of a repository, backup or backup job. It retries until its result is stored.
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         match reconcile(&node, slot.object_key()).await {
             Ok(()) if slot.try_release() => return,
-            Ok(()) => backoff = BACKOFF_MIN,
+            Ok(()) => backoff.reset(),
             Err(error) => {
                 tracing::warn!(key = %slot.object_key(), %error, "backup work failed; retrying");
                 tokio::select! {
                     () = node.shutdown.cancelled() => return,
-                    () = sleep(backoff) => {}
+                    () = sleep(backoff.next_delay()) => {}
                     () = slot.wait_for_wakeup() => {}
                 }
-                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
         }
     }

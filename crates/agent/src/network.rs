@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt};
+use novacron_base::Backoff;
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::{self, NetworkKind, NetworkNode};
 use novacron_model::{Network, Object, Result, key};
@@ -36,8 +37,9 @@ pub(crate) async fn run(node: Arc<Node>) {
         Some(bridges) => bridges.changes(),
         None => Box::pin(futures::stream::pending()),
     };
-    let (mut backoff, mut repair_at) = (BACKOFF_MIN, Instant::now());
     let interval = node.config.timing.usage;
+    let mut backoff = Backoff::new(2 * BACKOFF_MIN, interval);
+    let mut repair_at = Instant::now();
     let mut inspected = Inspected::default();
     while !node.shutdown.is_cancelled() {
         // A new watch skips the changes that this pass covers.
@@ -54,11 +56,10 @@ pub(crate) async fn run(node: Arc<Node>) {
         let next = if report_all(&node, &state, &failures, inspected.result.as_ref()).await
             && failures.is_empty()
         {
-            backoff = BACKOFF_MIN;
+            backoff.reset();
             repair_at
         } else {
-            backoff = (backoff * 2).min(interval);
-            repair_at.min(Instant::now() + backoff)
+            repair_at.min(Instant::now() + backoff.next_delay())
         };
         tokio::select! {
             () = node.shutdown.cancelled() => return,

@@ -1,16 +1,13 @@
 //! Durable directory operations that joining and restoring share.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use crate::clock;
+use novacron_base::file;
 
-/// Makes a directory's entries durable (fsync).
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
+use crate::clock;
 
 /// Moves the named entries to a timestamped directory. Does nothing unless the last name exists.
 pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
@@ -22,7 +19,7 @@ pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
     for name in names.iter().filter(|name| data.join(name).exists()) {
         fs::rename(data.join(name), aside.join(name))?;
     }
-    sync_dir(data)
+    file::sync(data)
 }
 
 /// An unused, timestamped directory name.

@@ -1,12 +1,12 @@
 //! `data.key`: the cluster's data keys, 32 bytes each, oldest first.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::{DataKey, Error, Keyring, Result};
-use novacron_raft::backup_retention::write_atomically;
 
 use crate::error::{Context, internal};
 
@@ -64,8 +64,7 @@ impl KeyFile {
 
 /// Replaces the file atomically and durably.
 fn write(data: &Path, keys: &[u8]) -> io::Result<()> {
-    write_atomically(&data.join(NAME), |file| file.write_all(keys))?;
-    File::open(data)?.sync_all()
+    AtomicFile::new(&data.join(NAME)).private().write(keys)
 }
 
 #[cfg(test)]

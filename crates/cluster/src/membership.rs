@@ -2,16 +2,14 @@
 //! in `name.json`; a node that joined stores both in `member.json`.
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::{self, AtomicFile};
 use novacron_model::{Error, Name, Result};
-use novacron_raft::backup_retention::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use crate::ClusterConfig;
 use crate::error::{Context, internal};
-use crate::files::sync_dir;
 use crate::identity;
 
 /// A node's identity in its cluster.
@@ -75,7 +73,7 @@ impl Membership {
     /// Removes the restore marker.
     pub fn clear_restore_marker(data: &Path) -> Result<()> {
         let removed = fs::remove_file(restore_marker(data));
-        let durable = removed.and_then(|()| sync_dir(&cluster_dir(data)));
+        let durable = removed.and_then(|()| file::sync(&cluster_dir(data)));
         durable.context("cannot remove the restore marker")
     }
 
@@ -122,7 +120,5 @@ pub fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let parent = path.parent().with_context(failed)?;
     fs::create_dir_all(parent).with_context(failed)?;
     let json = serde_json::to_vec(value).map_err(internal)?;
-    write_atomically(path, |file| file.write_all(&json))
-        .and_then(|()| sync_dir(parent))
-        .with_context(failed)
+    AtomicFile::new(path).private().write(json).with_context(failed)
 }

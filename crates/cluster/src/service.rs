@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::Backoff;
 use novacron_model::{Error, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -123,7 +124,8 @@ async fn supervise(
     stop: CancellationToken,
     shutdown: CancellationToken,
 ) -> Result<()> {
-    let (name, mut backoff) = (service.name(), BACKOFF_MIN);
+    let name = service.name();
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     loop {
         debug!(service = name, "starting a service");
         let started = Instant::now();
@@ -137,14 +139,14 @@ async fn supervise(
             return Err(error);
         }
         if started.elapsed() >= BACKOFF_MAX {
-            backoff = BACKOFF_MIN;
+            backoff.reset();
         }
-        error!(service = name, %error, restart_in = ?backoff, "a service failed");
-        stop.run_until_cancelled(sleep(backoff)).await;
+        let delay = backoff.next_delay();
+        error!(service = name, %error, restart_in = ?delay, "a service failed");
+        stop.run_until_cancelled(sleep(delay)).await;
         if stop.is_cancelled() {
             return Ok(());
         }
-        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_control::compute::hypervisor::inventory::{Inventory, Mirror, stored_vms};
 use novacron_control::compute::hypervisor::{COUNTERPART_INDEX, VMS_INDEX};
 use novacron_driver::remote::Changes;
@@ -31,11 +32,13 @@ const REJECTED_RETRY: Duration = Duration::from_mins(15);
 pub(crate) async fn run(session: &Session) {
     // The IDs of the VMs whose stored copy may be out of date.
     let mut stale = BTreeSet::new();
-    let (mut delay, mut failed_before) = (RETRY_MIN, true);
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut failed_before = true;
     loop {
         let error = match receive(session, &mut stale).await {
             Ok(()) => {
-                (delay, failed_before) = (RETRY_MIN, false);
+                backoff.reset();
+                failed_before = false;
                 if let Err(error) = publish(session, &mut stale).await {
                     warn!(%error, hypervisor = session.name(), "cannot store the inventory");
                 }
@@ -52,8 +55,7 @@ pub(crate) async fn run(session: &Session) {
             warn!(%error, hypervisor = session.name(), "cannot record the loss of contact");
             sleep(RETRY_MIN).await;
         }
-        sleep(if is_rejected { REJECTED_RETRY } else { delay }).await;
-        delay = (delay * 2).min(RETRY_MAX);
+        sleep(if is_rejected { REJECTED_RETRY } else { backoff.next_delay() }).await;
     }
 }
 

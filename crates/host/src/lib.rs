@@ -1,11 +1,9 @@
 //! Access to the host that the daemon runs on: [`hardware`] discovery, usage [`metrics`],
-//! [`mounts`], kernel [`features`], [`devices`] for passthrough, pidfd-based [`process`] handles,
-//! and the fencing [`watchdog`].
+//! [`mounts`], kernel [`features`], [`devices`] for passthrough, and the fencing [`watchdog`].
 
 pub mod devices;
 pub mod features;
 pub mod hardware;
 pub mod metrics;
 pub mod mounts;
-pub mod process;
 pub mod watchdog;

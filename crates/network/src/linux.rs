@@ -45,12 +45,12 @@ mod ruleset_events;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_base::file::AtomicFile;
 use novacron_model::network::addressing::RESERVED;
 pub use novacron_model::network::addressing::VXLAN_PORT;
 use novacron_model::{Error, Result};
@@ -471,11 +471,9 @@ pub(crate) fn update_file(path: &Path, content: &[String]) -> Result<bool> {
     if fs::read_to_string(path).is_ok_and(|current| current == text) {
         return Ok(false);
     }
-    let staged = path.with_extension("new");
-    fs::write(&staged, text)
-        .and_then(|()| fs::set_permissions(&staged, fs::Permissions::from_mode(0o644)))
-        .and_then(|()| fs::rename(&staged, path))
-        .map_err(|error| io_failed(path, &error))?;
+    // The files are derived from the store, and written again after a restart.
+    let file = AtomicFile::new(path).public().volatile();
+    file.write(text).map_err(|error| io_failed(path, &error))?;
     Ok(true)
 }
 

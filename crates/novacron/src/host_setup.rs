@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Program;
 
 use anyhow::{Context, Result, bail};
+use novacron_base::file::AtomicFile;
 use novacron_cli::Globals;
 use novacron_network::firewall::cluster_port;
 use novacron_network::linux::LinuxNetworks;
@@ -66,8 +67,7 @@ fn update_apparmor(data: Option<&Path>) -> Result<()> {
     let written = if after.is_empty() && !profile.exists() {
         fs::remove_file(&local)
     } else {
-        let staged = local.with_extension("swtpm.new");
-        fs::write(&staged, after).and_then(|()| fs::rename(&staged, &local))
+        AtomicFile::new(&local).write(after)
     };
     written.with_context(|| format!("cannot write {}", local.display()))?;
     if is_swtpm_confined() && profile.exists() {

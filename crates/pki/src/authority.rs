@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -14,7 +15,6 @@ use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 
 use crate::certificate_error;
-use crate::files::{self, Access};
 
 /// The tolerated clock skew in a cluster: new certificates are backdated by this much.
 const SKEW: Duration = Duration::from_hours(24);
@@ -66,8 +66,8 @@ impl Authority {
     pub fn store(directory: &Path, pem: &str, key_pem: &str) -> Result<()> {
         let (pem_path, key_path) = paths(directory);
         fs::create_dir_all(directory)
-            .and_then(|()| files::write(&key_path, key_pem, Access::Private))
-            .and_then(|()| files::write(&pem_path, pem, Access::Public))
+            .and_then(|()| AtomicFile::new(&key_path).private().write(key_pem))
+            .and_then(|()| AtomicFile::new(&pem_path).public().write(pem))
             .map_err(|error| {
                 Error::internal(format!("the cluster's CA in {}: {error}", directory.display()))
             })

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::client::ResolvesClientCert;
@@ -15,7 +16,6 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use sha2::{Digest, Sha256};
 
 use crate::certificate_error;
-use crate::files::{self, Access};
 
 const SUFFIX: &str = ".novacron.internal";
 /// An additional name in the certificates of members with a replica of the state, for clients that
@@ -58,7 +58,9 @@ impl MemberKey {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(|error| failed(&error))?;
         }
-        files::write(path, &key.serialize_pem(), Access::Private)
+        AtomicFile::new(path)
+            .private()
+            .write(key.serialize_pem())
             .map_err(|error| failed(&error))?;
         Ok(Self(key))
     }

@@ -10,7 +10,6 @@
 //! node knows only the fingerprint of the cluster's CA: see `pinned`.
 
 mod authority;
-mod files;
 mod identity;
 mod pinned;
 

@@ -3,11 +3,12 @@
 //! A backup is written to a temporary file and renamed, so each one is complete. The clock can be
 //! set back, so backups dated in the future do not count.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::{AtomicFile, PART_SUFFIX};
 use novacron_model::Time;
 
 use crate::Backup;
@@ -15,7 +16,6 @@ use crate::Backup;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 const PREFIX: &str = "state-";
 const SUFFIX: &str = ".backup";
-const PART: &str = ".part";
 
 /// The state backups in a directory, which need not exist yet.
 #[derive(Debug, Clone)]
@@ -49,8 +49,7 @@ impl BackupDir {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.remove_partial_files()?;
         let path = self.dir.join(name(now));
-        write_atomically(&path, write)?;
-        File::open(&self.dir)?.sync_all()?;
+        AtomicFile::new(&path).private().write_with(write)?;
         for old in surplus(self.times(), now, self.keep) {
             fs::remove_file(self.dir.join(name(old)))?;
         }
@@ -75,36 +74,13 @@ impl BackupDir {
     fn remove_partial_files(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let name = entry.file_name();
-            let final_name = name.to_str().and_then(|name| name.strip_suffix(PART));
+            let final_name = name.to_str().and_then(|name| name.strip_suffix(PART_SUFFIX));
             if final_name.and_then(time).is_some() {
                 fs::remove_file(entry.path())?;
             }
         }
         Ok(())
     }
-}
-
-/// Writes a file with mode 0600, durably and atomically.
-pub fn write_atomically(
-    path: &Path,
-    write: impl FnOnce(&mut File) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut part = path.as_os_str().to_owned();
-    part.push(PART);
-    let part = PathBuf::from(part);
-    let written = write_part(&part, write).and_then(|()| fs::rename(&part, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&part);
-    }
-    written
-}
-
-fn write_part(part: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-    let _ = fs::remove_file(part);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(part)?;
-    write(&mut file)?;
-    file.flush()?;
-    file.sync_all()
 }
 
 /// `state-20260131T120000Z.backup`.
@@ -143,6 +119,8 @@ fn surplus(mut times: Vec<Time>, now: Time, keep: usize) -> Vec<Time> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     const HOUR_MS: i64 = 3_600_000;

@@ -15,11 +15,9 @@
 
 pub mod iso;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use novacron_base::file::AtomicFile;
 use novacron_model::compute::vm::CloudInit;
 use novacron_model::{Error, Result};
 use serde_json::{Map, Value, json};
@@ -60,19 +58,7 @@ pub fn build(
 
 /// Writes the disk, readable by this user only. A running guest keeps the one it has open.
 pub fn write(path: &Path, disk: &[u8]) -> Result<()> {
-    let part = path.with_extension("part");
-    let written = || -> std::io::Result<()> {
-        let mut options = OpenOptions::new();
-        let mut file: File =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&part)?;
-        file.write_all(disk)?;
-        file.sync_all()?;
-        fs::rename(&part, path)
-    };
-    written().map_err(|error| {
-        let _ = fs::remove_file(&part);
-        io_error::from_io(path, "write", &error)
-    })
+    AtomicFile::new(path).private().write(disk).map_err(io_error::at(path, "write"))
 }
 
 fn meta_data(vm: Uuid, name: &str, settings: &CloudInit) -> Result<String> {

@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use novacron_base::process::die_with_parent;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, getpid, getppid, prlimit, set_parent_process_death_signal,
-};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -272,7 +271,7 @@ impl QemuImg {
         let mut command = Command::new(&self.program);
         command.args(args).env("LC_ALL", "C").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        die_with(&mut command, getpid());
+        die_with_parent(&mut command);
         let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
         limits.apply_to(&child)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
@@ -298,22 +297,6 @@ impl QemuImg {
         let program = self.program.display();
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
             .hint("on Debian: sudo apt install qemu-utils")
-    }
-}
-
-/// Kills the child when this process exits for any reason, so that it cannot write to a pool that
-/// the next daemon cleans up, or hold a disk that the next daemon needs. The kernel ties the signal
-/// to the spawning thread, which is a runtime worker that lives as long as the process.
-pub fn die_with(command: &mut Command, parent: Pid) {
-    let request_signal = move || {
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The parent may have exited before the signal was requested.
-        if getppid() == Some(parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
-    };
-    // SAFETY: between fork and exec `request_signal` does two system calls, and neither allocates
-    // nor locks.
-    unsafe {
-        command.pre_exec(request_signal);
     }
 }
 

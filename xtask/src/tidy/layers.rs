@@ -4,10 +4,10 @@ use crate::workspace::{Dependency, Package};
 
 /// The layer of each crate. `dev-dependencies` are exempt.
 const LAYERS: &[(&str, u8)] = &[
+    ("novacron-base", 0),
     ("novacron-model", 0),
     ("novacron-import", 0),
     ("novacron-ml", 0),
-    ("novacron-proxy", 0),
     ("novacron-tsdb", 0),
     ("novacron-store", 1),
     ("novacron-driver", 1),
@@ -15,6 +15,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-pki", 1),
     ("novacron-trace", 1),
     ("novacron-backup", 1),
+    ("novacron-proxy", 1),
     ("novacron-lab", 1),
     ("novacron-access", 2),
     ("novacron-analytics", 2),

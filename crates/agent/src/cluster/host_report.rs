@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_driver::Hypervisor;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
@@ -38,7 +39,7 @@ type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
 /// Reports the node once its object exists, and its pools periodically.
 pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
-    let mut backoff = Duration::from_millis(100);
+    let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
     let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
     let mut addresses = None;
     while !node.shutdown.is_cancelled() {
@@ -47,8 +48,7 @@ pub(crate) async fn run(node: Arc<Node>) {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
                 tracing::debug!(%error, "node not reported yet");
-                backoff = (backoff * 2).min(node.config.timing.usage);
-                backoff
+                backoff.next_delay()
             }
         };
         let [nodes, pools] = &mut subscriptions;

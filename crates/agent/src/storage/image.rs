@@ -9,6 +9,7 @@ pub(crate) mod replicate;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::image::{ImageContent, ImageKind, ImageSource};
 use novacron_model::task::Live;
@@ -26,23 +27,22 @@ const SECTION: &str = "content";
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
-    let mut backoff = Duration::from_secs(1);
+    let mut backoff = Backoff::new(Duration::from_secs(1), RETRY_MAX);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
         let result = span.scope(reconcile(&node, &slot)).await;
         match span.finish(result) {
             Ok(()) if slot.try_release() => return,
-            Ok(()) => backoff = Duration::from_secs(1),
+            Ok(()) => backoff.reset(),
             Err(error) => {
                 let key = slot.object_key();
                 tracing::warn!(%key, %error, "cannot reconcile image; retrying");
                 tokio::select! {
                     () = node.shutdown.cancelled() => return,
-                    () = sleep(backoff) => {}
+                    () = sleep(backoff.next_delay()) => {}
                     () = slot.wait_for_wakeup() => {}
                 }
-                backoff = (backoff * 2).min(RETRY_MAX);
             }
         }
     }

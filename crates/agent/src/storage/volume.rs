@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::disk_source::DiskSource;
@@ -61,7 +62,7 @@ enum Next {
 }
 
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
-    let mut backoff = Duration::from_secs(1);
+    let mut backoff = Backoff::new(Duration::from_secs(1), RETRY_MAX);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
@@ -72,14 +73,13 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         });
         match next {
             Next::Idle if slot.try_release() => return,
-            Next::Idle => backoff = Duration::from_secs(1),
+            Next::Idle => backoff.reset(),
             Next::Retry => {
                 tokio::select! {
                     () = node.shutdown.cancelled() => return,
-                    () = sleep(backoff) => {}
+                    () = sleep(backoff.next_delay()) => {}
                     () = slot.wait_for_wakeup() => {}
                 }
-                backoff = (backoff * 2).min(RETRY_MAX);
             }
         }
     }

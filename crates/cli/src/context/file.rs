@@ -1,10 +1,10 @@
 //! The contexts file (mode 0600), which stores named clusters and their tokens.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::identity::session::SessionTokens;
 use serde::{Deserialize, Serialize};
 
@@ -86,13 +86,7 @@ impl Contexts {
             std::fs::create_dir_all(directory)?;
         }
         let next = path.with_extension(format!("{}.new", std::process::id()));
-        let _ = std::fs::remove_file(&next);
-        let mut file =
-            std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&next, path)?;
-        Ok(())
+        Ok(AtomicFile::new(path).private().temporary(next).write(text)?)
     }
 }
 

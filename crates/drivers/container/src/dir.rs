@@ -1,10 +1,11 @@
 //! A container's directory in the data directory, and the records in it.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::AtomicFile;
 use novacron_driver::Handle;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::{Error, Result, Time};
@@ -73,16 +74,10 @@ impl ContainerDir {
     }
 
     fn replace(&self, name: &str, value: &impl Serialize, sync: bool) -> Result<()> {
-        let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
-        let write = || -> io::Result<()> {
-            let mut file = fs::File::create(&new)?;
-            file.write_all(&serde_json::to_vec(value)?)?;
-            if sync {
-                file.sync_data()?;
-            }
-            fs::rename(&new, &path)?;
-            if sync { fs::File::open(&self.path)?.sync_all() } else { Ok(()) }
-        };
+        let path = self.path.join(name);
+        let file = AtomicFile::new(&path);
+        let file = if sync { file } else { file.volatile() };
+        let write = || file.write(serde_json::to_vec(value)?);
         write().map_err(io_error(&path))
     }
 

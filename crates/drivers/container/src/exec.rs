@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use novacron_base::Backoff;
 use novacron_driver::{Agent, Exec, ExecOutput, Handle, StreamingExec, no_such_file};
 use novacron_model::compute::guest_access::{ExecEvent, ExecItem, ExecStart, STDOUT};
 use novacron_model::compute::vm::GuestAgent;
@@ -145,13 +146,12 @@ async fn relay(
 }
 
 async fn wait_for_exit(process: &dyn ExecProcess) -> Result<i32> {
-    let mut pause = Duration::from_millis(2);
+    let mut backoff = Backoff::new(Duration::from_millis(2), QUIET);
     loop {
         if let ExecState::Exited(code) = process.state().await? {
             return Ok(code);
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(QUIET);
+        sleep(backoff.next_delay()).await;
     }
 }
 

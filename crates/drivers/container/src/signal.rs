@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use novacron_base::process::Process;
 use novacron_driver::{Handle, not_running};
-use novacron_host::process::Process;
 use novacron_model::{Error, Result};
 
 pub(crate) const SIGHUP: i32 = 1;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::Backoff;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::sync::{MutexGuard, oneshot};
@@ -169,11 +170,11 @@ impl Guest {
     /// Retries the thaw until the agent confirms it or the guest exits. Other callers may use the
     /// agent between attempts.
     async fn thaw(&self) {
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         loop {
             tokio::select! {
                 () = self.exited.cancelled() => return,
-                () = sleep(pause) => {}
+                () = sleep(backoff.next_delay()) => {}
             }
             let mut slot = self.qga.lock().await;
             match self.thaw_once(&mut slot).await {
@@ -182,7 +183,6 @@ impl Guest {
                     tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");
                 }
             }
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use novacron_base::Backoff;
+use novacron_base::process::Process;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
@@ -23,7 +25,6 @@ use super::run_dir::{Marker, QMP, RunDir};
 use super::serial::SerialHub;
 use super::{migration, status};
 use novacron_driver::{GuestEvent, Handle, Observed, Phase, not_running};
-use novacron_host::process::Process;
 
 /// How long a call waits for the QMP connection. QEMU serves it before the guest's first
 /// instruction; the long timeout is for overloaded hosts.
@@ -77,11 +78,11 @@ impl Guest {
     }
 
     async fn reconnect_loop(self: &Arc<Self>) {
-        let mut pause = RECONNECT_FIRST;
+        let mut backoff = Backoff::new(RECONNECT_FIRST, RECONNECT_MAX);
         loop {
             match self.connect_qmp().await {
                 Ok((qmp, events)) => {
-                    pause = RECONNECT_FIRST;
+                    backoff.reset();
                     self.forward_events(qmp, events).await;
                     self.link.send_replace(None);
                 }
@@ -89,8 +90,7 @@ impl Guest {
                     tracing::debug!(uid = %self.handle.uid, %error, "no control channel yet");
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RECONNECT_MAX);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -72,6 +72,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_base::process::Process;
 use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::vm::Platform;
 use novacron_model::{Error, Result};
@@ -89,7 +90,6 @@ use novacron_driver::{
     Serial, Snapshots, Stop, not_running, still_running,
 };
 use novacron_host::hardware::{self, Accelerator};
-use novacron_host::process::Process;
 use novacron_network::{self as network, Links};
 use run_dir::{Marker, RunDir, io_failed};
 use vm_state::VmStateDir;
@@ -605,7 +605,7 @@ impl Shared {
 /// Waits for a guest to exit, removes it from the registry and emits an event.
 async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
-    let ended = guest.process.ended().await;
+    let ended = guest.process.ended().await.map(|how| format!("QEMU {how}"));
     // Before the guest counts as gone, so that the devices are free for its next start.
     shared.devices.release(uid, &[]).await;
     let output = qemu_output(&guest.run, shared.largest_file, 4096);

@@ -22,6 +22,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::AtomicFile;
+
 /// The capacity of the live part, as a multiple of `keep`.
 const MAX_BYTES: u64 = 4;
 
@@ -69,9 +71,7 @@ impl Log {
             return Ok(());
         }
         let live = OpenOptions::new().read(true).write(true).open(&self.live)?;
-        let new = self.kept.with_extension("new");
-        fs::write(&new, self.live_tail(&live, self.keep)?)?;
-        fs::rename(&new, &self.kept)?;
+        AtomicFile::new(&self.kept).volatile().write(self.live_tail(&live, self.keep)?)?;
         live.set_len(self.base)
     }
 
@@ -99,9 +99,7 @@ impl Log {
             kept => kept.unwrap_or_default(),
         };
         let all = [before, &kept].concat();
-        let new = self.kept.with_extension("new");
-        fs::write(&new, &all[start_of_tail(all.len(), self.keep)..])?;
-        fs::rename(&new, &self.kept)
+        AtomicFile::new(&self.kept).volatile().write(&all[start_of_tail(all.len(), self.keep)..])
     }
 
     #[cfg(test)]

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::process::Stdio;
 
 use async_trait::async_trait;
+use novacron_base::process::die_with_parent;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
-use rustix::process::getpid;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use uuid::Uuid;
@@ -16,7 +16,6 @@ use super::QemuHypervisor;
 use super::disk_source::node_backed_by;
 use super::guest::Guest;
 use novacron_driver::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
-use novacron_storage::qemu_img::die_with;
 use novacron_storage::{io_error, layers, qcow2};
 
 #[async_trait]
@@ -217,7 +216,7 @@ impl QemuHypervisor {
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
         command.args(args).arg(options).stdin(Stdio::null()).kill_on_drop(true);
-        die_with(&mut command, getpid());
+        die_with_parent(&mut command);
         let output = command.output().await.map_err(|error| {
             Error::unavailable(format!("qemu-img cannot be run: {error}"))
                 .hint("install qemu-utils")

@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use novacron_base::process::{Signal, signal_if};
 use novacron_model::{Error, Result};
 use rustix::io::FdFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
 use super::spawn;
@@ -107,10 +107,10 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
             )));
         }
         if started.elapsed() > TIMEOUT {
-            left.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())).for_each(|pid| {
-                // If this fails, the process has most likely just exited.
-                let _ = kill_process(pid, Signal::KILL);
-            });
+            for pid in left {
+                // If this fails, the process is found again, and reported in the end.
+                let _ = signal_if(pid, Signal::KILL, || processes(state).contains(&pid));
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

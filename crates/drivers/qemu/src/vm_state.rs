@@ -3,11 +3,12 @@
 
 mod archive;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
@@ -122,16 +123,7 @@ impl VmStateDir {
 
 /// Copies a file atomically and durably.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
-    replace(to, &fs::read(from)?)
-}
-
-/// Writes a file atomically and durably.
-fn replace(to: &Path, content: &[u8]) -> std::io::Result<()> {
-    let unfinished = to.with_extension("new");
-    fs::write(&unfinished, content)?;
-    File::open(&unfinished)?.sync_all()?;
-    fs::rename(&unfinished, to)?;
-    File::open(to.parent().unwrap_or(Path::new("/")))?.sync_all()
+    AtomicFile::new(to).write(fs::read(from)?)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_driver::remote::Endpoint;
 use novacron_model::{Code, Error, Result};
 use reqwest::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
@@ -238,7 +239,7 @@ impl Client {
     /// Calls a method that returns a task, waits for the task, and returns its result.
     pub async fn run_task(&self, method: &str, arguments: &str) -> Result<String> {
         let response = self.call(method, arguments).await?;
-        let mut delay = TASK_POLL_MIN;
+        let mut backoff = Backoff::new(TASK_POLL_MIN, TASK_POLL_MAX);
         loop {
             let task = self.get("Task", response.text_at("returnval"), &["info"]).await;
             // Whatever the reason, the outcome of the task is unknown.
@@ -250,10 +251,9 @@ impl Client {
                     let class = info.at("error.fault").map_or("", |fault| fault.class.as_str());
                     return Err(fault(class, info.text_at("error.localizedMessage")));
                 }
-                "queued" | "running" => tokio::time::sleep(delay).await,
+                "queued" | "running" => tokio::time::sleep(backoff.next_delay()).await,
                 _ => return Err(Error::unavailable("the hypervisor reports no state of a task")),
             }
-            delay = (delay * 2).min(TASK_POLL_MAX);
         }
     }
 }

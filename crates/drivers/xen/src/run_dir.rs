@@ -11,6 +11,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use novacron_base::file::AtomicFile;
 use novacron_driver::Handle;
 use novacron_model::{Result, Time};
 use serde::{Deserialize, Serialize};
@@ -56,11 +57,10 @@ impl RunDir {
 
     /// Replaces the record atomically. It is not synced, because no domain survives a host crash.
     pub fn save(&self, record: &Record) -> Result<()> {
-        let (new, path) = (self.0.join("run.new"), self.0.join(RECORD));
+        let path = self.0.join(RECORD);
         let write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            fs::write(&new, serde_json::to_vec(record)?)?;
-            fs::rename(&new, &path)
+            AtomicFile::new(&path).volatile().write(serde_json::to_vec(record)?)
         };
         write().map_err(|error| io_error("write", &path, &error))
     }

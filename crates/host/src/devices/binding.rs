@@ -10,6 +10,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
+use novacron_base::file::AtomicFile;
 use novacron_model::compute::host_device::{AssignedDevice, DeviceBus};
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -207,9 +208,9 @@ impl DeviceClaims {
             return Ok(());
         }
         fs::create_dir_all(&self.dir)?;
-        let partial = self.dir.join("partial");
-        fs::write(&partial, serde_json::to_vec(claim)?)?;
-        fs::rename(partial, self.file(&claim.address))
+        let path = self.file(&claim.address);
+        let file = AtomicFile::new(&path).volatile().temporary(self.dir.join("partial"));
+        file.write(serde_json::to_vec(claim)?)
     }
 
     fn claims(&self) -> Vec<Claim> {

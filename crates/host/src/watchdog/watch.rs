@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use novacron_base::process::Process;
 use novacron_model::cluster::lease::{KILL_MARGIN, Lease};
 use tokio::time::{sleep, timeout};
 
 use super::files::{Files, Guest};
 use crate::hardware::{boot_id, since_boot};
-use crate::process::Process;
 
 /// The maximum interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -7,9 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use novacron_base::process::Signal;
 use novacron_model::Result;
 use novacron_model::network::dns;
-use rustix::process::Signal;
 
 use super::process::{has_argument, signal};
 use super::resolvers::Resolvers;
@@ -49,7 +49,7 @@ impl Process<'_> {
 
     pub fn stop(self) {
         let Some(pid) = self.pid() else { return };
-        signal(pid, Signal::KILL);
+        signal(pid, &self.config_file(), Signal::KILL);
         // Its sockets stay open until its last thread has exited.
         let sockets = PathBuf::from(format!("/proc/{pid}/fd"));
         for _ in 0..1000 {
@@ -112,7 +112,7 @@ impl Files {
         match self.process().pid() {
             Some(pid) if !is_reconfigured && !is_reassigned(&reserved, &leases) => {
                 if has_new_names || has_new_leases {
-                    signal(pid, Signal::HUP);
+                    signal(pid, &self.process().config_file(), Signal::HUP);
                 }
             }
             _ => {

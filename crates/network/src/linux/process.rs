@@ -9,9 +9,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
+use novacron_base::process::{Signal, signal_if};
 use novacron_model::{Error, Result};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::io_failed;
 use crate::namespace::Namespace;
@@ -89,8 +89,8 @@ impl Holder {
     }
 
     pub fn stop(self) {
-        if self.child.is_none() && self.is_alive() {
-            signal(self.pid, Signal::KILL);
+        if self.child.is_none() {
+            signal(self.pid, &self.fifo, Signal::KILL);
         }
         reap(self.child);
     }
@@ -124,9 +124,9 @@ pub(super) fn has_argument(pid: u32, path: &Path) -> bool {
     line.split(|byte| *byte == 0).any(|word| word.ends_with(path.as_os_str().as_encoded_bytes()))
 }
 
-pub(super) fn signal(pid: u32, signal: Signal) {
-    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-        // The process may have exited already.
-        let _ = kill_process(pid, signal);
+/// Signals a process that still has an argument that ends with this path.
+pub(super) fn signal(pid: u32, path: &Path, signal: Signal) {
+    if let Err(error) = signal_if(pid, signal, || has_argument(pid, path)) {
+        tracing::warn!(pid, %error, "cannot signal a process of a network");
     }
 }

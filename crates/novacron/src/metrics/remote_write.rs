@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::Backoff;
+use novacron_base::file::AtomicFile;
 use novacron_cluster::clock;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
@@ -148,7 +150,7 @@ impl Writer {
 
     /// Retries until the server accepts the request, or rejects its content.
     async fn deliver(&self, client: &Client, body: Bytes, samples: u64) {
-        let mut delay = POLL_INTERVAL;
+        let mut backoff = Backoff::new(POLL_INTERVAL, BACKOFF_MAX);
         loop {
             let mut request = client.post(&self.url).timeout(REQUEST_TIMEOUT).body(body.clone());
             for (name, value) in remote_write::HEADERS {
@@ -156,7 +158,7 @@ impl Writer {
             }
             let reason = match request.send().await.map(|response| response.status()) {
                 Ok(status) if status.is_success() => {
-                    if delay > POLL_INTERVAL {
+                    if backoff.has_started() {
                         info!("remote write has resumed");
                     }
                     self.sent.fetch_add(samples, Ordering::Relaxed);
@@ -171,12 +173,11 @@ impl Writer {
                 Ok(status) => status.to_string(),
                 Err(error) => describe(error),
             };
-            if delay == POLL_INTERVAL {
+            if !backoff.has_started() {
                 warn!(reason, "remote write failed; retrying until it succeeds");
             }
             self.retries.fetch_add(1, Ordering::Relaxed);
-            sleep(delay).await;
-            delay = BACKOFF_MAX.min(delay * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 
@@ -196,10 +197,8 @@ impl Writer {
     /// If this fails, a restart repeats or skips some samples.
     fn save_position(&self, after: i64, until: i64) {
         let (file, text) = (self.position_file(), format!("{after} {until}\n"));
-        let new = file.with_extension("new");
         let saved = std::fs::create_dir_all(&self.local.dir)
-            .and_then(|()| std::fs::write(&new, text))
-            .and_then(|()| std::fs::rename(&new, &file));
+            .and_then(|()| AtomicFile::new(&file).volatile().write(text));
         if let Err(error) = saved {
             tracing::debug!(%error, "cannot save the position of remote write");
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_model::{Error, Result};
 use novacron_trace::recorder::{self, Finished};
@@ -44,21 +45,20 @@ async fn run(url: String, settings: Tracing, stop: CancellationToken) -> Result<
     let client = client.map_err(|error| Error::internal(error.to_string()))?;
     let exporter = Exporter { client, url, settings };
     let export = async {
-        let mut delay = INTERVAL;
+        let mut backoff = Backoff::new(2 * INTERVAL, BACKOFF_MAX);
         loop {
             batch.extend(recorder::take_unexported(BATCH_SPANS - batch.len()));
             if let Err(error) = exporter.send(&batch).await {
-                if delay == INTERVAL {
+                if !backoff.has_started() {
                     tracing::warn!(%error, "cannot export traces; retrying");
                 }
-                delay = BACKOFF_MAX.min(delay * 2);
+                tokio::time::sleep(backoff.next_delay()).await;
             } else {
-                delay = INTERVAL;
-                if std::mem::take(&mut batch).len() == BATCH_SPANS {
-                    continue;
+                backoff.reset();
+                if std::mem::take(&mut batch).len() < BATCH_SPANS {
+                    tokio::time::sleep(INTERVAL).await;
                 }
             }
-            tokio::time::sleep(delay).await;
         }
     };
     stop.run_until_cancelled(export).await;

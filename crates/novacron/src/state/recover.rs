@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
+use novacron_base::file;
 use novacron_cli::{Globals, RecoverArgs};
-use novacron_cluster::files::sync_dir;
 use novacron_cluster::{Membership, clock};
 use novacron_control::cluster::member;
 use novacron_model::{Member, Object};
@@ -54,7 +54,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
         restore::create_private_dir(&store)?;
         let options = Options { node: membership.number, ..Options::default() };
         survivor.create_store(&store, &options, &first_txn)?;
-        Ok(sync_dir(&staging.join("new"))?)
+        Ok(file::sync(&staging.join("new"))?)
     })?;
     if let Some(replaced) = replaced {
         println!("the former store is in {}", replaced.display());

@@ -11,15 +11,16 @@
 //! ```
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use novacron_base::file::{self, AtomicFile};
 use novacron_cli::{Globals, RestoreArgs};
-use novacron_cluster::files::{replaced_dir, sync_dir};
+use novacron_cluster::files::replaced_dir;
 use novacron_cluster::{Membership, identity};
-use novacron_raft::{Backup, Options, backup_retention};
+use novacron_raft::{Backup, Options};
 
 use super::FILES;
 use crate::config::Config;
@@ -62,7 +63,7 @@ pub fn replace(path: &Path, prepare: impl FnOnce(&Path) -> Result<()>) -> Result
         return Err(error.context(format!("{} was not changed", path.display())));
     }
     // The rename is the commit point: the next start continues from it, once it is durable.
-    sync_dir(path).with_context(|| {
+    file::sync(path).with_context(|| {
         format!("done, but not known to be durable; run this again, or start {}", path.display())
     })?;
     finish(path)
@@ -106,13 +107,13 @@ fn prepare(backup: &Backup, staging: &Path) -> Result<()> {
     for (name, content) in &backup.head.files {
         let path = new.join(name);
         create_private_dir(path.parent().unwrap_or(&new))?;
-        backup_retention::write_atomically(&path, |file| file.write_all(content))?;
+        AtomicFile::new(&path).private().write(content)?;
     }
     Membership::mark_restored(&new)?;
     backup.restore(&new.join("store"), &Options::default())?;
     for dir in [new.join("tls"), new.join("cluster"), new.join("store"), new, staging.to_owned()] {
         if dir.exists() {
-            sync_dir(&dir)?;
+            file::sync(&dir)?;
         }
     }
     Ok(())
@@ -148,7 +149,7 @@ fn apply_renames(path: &Path, committed: &Path) -> io::Result<Option<PathBuf>> {
         }
         fs::rename(source, target)?;
     }
-    sync_dir(path)?;
+    file::sync(path)?;
     let mut replaced = None;
     if old.exists() && fs::read_dir(&old)?.next().is_some() {
         let aside = replaced_dir(path);
@@ -156,7 +157,7 @@ fn apply_renames(path: &Path, committed: &Path) -> io::Result<Option<PathBuf>> {
         replaced = Some(aside);
     }
     fs::remove_dir_all(committed)?;
-    sync_dir(path)?;
+    file::sync(path)?;
     Ok(replaced)
 }
 

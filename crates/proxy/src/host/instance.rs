@@ -11,7 +11,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::process::{Pid, Signal};
+use novacron_base::process::{Signal, signal_if};
+use rustix::io::Errno;
+use rustix::net::RecvFlags;
 
 use super::sockets::{self, Sockets};
 use crate::Error;
@@ -210,14 +212,17 @@ impl Instance {
         let process = &mut self.processes[index];
         let timed_out = result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
         process.timeouts = if timed_out { process.timeouts + 1 } else { 0 };
-        // The connection is still open, so the id has not been reused.
-        if process.timeouts >= TIMEOUTS_MAX
-            && let Some(pid) = Pid::from_raw(process.pid.cast_signed())
-        {
-            rustix::process::kill_process(pid, Signal::KILL)?;
+        if process.timeouts >= TIMEOUTS_MAX {
+            signal_if(process.pid, Signal::KILL, || is_open(&stream))?;
         }
         result
     }
+}
+
+/// Whether the other end of a connection is still open, so that its process has not exited.
+fn is_open(stream: &UnixStream) -> bool {
+    let received = rustix::net::recv(stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    matches!(received, Ok((1, _)) | Err(Errno::AGAIN))
 }
 
 fn has_exited(error: &io::Error) -> bool {

@@ -18,6 +18,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use novacron_base::Backoff;
 use novacron_pki::member_name;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -235,7 +236,8 @@ impl Peers for PeerConnections {
     /// A process has exited if its connection closed and its host now refuses new ones.
     fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
-            let (mut backoff, mut was_connected) = (RETRY_MIN, false);
+            let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+            let mut was_connected = false;
             loop {
                 let since = Instant::now();
                 if let Ok(connection) = self.rpc_connection(peer).await {
@@ -243,7 +245,7 @@ impl Peers for PeerConnections {
                     connection.closed.cancelled().await;
                 }
                 if since.elapsed() > RETRY_MAX {
-                    backoff = RETRY_MIN;
+                    backoff.reset();
                 }
                 let address = self.redirects.address(peer);
                 let probe = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
@@ -253,8 +255,7 @@ impl Peers for PeerConnections {
                 if was_connected && probe.is_ok_and(|probe| probe.as_ref().is_err_and(refused)) {
                     return;
                 }
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(RETRY_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
         .boxed()

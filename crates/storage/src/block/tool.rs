@@ -3,13 +3,12 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use novacron_base::process::die_with_parent;
 use novacron_model::{Code, Error, Result};
-use rustix::process::getpid;
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use crate::io_error;
-use crate::qemu_img::die_with;
 
 /// The result of a tool that has exited.
 pub(super) struct ToolOutput {
@@ -27,7 +26,7 @@ pub(super) async fn run(
     package: &str,
     limit: Duration,
 ) -> Result<ToolOutput> {
-    die_with(command.kill_on_drop(true), getpid());
+    die_with_parent(command.kill_on_drop(true));
     run_to_completion(command, operation, package, limit).await
 }
 

@@ -7,11 +7,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::files::{link_once, remove_any, sync_dir};
+use super::files::{link_once, remove_any};
 use super::{claims, records};
 use crate::io_error;
 
@@ -216,10 +217,7 @@ pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_vacant(path, share)?;
     let (marker, part) = (path.join(MARKER), part(path, share));
     let text = text(&Marker { format: FORMAT, pool: Some(share.pool) })?;
-    let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all());
-    let written = fs::write(&part, text).and_then(|()| sync(&part));
-    written.and_then(|()| fs::rename(&part, &marker)).map_err(io_error::at(&marker, "write"))?;
-    sync_dir(path)
+    AtomicFile::new(&marker).temporary(part).write(text).map_err(io_error::at(&marker, "write"))
 }
 
 /// Checks that the directory has the shared pool's marker.

@@ -4,11 +4,12 @@
 //!  PATH/records/VOLUME
 //! ```
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use novacron_base::file::AtomicFile;
 use novacron_model::Result;
 use uuid::Uuid;
 
@@ -33,8 +34,6 @@ pub fn write(pool: &Path, volume: Uuid, text: Option<&str>) -> Result<()> {
     let Some(text) = text else { return remove_any(&part).and_then(|()| remove_any(&path)) };
     let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&folder);
     made.map_err(io_error::at(&folder, "create"))?;
-    let synced = fs::write(&part, text).and_then(|()| File::open(&part)?.sync_all());
-    synced.and_then(|()| fs::rename(&part, &path)).map_err(io_error::at(&path, "write"))?;
-    sync_dir(&folder)?;
+    AtomicFile::new(&path).temporary(part).write(text).map_err(io_error::at(&path, "write"))?;
     sync_dir(pool)
 }

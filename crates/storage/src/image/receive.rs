@@ -8,6 +8,7 @@ use std::path::Path;
 use bytes::Bytes as Chunk;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use novacron_base::file::{self, AtomicFile};
 use novacron_model::storage::checksum::SHA512_DIGITS;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
@@ -186,14 +187,10 @@ pub fn received_source(staging: &Path) -> Result<Option<ReceivedSource>> {
 
 /// Writes `value` as JSON to the file `name`, atomically and durably.
 pub fn record(staging: &Path, name: &str, value: &impl Serialize) -> Result<()> {
-    let (part, path) = (staging.join(format!("{name}.part")), staging.join(name));
+    let path = staging.join(name);
     let text = serde_json::to_vec(value).map_err(|error| Error::internal(error.to_string()))?;
-    let sync = |path: &Path| fs::File::open(path).and_then(|file| file.sync_all());
-    let written = fs::write(&part, text)
-        .and_then(|()| sync(&part))
-        .and_then(|()| fs::rename(&part, &path))
-        .and_then(|()| sync(staging))
-        .and_then(|()| sync(staging.parent().unwrap_or(staging)));
+    let written = AtomicFile::new(&path).write(text);
+    let written = written.and_then(|()| file::sync(staging.parent().unwrap_or(staging)));
     written.map_err(io_error::at(&path, "write"))
 }
 

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Stdio;
 
+use novacron_base::process::die_with_parent;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
-use rustix::process::getpid;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::{QemuImg, die_with};
+use super::QemuImg;
 use crate::qcow2::{Extension, Header, check_names};
 use crate::{io_error, layers};
 
@@ -72,7 +72,7 @@ impl QemuImg {
         command.args(args).args(["--image-opts", "--"]);
         command.arg(layers::own_options((path, DiskFormat::Qcow2))).args(name);
         command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        die_with(&mut command, getpid());
+        die_with_parent(&mut command);
         let output = command.output().await.map_err(|error| self.spawn_error(&error))?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         if output.status.success() {

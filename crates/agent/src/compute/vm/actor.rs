@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_driver::Handle;
 use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::compute::vm::{CloudInit, Cpu, LiveChange, Platform, Runtime, VmState};
@@ -57,7 +58,7 @@ struct Actor {
     /// When the firmware state of a live guest is next compared with its copy.
     firmware_due: Instant,
     /// The retry back-off; grows with consecutive failures.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 /// The observations of one reconcile pass.
@@ -96,7 +97,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         drain: DrainTimer::default(),
         started_at: Instant::now(),
         firmware_due: Instant::now(),
-        backoff: BACKOFF_MIN,
+        backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
     };
     while !actor.node.shutdown.is_cancelled() {
         actor.slot.clear_wakeup();
@@ -105,14 +106,13 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
             Next::BackOff
         });
         if !matches!(next, Next::BackOff) {
-            actor.backoff = BACKOFF_MIN;
+            actor.backoff.reset();
         }
         match next {
             Next::Wait(time) => actor.wait(time).await,
             Next::BackOff => {
-                let backoff = actor.backoff;
-                actor.backoff = (backoff * 2).min(BACKOFF_MAX);
-                actor.wait(Some(backoff)).await;
+                let delay = actor.backoff.next_delay();
+                actor.wait(Some(delay)).await;
             }
             Next::Leave if actor.slot.try_release() => return,
             Next::Leave | Next::Again => {}

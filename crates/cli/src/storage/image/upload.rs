@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH};
 use http::{HeaderName, Method};
+use novacron_base::Backoff;
 use novacron_model::storage::image::{ImageFormat, ImageStatus, Uploaded};
 use serde_json::Value;
 use tokio::fs::File;
@@ -119,10 +120,9 @@ impl Upload<'_> {
     /// Waits until the new image is assigned to a node, then uploads the source.
     async fn run(&self, source: Source) -> Result<ApiResponse> {
         let placed_by = Instant::now() + NODE_WAIT_MAX;
-        let mut pause = FIRST_POLL_DELAY;
+        let mut backoff = Backoff::new(FIRST_POLL_DELAY, RETRY);
         while !self.has_node().await? && Instant::now() < placed_by {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         match source {
             Source::Files(content) => self.send_files(&content).await,
@@ -142,7 +142,8 @@ impl Upload<'_> {
     /// Uploads the content, resuming after each interruption.
     async fn send_files(&self, content: &Content) -> Result<ApiResponse> {
         let mut pass_descriptor = self.session.client.is_local();
-        let (mut offset, mut furthest, mut pause) = (0, 0, RETRY);
+        let (mut offset, mut furthest) = (0, 0);
+        let mut backoff = Backoff::new(RETRY, RETRY_MAX);
         // The retry deadline. It starts at the first interruption and resets on progress.
         let mut retry_deadline = None;
         loop {
@@ -174,8 +175,7 @@ impl Upload<'_> {
                 {
                     return Err(broken);
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
                 match self.resume_offset().await {
                     Ok(received) => {
                         offset = received;
@@ -186,7 +186,8 @@ impl Upload<'_> {
                 }
             }
             if offset > furthest {
-                (furthest, pause) = (offset, RETRY);
+                furthest = offset;
+                backoff.reset();
                 retry_deadline = None;
             }
         }

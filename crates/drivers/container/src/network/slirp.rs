@@ -7,8 +7,8 @@ use std::os::fd::AsRawFd;
 use std::process::Stdio;
 use std::time::Duration;
 
+use novacron_base::process::Process;
 use novacron_driver::Forward;
-use novacron_host::process::Process;
 use novacron_model::network::Cidr;
 use novacron_model::{Error, Result};
 use novacron_network::namespace::{Namespace, find_program};

@@ -7,12 +7,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::FutureExt;
+use novacron_base::process::die_with_parent;
 use novacron_driver::backup::{CaptureDisk, DiskExport, DiskLayers, DiskWriter, NbdExport};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Result};
-use novacron_storage::qemu_img::die_with;
 use novacron_storage::{io_error, layers, qcow2};
-use rustix::process::getpid;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
@@ -103,7 +102,7 @@ fn image_options(disk: &DiskLayers) -> Result<String> {
 
 fn spawn(command: &mut Command, program: &str) -> Result<Child> {
     command.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    die_with(command, getpid());
+    die_with_parent(command);
     command.spawn().map_err(|error| {
         Error::unavailable(format!("{program} cannot be run: {error}")).hint("install qemu-utils")
     })

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_model::compute::guest_access::{ExecItem, STDERR, STDOUT};
 use novacron_model::{Error, Result};
 use serde_json::json;
@@ -265,10 +266,9 @@ impl Spool {
             // If this fails, the file is closed when the agent exits.
             let _ = self.close_handle(handle).await;
         }
-        let mut pause = POLL_MAX;
+        let mut backoff = Backoff::new(POLL_MAX, CHECK_INTERVAL * 30);
         while matches!(self.has_runner_exited().await, Ok(false)) {
-            sleep(pause).await;
-            pause = (pause * 2).min(CHECK_INTERVAL * 30);
+            sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -8,11 +8,12 @@ use std::io::ErrorKind;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use novacron_base::file::AtomicFile;
 use novacron_driver::{FirmwareState, still_running};
 use novacron_model::{Code, Error, Result};
 use uuid::Uuid;
 
-use super::{VARIABLES, VARIABLES_SECURE, VmStateDir, replace};
+use super::{VARIABLES, VARIABLES_SECURE, VmStateDir};
 use crate::run_dir::io_failed;
 use crate::{QemuHypervisor, tpm};
 
@@ -69,7 +70,7 @@ impl VmStateDir {
         for name in FILES {
             let path = self.path.join(name);
             let done = match files.remove(name) {
-                Some(content) => replace(&path, &content),
+                Some(content) => AtomicFile::new(&path).write(content),
                 None if path.exists() => fs::remove_file(&path),
                 None => Ok(()),
             };

@@ -1,12 +1,12 @@
 //! Writes the `ceph.conf` of one pool, which QEMU and Ceph's tools read. It is self-contained, so
 //! that a guest without access to `/etc/ceph` can use a copy, and no key is on a command line.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use novacron_base::file::AtomicFile;
 use novacron_model::storage::pool::RbdPool;
 use novacron_model::{Error, Result};
 use tokio::process::Command;
@@ -38,14 +38,11 @@ pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -
     let auth =
         key.map_or_else(|| "auth_client_required = none".to_owned(), |key| format!("key = {key}"));
     let text = format!("[global]\nmon_host = {monitors}\n{auth}\n{SETTINGS}");
-    let (path, partial) = (directory.join("ceph.conf"), directory.join("ceph.conf.new"));
+    let path = directory.join("ceph.conf");
     let replace = || {
         fs::DirBuilder::new().mode(0o700).recursive(true).create(directory)?;
-        let mut options = File::options();
-        let mut file =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(text.as_bytes())?;
-        fs::rename(&partial, &path)
+        // It is written again before each use.
+        AtomicFile::new(&path).private().volatile().write(&text)
     };
     replace().map_err(io_error::at(&path, "write"))?;
     Ok(path)

@@ -7,12 +7,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::io::Errno;
+pub use rustix::process::Signal;
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitIdStatus, pidfd_open, pidfd_send_signal,
-    waitid,
+    Pid, PidfdFlags, WaitId, WaitIdOptions, WaitIdStatus, getpid, getppid, pidfd_open,
+    pidfd_send_signal, set_parent_process_death_signal, waitid,
 };
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::process::Command;
 
 /// A live process. The pidfd ensures that signals never reach another process with the same pid.
 pub struct Process {
@@ -27,9 +29,7 @@ impl Process {
     /// check (out of descriptors, for example) is an error: treating it as an exit would start the
     /// guest twice.
     pub fn open(pid: u32) -> io::Result<Option<Self>> {
-        let Some(raw) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return Ok(None) };
-        let pidfd = pidfd_open(raw, PidfdFlags::empty()).map_err(io::Error::from);
-        let Some(pidfd) = none_if_exited(pidfd)? else { return Ok(None) };
+        let Some(pidfd) = open_pidfd(pid)? else { return Ok(None) };
         // Read this after opening the pidfd. If the process exited in between, its entry is gone or
         // its start time differs from the handle's.
         let stat = none_if_exited(fs::read_to_string(stat_path(pid)))?;
@@ -45,7 +45,8 @@ impl Process {
         line.windows(word.len()).any(|window| window == word.as_bytes())
     }
 
-    /// Waits for the process to exit. Describes the exit status if this daemon is the parent.
+    /// Waits for the process to exit. If this daemon is the parent, returns words that follow its
+    /// name, such as "exited with status 1".
     pub async fn ended(&self) -> Option<String> {
         // The descriptor becomes readable at exit; an error here would mean that it is not a pidfd.
         let _ = self.pidfd.readable().await;
@@ -67,10 +68,44 @@ impl Process {
         // SAFETY: the number is not zero, and the signal goes to another process, so it cannot
         // interfere with those that this process's C library reserves.
         let signal = unsafe { Signal::from_raw_unchecked(number) };
-        match pidfd_send_signal(self.pidfd.get_ref(), signal) {
-            Err(Errno::SRCH) | Ok(()) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        send(self.pidfd.get_ref(), signal)
+    }
+}
+
+/// Signals the process with this pid, if `is_target` then confirms that it is the intended one.
+/// The signal cannot reach a later process with the same pid. Succeeds if there is no such process.
+pub fn signal_if(pid: u32, signal: Signal, is_target: impl FnOnce() -> bool) -> io::Result<()> {
+    match open_pidfd(pid)? {
+        Some(pidfd) if is_target() => send(&pidfd, signal),
+        _ => Ok(()),
+    }
+}
+
+/// Kills the child when this process exits for any reason, so that it holds nothing that the next
+/// daemon needs. The kernel ties the signal to the spawning thread, which must outlive the child.
+pub fn die_with_parent(command: &mut Command) {
+    let parent = getpid();
+    let request_signal = move || {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The parent may have exited before the signal was requested.
+        if getppid() == Some(parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
+    };
+    // SAFETY: between fork and exec `request_signal` does two system calls, and neither allocates
+    // nor locks.
+    unsafe {
+        command.pre_exec(request_signal);
+    }
+}
+
+fn open_pidfd(pid: u32) -> io::Result<Option<OwnedFd>> {
+    let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return Ok(None) };
+    none_if_exited(pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from))
+}
+
+fn send(pidfd: &OwnedFd, signal: Signal) -> io::Result<()> {
+    match pidfd_send_signal(pidfd, signal) {
+        Err(Errno::SRCH) | Ok(()) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -87,9 +122,9 @@ fn none_if_exited<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 fn describe(status: &WaitIdStatus) -> String {
     match (status.terminating_signal(), status.exit_status()) {
-        (Some(signal), _) => format!("QEMU was killed by signal {signal}"),
-        (_, Some(code)) => format!("QEMU exited with status {code}"),
-        _ => "QEMU exited".to_owned(),
+        (Some(signal), _) => format!("was killed by signal {signal}"),
+        (_, Some(code)) => format!("exited with status {code}"),
+        _ => "exited".to_owned(),
     }
 }
 
@@ -110,6 +145,8 @@ fn live_start_ticks(stat: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
     use super::*;
 
     const STAT: &str = "7 (a ) b) S 1 7 7 0 -1 4194560 1 0 0 0 1 2 0 0 20 0 4 0 4711 1 2 3";
@@ -126,6 +163,27 @@ mod tests {
         assert!(Process::open(i32::MAX.unsigned_abs()).unwrap().is_none());
         let full: io::Result<()> = Err(Errno::MFILE.into());
         assert!(none_if_exited(full).is_err());
+    }
+
+    #[test]
+    fn only_a_confirmed_process_is_signalled() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        signal_if(child.id(), Signal::KILL, || false).unwrap();
+        signal_if(child.id(), Signal::TERM, || true).unwrap();
+        assert_eq!(child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
+    }
+
+    #[tokio::test]
+    async fn a_child_dies_with_the_thread_that_started_it() {
+        let runtime = tokio::runtime::Handle::current();
+        let start = move || {
+            let _entered = runtime.enter();
+            let mut command = Command::new("sleep");
+            die_with_parent(command.arg("60"));
+            command.spawn().unwrap()
+        };
+        let mut child = std::thread::spawn(start).join().unwrap();
+        assert_eq!(child.wait().await.unwrap().signal(), Some(Signal::KILL.as_raw()));
     }
 
     #[test]
