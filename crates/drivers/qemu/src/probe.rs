@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use novacron_base::process::die_with_parent;
 use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::Cpu;
 use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
@@ -60,7 +61,10 @@ pub(super) async fn query(
         let (local, remote) = UnixStream::pair()?;
         local.set_nonblocking(true)?;
         let remote = OwnedFd::from(remote);
-        let _qemu = Command::new(binary)
+        let mut command = Command::new(binary);
+        // QEMU does not exit when its monitor is closed.
+        die_with_parent(&mut command);
+        let _qemu = command
             .args(["-machine", "none", "-accel", accelerator.as_str(), "-nodefaults"])
             .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
             .stdin(Stdio::from(remote.try_clone()?))
@@ -68,6 +72,8 @@ pub(super) async fn query(
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn()?;
+        // The command holds the other end, which would hide that QEMU has exited.
+        drop(command);
         let local = tokio::net::UnixStream::from_std(local)?;
         let (qmp, _) = Qmp::connect(local).await.map_err(std::io::Error::other)?;
         let features = query_features(&qmp).await.map_err(std::io::Error::other)?;
