@@ -20,6 +20,7 @@ async function measureScripts() {
     measured: first,
     goal: FIRST_SCRIPTS_MAX_KIB,
     unit: 'KiB',
+    runs: 1,
     details,
   })
 }
@@ -51,6 +52,7 @@ async function paint(server, cookies, name, path, useful) {
     measured: times[PAINTS >> 1],
     goal: 500,
     unit: 'ms',
+    runs: PAINTS,
     details,
   })
 }
@@ -126,6 +128,7 @@ async function measureScrolling(server, page, cookies) {
     measured: at(0.99),
     goal: 50,
     unit: 'ms',
+    runs: 1,
     details,
   })
 }

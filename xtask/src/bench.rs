@@ -1,4 +1,4 @@
-//! Whole-system benchmarks, written to `docs/benchmarks.md`.
+//! Whole-system benchmarks. A run stores its results and updates their tables in the manual.
 //!
 //! Machines differ and drift, so each result is reported next to a baseline that was measured
 //! alternately with it (A B A B …), and next to the disk's fdatasync rate.
@@ -26,13 +26,16 @@ mod metrics;
 mod migration;
 mod migration_estimate;
 mod network;
+pub mod pages;
 mod placement;
 mod plain_qemu;
 mod prefetch;
+mod provenance;
 mod proxy;
 mod qmp;
 mod raft;
 mod report;
+mod results;
 mod scale;
 mod snapshot;
 mod start;
@@ -43,125 +46,135 @@ mod volume_move;
 mod vsphere;
 mod workers;
 
-use anyhow::Result;
+use std::fs;
 
+use anyhow::{Result, ensure};
+
+use crate::tidy::root;
 use daemon::Daemon;
 use report::Report;
+use results::{Profile, Provenance, Results};
+
+const DEFAULT_VMS: usize = 10_000;
+const DEFAULT_WORKERS: usize = 1000;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only the benchmarks whose name contains this; writes no file.
-    only: Option<String>,
-    /// How many VMs are stored for the lists.
-    #[arg(long, default_value_t = 10_000)]
+    /// Only the benchmarks whose name contains one of these. The others keep their results.
+    names: Vec<String>,
+    /// How many VMs are stored for the lists. With another number, no result is stored.
+    #[arg(long, default_value_t = DEFAULT_VMS)]
     vms: usize,
-    /// How many workers the single voter serves, with twenty VMs each.
-    #[arg(long, default_value_t = 1000)]
+    /// How many workers the single voter serves, with twenty VMs each. With another number, no
+    /// result is stored.
+    #[arg(long, default_value_t = DEFAULT_WORKERS)]
     workers: usize,
     /// How often each backup benchmark is repeated.
     #[arg(long, default_value_t = 3)]
     backup_rounds: usize,
 }
 
+/// A name, and the function that measures the results of that name.
+type Benchmark = (&'static str, fn(&mut Report, &Args) -> Result<()>);
+
+const BENCHMARKS: &[Benchmark] = &[
+    ("create", |report, _| create::measure(report)),
+    ("clone", |report, _| clone::measure(report)),
+    ("import", |report, _| import::measure(report)),
+    ("autoscaling-replay", |report, _| autoscaling::replay(report)),
+    ("autoscaling-warm", |report, _| autoscaling::warm_member(report)),
+    ("autoscaling-estimate", |report, _| migration_estimate::measure(report)),
+    ("snapshot", |report, _| snapshot::measure(report)),
+    ("backup-restic", |report, args| backup::against_restic(report, args.backup_rounds)),
+    ("backup-large", |report, _| backup::memory(report)),
+    ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
+    ("prefetch", |report, args| prefetch::measure(report, args.backup_rounds)),
+    ("hotplug", |report, _| hotplug::measure(report)),
+    ("commits", |report, _| commits::measure(report)),
+    ("raft", |report, _| raft::measure(report)),
+    ("placement", |report, _| placement::rate(report)),
+    ("packing", |report, _| placement::quality(report)),
+    ("start", |report, _| start::empty(report)),
+    ("stored-vms", |report, args| measure_stored_vms(report, args.vms)),
+    ("migration", |report, _| migration::measure(report)),
+    ("scale", |report, args| scale::measure(report, args.workers)),
+    ("cluster-size", |report, _| cluster_size::measure(report)),
+    ("failover", |report, _| failover::measure(report)),
+    ("network-throughput", |report, _| network::measure_throughput(report)),
+    ("network-rules", |report, _| network::measure_rule_changes(report)),
+    ("network-outage", |report, _| network::measure_outages(report)),
+    ("tenants", |report, _| tenants::measure(report)),
+    ("metrics", |report, _| metrics::measure(report)),
+    ("containers", |report, _| containers::measure(report)),
+    ("vsphere", |report, _| vsphere::measure(report)),
+    ("volume-move", |report, _| volume_move::measure(report)),
+    ("tsdb", |report, _| tsdb::measure(report)),
+    ("proxy-load", |report, _| proxy::measure_load(report)),
+    ("proxy-floods", |report, _| proxy::measure_floods(report)),
+    ("console", |report, _| console::measure(report)),
+];
+
 pub fn run(args: &Args) -> Result<()> {
-    let wanted = |name: &str| args.only.as_deref().is_none_or(|only| name.contains(only));
-    let mut report = Report::new(calibration::fdatasync_rate()?);
-    if wanted("create") {
-        create::measure(&mut report)?;
-    }
-    if wanted("clone") {
-        clone::measure(&mut report)?;
-    }
-    if wanted("import") {
-        import::measure(&mut report)?;
-    }
-    autoscaling::measure(&mut report, wanted)?;
-    if wanted("snapshot") {
-        snapshot::measure(&mut report)?;
-    }
-    backup::measure(&mut report, wanted, args.backup_rounds)?;
-    if wanted("prefetch") {
-        prefetch::measure(&mut report, args.backup_rounds)?;
-    }
-    if wanted("hotplug") {
-        hotplug::measure(&mut report)?;
-    }
-    measure_control_plane(&mut report, wanted)?;
-    if wanted("start") {
-        start::empty(&mut report)?;
-    }
-    if ["memory", "stored", "lists"].iter().any(|name| wanted(name)) {
-        // Ten simulated hosts have enough capacity for these VMs.
-        let mut daemon = Daemon::start_with(&["--sim", "10"])?;
-        let idle = memory::resident(&daemon)?;
-        stored::fill(&daemon, args.vms)?;
-        memory::measure(&mut report, &daemon, idle, args.vms)?;
-        lists::measure(&mut report, &daemon, args.vms)?;
-        start::filled(&mut report, &mut daemon, args.vms)?;
-    }
-    if wanted("migration") {
-        migration::measure(&mut report)?;
-    }
-    if wanted("scale") {
-        scale::measure(&mut report, args.workers)?;
-    }
-    if wanted("cluster-size") {
-        cluster_size::measure(&mut report)?;
-    }
-    if wanted("failover") {
-        failover::measure(&mut report)?;
-    }
-    network::measure(&mut report, wanted)?;
-    if wanted("tenants") {
-        tenants::measure(&mut report)?;
-    }
-    if wanted("metrics") || wanted("figures") {
-        metrics::measure(&mut report)?;
-    }
-    measure_engines(&mut report, wanted)?;
-    if wanted("console") {
-        console::measure(&mut report)?;
-    }
-    print!("{}", report.table());
-    if args.only.is_none() {
-        report.write()?;
+    let root = root();
+    let selected = select(&args.names)?;
+    let mut results = Results::load(&root)?;
+    let commit = provenance::commit(&root, &daemon::binary())?;
+    let has_default_sizes = args.vms == DEFAULT_VMS && args.workers == DEFAULT_WORKERS;
+    for (name, measure) in selected {
+        let provenance = Provenance {
+            commit: commit.clone(),
+            published_in: None,
+            // That of `daemon::binary`, and of the examples that contain the measured code.
+            profile: Profile::Release,
+            machine: provenance::machine()?,
+        };
+        let mut report = Report::new(name, provenance);
+        measure(&mut report, args)?;
+        // After each benchmark, so that a later failure loses nothing.
+        if has_default_sizes {
+            results.update(report.into_entries());
+            results.save(&root)?;
+            for (path, text) in pages::generate(&root)? {
+                fs::write(root.join(path), text)?;
+            }
+        }
     }
     Ok(())
 }
 
-/// The benchmarks of the replicated log and the scheduler.
-fn measure_control_plane(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
-    if wanted("commits") {
-        commits::measure(report)?;
+/// The benchmarks whose name contains one of `patterns`; all if there is no pattern.
+fn select(patterns: &[String]) -> Result<Vec<Benchmark>> {
+    let names: Vec<&str> = BENCHMARKS.iter().map(|(name, _)| *name).collect();
+    for pattern in patterns {
+        let is_known = names.iter().any(|name| name.contains(pattern));
+        ensure!(is_known, "no benchmark matches \"{pattern}\"; choose from {}", names.join(", "));
     }
-    if wanted("raft") {
-        raft::measure(report)?;
-    }
-    if wanted("placement") {
-        placement::rate(report)?;
-    }
-    if wanted("packing") {
-        placement::quality(report)?;
-    }
-    Ok(())
+    let is_selected =
+        |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| name.contains(pattern));
+    Ok(BENCHMARKS.iter().copied().filter(|(name, _)| is_selected(name)).collect())
 }
 
-/// The benchmarks that compare one engine with a peer.
-fn measure_engines(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
-    if wanted("containers") {
-        containers::measure(report)?;
+/// The memory, the lists and the start of a daemon that stores many VMs.
+fn measure_stored_vms(report: &mut Report, vms: usize) -> Result<()> {
+    // Ten simulated hosts have enough capacity for these VMs.
+    let mut daemon = Daemon::start_with(&["--sim", "10"])?;
+    let idle = memory::resident(&daemon)?;
+    stored::fill(&daemon, vms)?;
+    memory::measure(report, &daemon, idle, vms)?;
+    lists::measure(report, &daemon, vms)?;
+    start::filled(report, &mut daemon, vms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_select_benchmarks_and_a_typo_is_refused() {
+        let selected = select(&["proxy".to_owned(), "scale".to_owned()]).unwrap();
+        let names: Vec<&str> = selected.iter().map(|(name, _)| *name).collect();
+        assert_eq!(names, ["scale", "proxy-load", "proxy-floods"]);
+        assert_eq!(select(&[]).unwrap().len(), BENCHMARKS.len());
+        assert!(select(&["raft".to_owned(), "rafts".to_owned()]).is_err());
     }
-    if wanted("vsphere") {
-        vsphere::measure(report)?;
-    }
-    if wanted("volume-move") {
-        volume_move::measure(report)?;
-    }
-    if wanted("tsdb") {
-        tsdb::measure(report)?;
-    }
-    if wanted("proxy") {
-        proxy::measure(report)?;
-    }
-    Ok(())
 }

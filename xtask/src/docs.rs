@@ -1,4 +1,5 @@
-//! References that are generated from code: written by `make docs`, compared by `make check`.
+//! References that are generated from code, and the tables of benchmark results: written by
+//! `make docs`, compared by `make check`.
 
 use std::fmt::Write;
 use std::fs;
@@ -9,30 +10,27 @@ use anyhow::{Context, Result, bail};
 use novacron_model::monitoring::catalog;
 use serde_json::Value;
 
+use crate::bench;
 use crate::tidy::root;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Writes nothing; fails if a reference is out of date.
+    /// Writes nothing; fails if a page is out of date.
     #[arg(long)]
     check: bool,
+    /// Only the tables of benchmark results, which need no build of `novacron`.
+    #[arg(long)]
+    results_only: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let root = root();
-    // `make build` puts both programs into the same directory.
-    let novacron = std::env::current_exe()?.with_file_name("novacron");
-    let openapi = stdout_of(&novacron, &["reference", "--openapi"])?;
-    let references = [
-        ("docs/reference/openapi.json", openapi.clone()),
-        ("docs/reference/api.md", api_table(&openapi)?),
-        ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
-        ("docs/reference/settings.md", settings(&root)?),
-        ("docs/reference/drivers.md", drivers()),
-        ("docs/reference/metrics.md", metrics()?),
-    ];
+    let mut pages = bench::pages::generate(&root)?;
+    if !args.results_only {
+        pages.extend(references(&root)?);
+    }
     let mut stale = Vec::new();
-    for (path, generated) in references {
+    for (path, generated) in pages {
         let file = root.join(path);
         if fs::read_to_string(&file).is_ok_and(|current| current == generated) {
             continue;
@@ -44,11 +42,26 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     match (stale.as_slice(), args.check) {
-        ([], _) => println!("docs: the references are up to date"),
+        ([], _) => println!("docs: the generated pages are up to date"),
         (_, false) => println!("docs: wrote {}", stale.join(", ")),
         (_, true) => bail!("out of date, run `make docs`: {}", stale.join(", ")),
     }
     Ok(())
+}
+
+/// The path and text of each reference.
+fn references(root: &Path) -> Result<Vec<(&'static str, String)>> {
+    // `make build` puts both programs into the same directory.
+    let novacron = std::env::current_exe()?.with_file_name("novacron");
+    let openapi = stdout_of(&novacron, &["reference", "--openapi"])?;
+    Ok(vec![
+        ("docs/reference/openapi.json", openapi.clone()),
+        ("docs/reference/api.md", api_table(&openapi)?),
+        ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
+        ("docs/reference/settings.md", settings(root)?),
+        ("docs/reference/drivers.md", drivers()),
+        ("docs/reference/metrics.md", metrics()?),
+    ])
 }
 
 /// Runs a program and returns its stdout.

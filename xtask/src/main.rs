@@ -24,9 +24,9 @@ enum Command {
     /// Checks crate layers, file and function sizes, module comments and other rules of
     /// ARCHITECTURE.md.
     Tidy,
-    /// Runs the benchmarks and writes docs/benchmarks.md.
+    /// Runs the benchmarks, stores their results and updates docs/benchmarks.md.
     Bench(bench::Args),
-    /// Writes the references that are generated from code.
+    /// Writes the references that are generated from code, and the tables of benchmark results.
     Docs(docs::Args),
     /// Runs a development cluster in network namespaces on this machine (needs root).
     Cluster(cluster::Args),

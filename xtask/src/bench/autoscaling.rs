@@ -28,20 +28,7 @@ const SERIES: [(&str, f64, bool); 5] = [
     ("worldcup1998-87d-1min.csv.zst", 500.0, true),
 ];
 
-pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
-    if wanted("autoscaling-replay") {
-        replay(report)?;
-    }
-    if wanted("autoscaling-warm") {
-        warm_member(report)?;
-    }
-    if wanted("autoscaling-estimate") {
-        super::migration_estimate::measure(report)?;
-    }
-    Ok(())
-}
-
-fn replay(report: &mut Report) -> Result<()> {
+pub fn replay(report: &mut Report) -> Result<()> {
     let daemon = Daemon::start()?;
     let directories = data::directories()?;
     match data::find_set(&directories, "load") {
@@ -64,7 +51,13 @@ fn replay_aggregates(report: &mut Report, daemon: &Daemon, set: &Path) -> Result
         let [policy, hpa] = simulate(daemon, &file, capacity, &["--resolution", "5m"])?;
         let title = format!("time under-provisioned vs. HPA at equal VM-hours, {name}");
         let details = format!("{policy:.1} % against {hpa:.1} % of the time");
-        report.at_most(&title, policy / hpa, if is_seasonal { 0.5 } else { 1.0 }, "×", &details);
+        report.with_runs(1).at_most(
+            &title,
+            policy / hpa,
+            if is_seasonal { 0.5 } else { 1.0 },
+            "×",
+            &details,
+        );
     }
     Ok(())
 }
@@ -87,7 +80,7 @@ fn replay_nab(report: &mut Report, daemon: &Daemon, set: &Path) -> Result<()> {
     let typical = median(&mut ratios);
     let details = format!("median {typical:.2} ×; {above} of {} above 1", ratios.len());
     let title = "time under-provisioned vs. HPA at equal VM-hours, worst NAB series";
-    report.at_most(title, percentile(&mut ratios, 100), 1.0, "×", &details);
+    report.with_runs(1).at_most(title, percentile(&mut ratios, 100), 1.0, "×", &details);
     Ok(())
 }
 
@@ -112,7 +105,7 @@ fn simulate(daemon: &Daemon, file: &Path, capacity: f64, more: &[&str]) -> Resul
     Ok(["policy", "hpa"].map(|rule| result[rule]["under_provisioned"].as_f64().unwrap_or(f64::NAN)))
 }
 
-fn warm_member(report: &mut Report) -> Result<()> {
+pub fn warm_member(report: &mut Report) -> Result<()> {
     let daemon = Daemon::start()?;
     let micro = guest::path(Guest::Micro, false)?;
     daemon.cli(&["image", "import", text(&micro)?, "--name", "micro"])?;
@@ -130,7 +123,7 @@ fn warm_member(report: &mut Report) -> Result<()> {
     daemon.cli(&["scaling-group", "delete", "web", "--yes"])?;
     let details = format!("median of {ROUNDS}, until the first response through the load balancer");
     let title = "warm member serving after the decision";
-    report.at_most(title, median(&mut delays?), 1000.0, "ms", &details);
+    report.with_runs(ROUNDS).at_most(title, median(&mut delays?), 1000.0, "ms", &details);
     Ok(())
 }
 

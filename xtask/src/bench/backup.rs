@@ -30,34 +30,33 @@ struct Round {
     peak_memory: f64,
 }
 
-pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool, rounds: usize) -> Result<()> {
-    if wanted("backup-restic") {
-        against_restic(report, rounds)?;
-    }
-    if wanted("backup-large") {
-        memory(report)?;
-    }
-    if wanted("backup-instant") {
-        instant_restore(report, rounds)?;
-    }
-    Ok(())
-}
-
-fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
+pub fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
     let rounds: Vec<Round> = (0..rounds).map(|_| round()).collect::<Result<_>>()?;
     let mut compare = |title: &str, goal: f64, unit: &str, of: fn(&Round) -> [f64; 2]| {
         let [own, restic] = [0, 1]
             .map(|side| median(&mut rounds.iter().map(|it| of(it)[side]).collect::<Vec<_>>()));
-        let details = format!("{own:.1} {unit} against {restic:.1} {unit} for 2 GiB");
-        report.at_most(&format!("{title} vs. restic"), own / restic, goal, "×", &details);
+        let details = format!("{own:.1} {unit} against {restic:.1} {unit}");
+        report.with_runs(rounds.len()).at_most(
+            &format!("{title} vs. restic"),
+            own / restic,
+            goal,
+            "×",
+            &details,
+        );
     };
     compare("full backup", 0.7, "s", |it| it.full);
     compare("backup after 1 % scattered writes", 0.1, "s", |it| it.incremental);
     compare("data stored after 1 % scattered writes", 0.25, "MiB", |it| it.added);
     compare("restore", 0.7, "s", |it| it.restore);
     let peak = rounds.iter().map(|it| it.peak_memory).fold(0.0, f64::max);
-    report.at_most("memory during backup and restore, 2 GiB", peak, 256.0, "MiB", "VmHWM");
-    report.calibrate()
+    report.with_runs(rounds.len()).at_most(
+        "memory during backup and restore, 2 GiB",
+        peak,
+        256.0,
+        "MiB",
+        "VmHWM",
+    );
+    Ok(())
 }
 
 fn round() -> Result<Round> {
@@ -94,7 +93,7 @@ fn round() -> Result<Round> {
 }
 
 /// Memory grows with the number of chunks, so the disk has a different word in each of them.
-fn memory(report: &mut Report) -> Result<()> {
+pub fn memory(report: &mut Report) -> Result<()> {
     let (daemon, volume) = daemon_with_vm("20GiB", "raw")?;
     let file = File::options().write(true).open(volume)?;
     for chunk in 0..10 * SIZE / CHUNK {
@@ -103,12 +102,18 @@ fn memory(report: &mut Report) -> Result<()> {
     daemon.cli(&["backup", "create", "web", "--name", "full"])?;
     daemon.cli(&["backup", "restore", "full", "--as", "copy"])?;
     let peak = peak_memory(&daemon)?;
-    report.at_most("memory during backup and restore, 20 GiB", peak, 256.0, "MiB", "VmHWM");
+    report.with_runs(1).at_most(
+        "memory during backup and restore, 20 GiB",
+        peak,
+        256.0,
+        "MiB",
+        "VmHWM",
+    );
     Ok(())
 }
 
 /// The time until a Debian guest's agent responds. Each boot is the first of a restored VM.
-fn instant_restore(report: &mut Report, rounds: usize) -> Result<()> {
+pub fn instant_restore(report: &mut Report, rounds: usize) -> Result<()> {
     let daemon = Daemon::start()?;
     daemon.cli(&[
         "repository",
@@ -146,7 +151,13 @@ fn instant_restore(report: &mut Report, rounds: usize) -> Result<()> {
     }
     let (instant, normal) = (median(&mut instant), median(&mut normal));
     let details = format!("{instant:.1} s against {normal:.1} s");
-    report.at_most("instant restore vs. a normal boot", instant / normal, 1.5, "×", &details);
+    report.with_runs(rounds).at_most(
+        "instant restore vs. a normal boot",
+        instant / normal,
+        1.5,
+        "×",
+        &details,
+    );
     Ok(())
 }
 

@@ -42,9 +42,9 @@ pub fn measure(report: &mut Report) -> Result<()> {
         let took = median(&mut times);
         let title = format!("{title} a 10 GiB image → running vs. micro guest");
         let details = format!("{took:.0} ms against {micro:.0} ms");
-        report.at_most(&title, took / micro, 2.0, "×", &details);
+        report.with_runs(ROUNDS).at_most(&title, took / micro, 2.0, "×", &details);
     }
-    report.calibrate()
+    Ok(())
 }
 
 /// Creates the stopped VM `source` and writes data to its disk.

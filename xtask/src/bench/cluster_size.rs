@@ -27,7 +27,13 @@ fn compare(report: &mut Report, nodes: &str, rate: fn(usize) -> Result<f64>) -> 
     }
     let (large, small) = (median(&mut large), median(&mut small));
     let title = format!("VM creates with {LARGE} {nodes} vs. {SMALL}");
-    report.at_least(&title, large / small, 0.7, "×", &format!("{large:.0}/s against {small:.0}/s"));
+    report.with_runs(ROUNDS).at_least(
+        &title,
+        large / small,
+        0.7,
+        "×",
+        &format!("{large:.0}/s against {small:.0}/s"),
+    );
     Ok(())
 }
 

@@ -17,6 +17,7 @@ struct Measurement {
     goal: f64,
     unit: String,
     details: String,
+    runs: usize,
 }
 
 pub fn measure(report: &mut Report) -> Result<()> {
@@ -30,8 +31,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
     ensure!(output.status.success(), "console/bench/console.mjs failed: {}", output.status);
     for line in String::from_utf8(output.stdout)?.lines() {
         let result: Measurement = serde_json::from_str(line).context("invalid measurement")?;
-        let Measurement { title, measured, goal, unit, details } = result;
-        report.at_most(&title, measured, goal, &unit, &details);
+        let Measurement { title, measured, goal, unit, details, runs } = result;
+        report.with_runs(runs).at_most(&title, measured, goal, &unit, &details);
     }
     Ok(())
 }

@@ -43,9 +43,9 @@ pub fn measure(report: &mut Report) -> Result<()> {
              user network"
         );
         let name = format!("container create → running vs. {peer}");
-        report.at_most(&name, alone / direct, 1.2, "×", &details);
+        report.with_runs(ROUNDS).at_most(&name, alone / direct, 1.2, "×", &details);
     }
-    report.calibrate()
+    Ok(())
 }
 
 /// Milliseconds from the request until the watch shows `running`.

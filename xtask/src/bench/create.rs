@@ -37,13 +37,25 @@ pub fn measure(report: &mut Report) -> Result<()> {
     }
     let (novacron, plain) = (median(&mut novacron), median(&mut plain));
     let details = format!("{novacron:.0} ms against {plain:.0} ms");
-    report.at_most("create → running vs. plain QEMU", novacron / plain, 1.1, "×", &details);
+    report.with_runs(ROUNDS).at_most(
+        "create → running vs. plain QEMU",
+        novacron / plain,
+        1.1,
+        "×",
+        &details,
+    );
     if libvirt.is_some() {
         let virsh = median(&mut virsh);
         let details = format!("{novacron:.0} ms against {virsh:.0} ms");
-        report.at_most("create → running vs. virsh create", novacron / virsh, 0.2, "×", &details);
+        report.with_runs(ROUNDS).at_most(
+            "create → running vs. virsh create",
+            novacron / virsh,
+            0.2,
+            "×",
+            &details,
+        );
     }
-    report.calibrate()
+    Ok(())
 }
 
 /// Milliseconds from the request until the watch shows `running`.

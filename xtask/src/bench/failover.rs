@@ -31,10 +31,10 @@ pub fn measure(report: &mut Report) -> Result<()> {
     };
     let (follower_details, leader_details) = (details(&follower), details(&leader));
     let title = "HA restart after the loss of a follower";
-    report.at_most(title, median(&mut follower), 8.0, "s", &follower_details);
+    report.with_runs(ROUNDS).at_most(title, median(&mut follower), 8.0, "s", &follower_details);
     let title = "HA restart after the loss of the leader";
-    report.at_most(title, median(&mut leader), 10.0, "s", &leader_details);
-    report.calibrate()
+    report.with_runs(ROUNDS).at_most(title, median(&mut leader), 10.0, "s", &leader_details);
+    Ok(())
 }
 
 /// Failover times in seconds for a follower and for the leader.

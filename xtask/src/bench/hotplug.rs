@@ -77,9 +77,16 @@ fn compare(report: &mut Report, daemon: &Daemon) -> Result<()> {
     );
     daemon.cli(&["exec", "web", "--", "sh", "-c", &check])?;
     for (title, (mut ours, mut by_hand)) in [("vCPU", cpus), ("memory", memory)] {
+        let runs = ours.len();
         let (ours, by_hand) = (median(&mut ours), median(&mut by_hand));
         let details = format!("{ours:.0} ms against {by_hand:.0} ms, medians of {ROUNDS}");
-        report.at_most(&format!("{title} hot-add vs. QMP"), ours / by_hand, 1.2, "×", &details);
+        report.with_runs(runs).at_most(
+            &format!("{title} hot-add vs. QMP"),
+            ours / by_hand,
+            1.2,
+            "×",
+            &details,
+        );
     }
     Ok(())
 }

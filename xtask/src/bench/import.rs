@@ -39,11 +39,11 @@ pub fn measure(report: &mut Report) -> Result<()> {
         let (novacron, baseline) = (median(&mut novacron), median(&mut baseline));
         let title = format!("upload and import of a {format} file vs. qemu-img convert");
         let details = format!("{novacron:.0} ms against {baseline:.0} ms for 512 MiB");
-        report.at_least(&title, baseline / novacron, 0.7, "×", &details);
+        report.with_runs(ROUNDS).at_least(&title, baseline / novacron, 0.7, "×", &details);
         fs::remove_file(&file)?;
     }
     measure_ova(report, &daemon, dir.path(), &raw)?;
-    report.calibrate()
+    Ok(())
 }
 
 fn measure_ova(report: &mut Report, daemon: &Daemon, dir: &Path, raw: &Path) -> Result<()> {
@@ -66,7 +66,7 @@ fn measure_ova(report: &mut Report, daemon: &Daemon, dir: &Path, raw: &Path) -> 
     }
     let (novacron, baseline) = (median(&mut novacron), median(&mut baseline));
     let details = format!("{novacron:.0} ms against {baseline:.0} ms for 512 MiB");
-    report.at_most(
+    report.with_runs(ROUNDS).at_most(
         "OVA import vs. tar and qemu-img convert",
         novacron / baseline,
         1.0,

@@ -20,9 +20,9 @@ pub fn measure(report: &mut Report, daemon: &Daemon, vms: usize) -> Result<()> {
     ] {
         let mut times = timed(daemon, path)?;
         let details = format!("median {:.2} ms, {vms} VMs", median(&mut times));
-        report.at_most(title, percentile(&mut times, 99), goal, "ms", &details);
+        report.with_runs(1).at_most(title, percentile(&mut times, 99), goal, "ms", &details);
     }
-    report.calibrate()
+    Ok(())
 }
 
 /// Milliseconds of each request.

@@ -43,9 +43,15 @@ pub fn now(daemon: &Daemon) -> Result<f64> {
 
 #[expect(clippy::cast_precision_loss, reason = "thousands of VMs")]
 pub fn measure(report: &mut Report, daemon: &Daemon, idle: f64, vms: usize) -> Result<()> {
-    report.at_most("memory, idle", idle / 1024.0, 64.0, "MiB", "VmRSS");
+    report.with_runs(1).at_most("memory, idle", idle / 1024.0, 64.0, "MiB", "VmRSS");
     let filled = resident(daemon)?;
     let details = format!("{vms} VMs, {:.0} MiB in all", filled / 1024.0);
-    report.at_most("memory per stopped VM", (filled - idle) / vms as f64, 8.0, "KiB", &details);
+    report.with_runs(1).at_most(
+        "memory per stopped VM",
+        (filled - idle) / vms as f64,
+        8.0,
+        "KiB",
+        &details,
+    );
     Ok(())
 }

@@ -23,12 +23,18 @@ const MILLIS_PER_TICK: u64 = 10;
 pub fn measure(report: &mut Report) -> Result<()> {
     let (share, rss) = cost(VMS, HOSTS)?;
     let details = format!("{VMS} running VMs with stored metrics, over {} s", WINDOW.as_secs());
-    report.at_most("daemon CPU, share of one core", share, 5.0, "%", &details);
-    report.at_most("memory of the daemon", rss, 150.0, "MiB", &details);
+    report.with_runs(1).at_most("daemon CPU, share of one core", share, 5.0, "%", &details);
+    report.with_runs(1).at_most("memory of the daemon", rss, 150.0, "MiB", &details);
     let (more_share, more_rss) = cost(10 * VMS, MANY_HOSTS)?;
     let details = format!("{more_share:.1} % of a core and {more_rss:.0} MiB");
     let growth = (more_share / share).max(more_rss / rss);
-    report.at_most("growth of either with ten times the VMs", growth, 10.0, "×", &details);
+    report.with_runs(1).at_most(
+        "growth of either with ten times the VMs",
+        growth,
+        10.0,
+        "×",
+        &details,
+    );
     Ok(())
 }
 

@@ -49,12 +49,12 @@ pub fn measure(report: &mut Report) -> Result<()> {
     for (baseline, how) in [(encrypted, "with TLS"), (baseline, "without TLS")] {
         let details = format!("{:.0} ms against {:.0} ms", novacron.0, baseline.0);
         let title = format!("migration time vs. plain QEMU {how}");
-        report.at_most(&title, novacron.0 / baseline.0, 1.15, "×", &details);
+        report.with_runs(2 * ROUNDS).at_most(&title, novacron.0 / baseline.0, 1.15, "×", &details);
         let details = format!("{:.0} ms against {:.0} ms", novacron.1, baseline.1);
         let title = format!("migration downtime minus that of plain QEMU {how}");
-        report.at_most(&title, novacron.1 - baseline.1, 10.0, "ms", &details);
+        report.with_runs(2 * ROUNDS).at_most(&title, novacron.1 - baseline.1, 10.0, "ms", &details);
     }
-    report.calibrate()
+    Ok(())
 }
 
 fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {

@@ -30,7 +30,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let percent = |field: &str| training["held_out"][field].as_f64().map(|share| share * 100.0);
     let (error, formula) = percent("error").zip(percent("baseline_error")).context("no error")?;
     let details = format!("{} migrations; the formula alone: {formula:.1} %", training["inputs"]);
-    report.at_most("migration duration error, median", error, 25.0, "%", &details);
+    report.with_runs(1).at_most("migration duration error, median", error, 25.0, "%", &details);
     Ok(())
 }
 

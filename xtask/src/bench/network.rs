@@ -20,26 +20,29 @@ const TRANSFER_TIME: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(2);
 const PROJECT: &str = "/v1/projects/default";
 
-/// `wanted` selects the parts by name.
-pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
-    type Part = fn(&mut Report, &mut Lab) -> Result<()>;
-    let parts: [(&str, Part); 3] = [
-        ("network-throughput", throughput),
-        ("network-rules", rule_changes),
-        ("network-outage", outage::measure),
-    ];
-    for (name, part) in parts.into_iter().filter(|(name, _)| wanted(name)) {
-        if !rustix::process::geteuid().is_root() {
-            println!("{name}: skipped, because network namespaces need root");
-            continue;
-        }
-        let dir = tempfile::tempdir()?;
-        let mut lab = Lab::create(&dir.path().join("lab"), "novacron-net", &binary(), false)?;
-        let measured = set_up(&mut lab).and_then(|()| part(report, &mut lab));
-        lab.down()?;
-        measured?;
+pub fn measure_throughput(report: &mut Report) -> Result<()> {
+    in_lab(report, throughput)
+}
+
+pub fn measure_rule_changes(report: &mut Report) -> Result<()> {
+    in_lab(report, rule_changes)
+}
+
+pub fn measure_outages(report: &mut Report) -> Result<()> {
+    in_lab(report, outage::measure)
+}
+
+/// Runs a benchmark on a new cluster that has the network and its security group.
+fn in_lab(report: &mut Report, measure: fn(&mut Report, &mut Lab) -> Result<()>) -> Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        println!("network: skipped, because network namespaces need root");
+        return Ok(());
     }
-    Ok(())
+    let dir = tempfile::tempdir()?;
+    let mut lab = Lab::create(&dir.path().join("lab"), "novacron-net", &binary(), false)?;
+    let measured = set_up(&mut lab).and_then(|()| measure(report, &mut lab));
+    lab.down()?;
+    measured
 }
 
 fn run(lab: &Lab, line: &str) -> Result<String> {
@@ -83,7 +86,7 @@ fn throughput(report: &mut Report, lab: &mut Lab) -> Result<()> {
          medians of {ROUNDS}"
     );
     let title = "TCP throughput with 100 rules, against a VXLAN bridge without rules";
-    report.at_least(title, ours / plain, 0.9, "×", &details);
+    report.with_runs(ROUNDS).at_least(title, ours / plain, 0.9, "×", &details);
     Ok(())
 }
 
@@ -151,7 +154,13 @@ fn rule_changes(report: &mut Report, lab: &mut Lab) -> Result<()> {
             times.push(started.elapsed().as_secs_f64());
         }
         let title = format!("rule change in effect on three nodes, {count} ports");
-        report.at_most(&title, median(&mut times), 1.0, "s", &format!("median of {ROUNDS}"));
+        report.with_runs(ROUNDS).at_most(
+            &title,
+            median(&mut times),
+            1.0,
+            "s",
+            &format!("median of {ROUNDS}"),
+        );
     }
     Ok(())
 }

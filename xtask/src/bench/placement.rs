@@ -21,11 +21,11 @@ pub fn rate(report: &mut Report) -> Result<()> {
         }
         let details = format!("{vms} VMs on {NODES} nodes, median of {ROUNDS}");
         let title = format!("placements of {vms} VMs through the log");
-        report.at_least(&title, median(&mut stored), 3_000.0, "/s", &details);
+        report.with_runs(ROUNDS).at_least(&title, median(&mut stored), 3_000.0, "/s", &details);
         let title = format!("placements of {vms} VMs, scheduler only");
-        report.at_least(&title, median(&mut alone), 100_000.0, "/s", &details);
+        report.with_runs(ROUNDS).at_least(&title, median(&mut alone), 100_000.0, "/s", &details);
     }
-    report.calibrate()
+    Ok(())
 }
 
 pub fn quality(report: &mut Report) -> Result<()> {
@@ -69,15 +69,28 @@ impl Comparison {
 
     /// `deficit` returns the fraction by which its first argument is worse than its second.
     fn report(&self, report: &mut Report, title: &str, deficit: fn(f64, f64) -> f64) {
+        let seeds = self.novacron.len();
         let novacron = mean(&self.novacron);
         let details = format!("{novacron:.2} % against {:.2} %", self.best_mean);
         let on_mean = 100.0 * deficit(novacron, self.best_mean);
-        report.at_most(&format!("{title} the best rule, mean"), on_mean, 0.0, "%", &details);
+        report.with_runs(seeds).at_most(
+            &format!("{title} the best rule, mean"),
+            on_mean,
+            0.0,
+            "%",
+            &details,
+        );
         let per_seed =
             self.novacron.iter().zip(&self.best).map(|(novacron, best)| deficit(*novacron, *best));
         let worst = 100.0 * per_seed.fold(f64::NEG_INFINITY, f64::max);
-        let details = format!("{} seeds", self.novacron.len());
-        report.at_most(&format!("{title} the best rule, worst seed"), worst, 0.5, "%", &details);
+        let details = format!("{seeds} seeds");
+        report.with_runs(seeds).at_most(
+            &format!("{title} the best rule, worst seed"),
+            worst,
+            0.5,
+            "%",
+            &details,
+        );
     }
 }
 

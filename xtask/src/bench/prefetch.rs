@@ -22,7 +22,7 @@ pub fn measure(report: &mut Report, rounds: usize) -> Result<()> {
         let title = format!("boot at 20 ms of latency vs. read-ahead, {condition} a profile");
         let details =
             format!("{own:.1} s against {read_ahead:.1} s; {no_latency:.1} s without latency");
-        report.at_most(&title, own / read_ahead, 0.7, "×", &details);
+        report.with_runs(rounds).at_most(&title, own / read_ahead, 0.7, "×", &details);
     }
     Ok(())
 }

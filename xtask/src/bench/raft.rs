@@ -74,7 +74,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
     measure_failovers(report, &mut both)?;
     drop(both);
     compare(report, &start(SYNC_DELAY)?, &SLOW_DISK_GOALS)?;
-    report.calibrate()
+    Ok(())
 }
 
 /// Builds the example that runs one Raft member as a process.
@@ -106,7 +106,7 @@ fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<(
         let fdatasync = median(&mut disk);
         let details =
             format!("{our_rate:.0}/s against {etcd_rate:.0}/s; fdatasync {fdatasync:.0}/s");
-        report.at_least(
+        report.with_runs(ROUNDS).at_least(
             &format!("{} vs. etcd", goal.title),
             our_rate / etcd_rate,
             goal.rate,
@@ -116,7 +116,7 @@ fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<(
         if let Some(limit) = goal.p99 {
             let (our_p99, etcd_p99) = (p99(novacron), p99(etcd));
             let details = format!("{our_p99:.2} ms against {etcd_p99:.2} ms");
-            report.at_most(
+            report.with_runs(ROUNDS).at_most(
                 &format!("{}, p99 vs. etcd", goal.title),
                 our_p99 / etcd_p99,
                 limit,
@@ -151,6 +151,12 @@ fn measure_failovers(report: &mut Report, both: &mut [Cluster; 2]) -> Result<()>
         "median of {LEADER_KILLS}, worst {:.0} ms; etcd {:.0} ms, worst {:.0} ms",
         novacron.1, etcd.0, etcd.1
     );
-    report.at_most("kill -9 of the leader → first commit", novacron.0, 1000.0, "ms", &details);
+    report.with_runs(LEADER_KILLS).at_most(
+        "kill -9 of the leader → first commit",
+        novacron.0,
+        1000.0,
+        "ms",
+        &details,
+    );
     Ok(())
 }

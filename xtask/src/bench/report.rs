@@ -1,87 +1,67 @@
-//! Benchmark results with their goals, as a table and as `docs/benchmarks.md`.
+//! Collects the results of one benchmark while it runs.
 
-use std::fmt::Write;
-use std::fs;
+use super::results::{Entry, Goal, Provenance};
 
-use anyhow::Result;
-
-use super::calibration;
-use crate::tidy::root;
+/// Stored values are rounded to one part in this many of their unit.
+const PRECISION: f64 = 10_000.0;
 
 pub struct Report {
-    fdatasync: Vec<f64>,
-    rows: Vec<Row>,
-}
-
-struct Row {
-    title: String,
-    measured: String,
-    goal: String,
-    met: bool,
+    benchmark: &'static str,
+    provenance: Provenance,
+    entries: Vec<Entry>,
 }
 
 impl Report {
-    pub fn new(fdatasync: f64) -> Self {
-        Self { fdatasync: vec![fdatasync], rows: Vec::new() }
+    pub fn new(benchmark: &'static str, provenance: Provenance) -> Self {
+        Self { benchmark, provenance, entries: Vec::new() }
     }
 
-    /// Measures the disk again, to show how much it varies.
-    pub fn calibrate(&mut self) -> Result<()> {
-        self.fdatasync.push(calibration::fdatasync_rate()?);
-        Ok(())
+    /// Starts a result that was measured `runs` times.
+    pub fn with_runs(&mut self, runs: usize) -> Recorder<'_> {
+        Recorder { report: self, runs }
     }
 
+    pub fn into_entries(self) -> Vec<Entry> {
+        self.entries
+    }
+}
+
+/// Adds one result to a report. Its title identifies it among the benchmark's stored results.
+#[must_use]
+pub struct Recorder<'a> {
+    report: &'a mut Report,
+    runs: usize,
+}
+
+impl Recorder<'_> {
     /// Records a result that must be at most `goal`, both in `unit`.
-    pub fn at_most(&mut self, title: &str, measured: f64, goal: f64, unit: &str, details: &str) {
-        self.row(title, measured, "≤", goal, unit, details, measured <= goal);
+    pub fn at_most(self, title: &str, value: f64, goal: f64, unit: &str, details: &str) {
+        self.record(title, value, Some(Goal::AtMost(goal)), unit, details);
     }
 
     /// Records a result that must be at least `goal`.
-    pub fn at_least(&mut self, title: &str, measured: f64, goal: f64, unit: &str, details: &str) {
-        self.row(title, measured, "≥", goal, unit, details, measured >= goal);
+    pub fn at_least(self, title: &str, value: f64, goal: f64, unit: &str, details: &str) {
+        self.record(title, value, Some(Goal::AtLeast(goal)), unit, details);
     }
 
-    #[expect(clippy::too_many_arguments, reason = "one table row, cell by cell")]
-    fn row(
-        &mut self,
-        title: &str,
-        value: f64,
-        sign: &str,
-        goal: f64,
-        unit: &str,
-        details: &str,
-        met: bool,
-    ) {
-        println!("{title}: {value:.2} {unit} (goal {sign} {goal} {unit}; {details})");
-        self.rows.push(Row {
+    pub fn without_goal(self, title: &str, value: f64, unit: &str, details: &str) {
+        self.record(title, value, None, unit, details);
+    }
+
+    fn record(self, title: &str, value: f64, goal: Option<Goal>, unit: &str, details: &str) {
+        let entry = Entry {
+            benchmark: self.report.benchmark.to_owned(),
             title: title.to_owned(),
-            measured: format!("{value:.2} {unit} ({details})"),
-            goal: format!("{sign} {goal} {unit}"),
-            met,
-        });
-    }
-
-    pub fn table(&self) -> String {
-        let mut text = String::from("| benchmark | measured | goal | met |\n|---|---|---|---|\n");
-        for row in &self.rows {
-            let met = if row.met { "yes" } else { "**no**" };
-            let _infallible =
-                writeln!(text, "| {} | {} | {} | {met} |", row.title, row.measured, row.goal);
-        }
-        text
-    }
-
-    pub fn write(&self) -> Result<()> {
-        let method = include_str!("method.md");
-        let rates: Vec<String> = self.fdatasync.iter().map(|rate| format!("{rate:.0}")).collect();
-        let text = format!(
-            "{method}\n## Results\n\nfdatasync of one 4 KiB block, calls per second, measured \
-             between the benchmarks: {}.\n\n{}",
-            rates.join(", "),
-            self.table()
-        );
-        fs::write(root().join("docs/benchmarks.md"), text)?;
-        Ok(())
+            value: (value * PRECISION).round() / PRECISION,
+            unit: unit.to_owned(),
+            details: details.to_owned(),
+            note: None,
+            runs: Some(self.runs),
+            goal,
+            measured: self.report.provenance.clone(),
+        };
+        println!("{title}: {} ({details}); goal: {}", entry.quantity(), entry.verdict());
+        self.report.entries.push(entry);
     }
 }
 

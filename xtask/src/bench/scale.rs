@@ -48,12 +48,18 @@ pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
         workers * VMS,
         delays.len()
     );
-    report.at_most("voter with many workers, cores in use", busy, 1.0, "", &details);
+    report.with_runs(1).at_most("voter with many workers, cores in use", busy, 1.0, "", &details);
     let rss = memory::now(&daemon)? / 1024.0;
-    report.at_most("voter with many workers, memory", rss, 1024.0, "MiB", "VmRSS");
+    report.with_runs(1).at_most("voter with many workers, memory", rss, 1024.0, "MiB", "VmRSS");
     let (p50, p99) = (percentile(&mut delays, 50), percentile(&mut delays, 99));
     let details = format!("median {p50:.0} ms");
-    report.at_most("change of a guest → watch at the voter, p99", p99, 1000.0, "ms", &details);
+    report.with_runs(1).at_most(
+        "change of a guest → watch at the voter, p99",
+        p99,
+        1000.0,
+        "ms",
+        &details,
+    );
     Ok(())
 }
 

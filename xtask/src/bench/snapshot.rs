@@ -53,8 +53,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let details =
         format!("{novacron:.0} ms, frozen; {baseline:.0} ms by QMP; {none:.0} ms without any");
     let title = "guest pause of a live snapshot minus that of plain QEMU";
-    report.at_most(title, novacron - baseline, 100.0, "ms", &details);
-    report.calibrate()
+    report.with_runs(ROUNDS).at_most(title, novacron - baseline, 100.0, "ms", &details);
+    Ok(())
 }
 
 /// Starts a guest with a preallocated disk and its heartbeat, and returns its runtime directory.

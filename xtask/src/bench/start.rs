@@ -10,14 +10,20 @@ const STARTS: usize = 5;
 pub fn empty(report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::start()?;
     let time = restarts(&mut daemon)?;
-    report.at_most("start to /readyz, empty", time, 300.0, "ms", "median of 5");
+    report.with_runs(STARTS).at_most("start to /readyz, empty", time, 300.0, "ms", "median of 5");
     Ok(())
 }
 
 pub fn filled(report: &mut Report, daemon: &mut Daemon, vms: usize) -> Result<()> {
     let time = restarts(daemon)?;
-    report.at_most(&format!("start to /readyz, {vms} VMs"), time, 2000.0, "ms", "median of 5");
-    report.calibrate()
+    report.with_runs(STARTS).at_most(
+        &format!("start to /readyz, {vms} VMs"),
+        time,
+        2000.0,
+        "ms",
+        "median of 5",
+    );
+    Ok(())
 }
 
 fn restarts(daemon: &mut Daemon) -> Result<f64> {

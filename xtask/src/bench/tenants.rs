@@ -27,21 +27,33 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let samples = |list: &Value| from_value::<Vec<f64>>(list.clone());
     let mut times = samples(&internal["decisions_us"])?;
     let details = format!("p99 {:.1} µs", percentile(&mut times, 99));
-    report.at_most("authorization decision, median", median(&mut times), 20.0, "µs", &details);
+    report.with_runs(1).at_most(
+        "authorization decision, median",
+        median(&mut times),
+        20.0,
+        "µs",
+        &details,
+    );
     for engine in ["SQLite", "PostgreSQL"] {
         let (mut rates, mut lags) =
             (samples(&internal[engine]["rates"])?, samples(&internal[engine]["lags_ms"])?);
         let details = format!("median of {}", rates.len());
-        report.at_least(&format!("rows into {engine}"), median(&mut rates), 5000.0, "/s", &details);
+        report.with_runs(rates.len()).at_least(
+            &format!("rows into {engine}"),
+            median(&mut rates),
+            5000.0,
+            "/s",
+            &details,
+        );
         let (title, details) = (
             format!("lag of {engine} at 1,000 commits/s, worst"),
             format!("median {:.0} ms", median(&mut lags)),
         );
-        report.at_most(&title, percentile(&mut lags, 100), 1000.0, "ms", &details);
+        report.with_runs(1).at_most(&title, percentile(&mut lags, 100), 1000.0, "ms", &details);
     }
     let [with, without] = alternate(ROUNDS, || creates(true), || creates(false))?;
     let details = format!("{with:.0}/s against {without:.0}/s");
-    report.at_least(
+    report.with_runs(ROUNDS).at_least(
         "creates with quotas at four levels vs. no quotas",
         with / without,
         0.9,
@@ -49,7 +61,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
         &details,
     );
     sign_ins(report)?;
-    report.calibrate()
+    Ok(())
 }
 
 /// Measures two things alternately and returns their medians.
@@ -143,7 +155,13 @@ fn sign_ins(report: &mut Report) -> Result<()> {
     let team = Team::new()?;
     let [busy, quiet] = alternate(ROUNDS, || p99_under_sign_ins(&team), || p99_ms(&team))?;
     let details = format!("{busy:.2} ms against {quiet:.2} ms");
-    report.at_most("p99 of reads under 100 sign-ins vs. idle", busy / quiet, 2.0, "×", &details);
+    report.with_runs(ROUNDS).at_most(
+        "p99 of reads under 100 sign-ins vs. idle",
+        busy / quiet,
+        2.0,
+        "×",
+        &details,
+    );
     let refused = |user: &str| {
         team.daemon.cli(&["user", "unlock", "ana"])?;
         let started = Instant::now();
@@ -160,7 +178,13 @@ fn sign_ins(report: &mut Report) -> Result<()> {
         "timing difference between an unknown user and a wrong password",
         format!("{unknown:.0} ms against {known:.0} ms"),
     );
-    report.at_most(title, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &details);
+    report.with_runs(5 * ROUNDS).at_most(
+        title,
+        100.0 * (unknown / known - 1.0).abs(),
+        10.0,
+        "%",
+        &details,
+    );
     Ok(())
 }
 

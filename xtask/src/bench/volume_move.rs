@@ -44,8 +44,14 @@ pub fn measure(report: &mut Report) -> Result<()> {
     daemon.cli(&["delete", "web", "--yes", "--force"])?;
     let (moved, mirrored) = times?;
     let details = format!("{moved:.2} s against {mirrored:.2} s for 2 GiB of data");
-    report.at_most("volume move vs. QEMU's mirror by hand", moved / mirrored, 1.1, "×", &details);
-    report.calibrate()
+    report.with_runs(ROUNDS).at_most(
+        "volume move vs. QEMU's mirror by hand",
+        moved / mirrored,
+        1.1,
+        "×",
+        &details,
+    );
+    Ok(())
 }
 
 /// The median seconds of a move and of a mirror by hand.

@@ -32,7 +32,13 @@ pub fn measure(report: &mut Report) -> Result<()> {
         seconds.push(started.elapsed().as_secs_f64());
     }
     let title = "first inventory of 1,000 simulated vSphere VMs";
-    report.at_most(title, median(&mut seconds), 10.0, "s", "until all are stored");
+    report.with_runs(ROUNDS).at_most(
+        title,
+        median(&mut seconds),
+        10.0,
+        "s",
+        "until all are stored",
+    );
 
     let page = daemon.client()?.get("/v1/discovered-vms?limit=1")?;
     let id = page["items"][0]["spec"]["vm"]["id"].as_str().context("no VM was discovered")?;
@@ -44,7 +50,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let details = format!("stored after {:.1} s", started.elapsed().as_secs_f64());
     let listings = simulator.take_calls()?.iter().filter(|it| it.starts_with("Create")).count();
     let title = "listings of the inventory after a change in vSphere";
-    report.at_most(title, f64::from(u32::try_from(listings)?), 0.0, "", &details);
+    report.with_runs(1).at_most(title, f64::from(u32::try_from(listings)?), 0.0, "", &details);
     Ok(())
 }
 

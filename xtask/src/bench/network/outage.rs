@@ -41,10 +41,10 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
     }
     let details = format!("median of {MIGRATIONS}; probed every 5 to 20 ms through a floating IP");
     let title = "packet loss in a live migration, beyond the guest's downtime";
-    report.at_most(title, median(&mut beyond), 100.0, "ms", &details);
+    report.with_runs(MIGRATIONS).at_most(title, median(&mut beyond), 100.0, "ms", &details);
     let title = "floating IP reachable after its VM restarts elsewhere";
     let details = "from the guest's first response on its node; its old node was also the gateway";
-    report.at_most(title, failover_delay(lab)?, 1.0, "s", details);
+    report.with_runs(1).at_most(title, failover_delay(lab)?, 1.0, "s", details);
     Ok(())
 }
 
