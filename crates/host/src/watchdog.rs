@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use novacron_model::Result;
 use novacron_model::cluster::lease::Lease;
 
-use novacron_driver::Handle;
+use novacron_model::compute::guest::Handle;
 
 pub use process::ProcessWatchdog;
 pub use watch::{HostReset, NoReset, SysrqReset, watch};

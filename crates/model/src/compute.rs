@@ -6,6 +6,7 @@ pub mod device_class;
 pub mod driver;
 pub mod file_mode;
 pub mod group;
+pub mod guest;
 pub mod guest_access;
 pub mod host_device;
 pub mod hypervisor;

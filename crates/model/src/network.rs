@@ -4,6 +4,7 @@ pub(crate) mod address;
 pub mod address_pool;
 pub mod addressing;
 pub mod balancer;
+pub mod bridge;
 pub mod check;
 mod cidr;
 pub mod dns;

@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::namespace::Namespace;
 use super::{Port, Tap, tap};
-use novacron_driver::{NicLink, no_such_bridge};
+use novacron_model::network::bridge::{NicLink, no_such_bridge};
 
 /// The links of one network namespace.
 pub struct Links {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use novacron_driver::BRIDGES_NEED_ROOT;
+use novacron_model::network::bridge::BRIDGES_NEED_ROOT;
 
 /// `CAP_NET_ADMIN` of `linux/capability.h`.
 const NET_ADMIN: u32 = 12;

@@ -13,8 +13,7 @@ mod tool;
 use std::path::PathBuf;
 
 use async_trait::async_trait;
-use novacron_driver::backup::DiskLayers;
-use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};

@@ -9,20 +9,12 @@
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+pub use novacron_model::storage::disk_source::DiskLayers;
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Result};
 use uuid::Uuid;
 
 use crate::{Duplex, Handle};
-
-/// A disk and its backing image, whether or not a guest has it open.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiskLayers {
-    pub source: DiskSource,
-    pub format: DiskFormat,
-    pub backing: Option<(DiskSource, DiskFormat)>,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirtyBitmap {

@@ -15,7 +15,7 @@ use novacron_model::{CpuSet, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
-use crate::{CdromDrive, CpuAffinity, Drive, Forward, Handle, Machine, NicPort};
+use crate::{CdromDrive, CpuAffinity, Drive, Forward, Handle, Machine, NicLink, NicPort};
 
 /// The `control` capability: pause, resume and reset.
 #[async_trait]
@@ -249,17 +249,6 @@ pub trait Bridges: Send + Sync {
 
     /// Yields a hint to check again whenever a bridge appears or disappears.
     fn changes(&self) -> BoxStream<'static, ()>;
-}
-
-/// Whether a NIC is attached to its bridge.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NicLink {
-    /// Attached to its bridge, or not on a bridge network.
-    Attached,
-    /// Detached, although its bridge exists.
-    Detached,
-    /// Detached and cannot be attached; holds the reason as a sentence.
-    Unavailable(String),
 }
 
 /// Host ports that require root. They can be forwarded only when the guest's process starts.

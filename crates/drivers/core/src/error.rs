@@ -7,19 +7,10 @@ use uuid::Uuid;
 
 use crate::{Drive, Handle, Machine};
 
-/// The message shown when the `bridges` capability is missing.
-pub const BRIDGES_NEED_ROOT: &str = "bridge networks need root (CAP_NET_ADMIN)";
-
 /// A guest cannot start because another process, possibly on another node, has locked a disk.
 pub fn disk_locked() -> Error {
     Error::conflict("a disk of the VM is in use by another process")
         .hint("stop the other process that has the disk open")
-}
-
-/// The error for a NIC whose bridge does not exist on this host.
-pub fn no_such_bridge(bridge: &str) -> Error {
-    Error::conflict(format!("bridge \"{bridge}\" does not exist"))
-        .hint("create the bridge or choose another; see docs/network/networks.md")
 }
 
 /// Checks that a live guest may be adopted for `machine`. Both drivers return this error.

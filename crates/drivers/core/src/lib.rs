@@ -30,23 +30,24 @@ use uuid::Uuid;
 
 pub use capability::{
     Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, Fencing, FirmwareState, Hotplug,
-    LiveResize, Metrics, NicLink, OnlineResize, PRIVILEGED_PORTS, PortForwards, Screen, Serial,
-    Snapshots,
+    LiveResize, Metrics, OnlineResize, PRIVILEGED_PORTS, PortForwards, Screen, Serial, Snapshots,
 };
 pub use container::{Container, ContainerImage, NicAddress, RegistryCredentials};
 pub use error::{
-    BRIDGES_NEED_ROOT, agent_unresponsive, disk_locked, no_such_bridge, no_such_device,
-    no_such_file, not_running, same_epoch, snapshot_missing, snapshot_of_raw, still_running,
+    agent_unresponsive, disk_locked, no_such_device, no_such_file, not_running, same_epoch,
+    snapshot_missing, snapshot_of_raw, still_running,
 };
 pub use freeze::{Freeze, Frozen, while_frozen};
-pub use guest::{GuestEvent, Handle, Observed, Phase, Stop, event_stream};
+pub use guest::{GuestEvent, Observed, Phase, Stop, event_stream};
 pub use machine::{
-    Boot, CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort,
+    CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort,
 };
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
 };
 pub use missing::MissingDriver;
+pub use novacron_model::compute::guest::{Boot, Handle};
+pub use novacron_model::network::bridge::{BRIDGES_NEED_ROOT, NicLink, no_such_bridge};
 pub use passthrough::Passthrough;
 pub use streaming::StreamingExec;
 

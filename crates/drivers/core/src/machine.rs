@@ -14,7 +14,7 @@ use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
 
-use crate::Container;
+use crate::{Boot, Container};
 
 /// The fully resolved configuration of a guest. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,19 +107,6 @@ pub struct CpuAffinity {
     pub vcpus: Vec<CpuSet>,
     /// Host CPUs for all other hypervisor threads (emulator threads).
     pub emulator: CpuSet,
-}
-
-/// How a guest boots.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Boot {
-    /// The firmware boots the drives in their order.
-    Firmware,
-    Kernel {
-        kernel: PathBuf,
-        initrd: Option<PathBuf>,
-        /// Kernel command line.
-        cmdline: String,
-    },
 }
 
 /// A disk of a guest.

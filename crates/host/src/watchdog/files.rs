@@ -18,7 +18,7 @@ use novacron_model::cluster::lease::Lease;
 use rustix::fs::{FlockOperation, flock};
 use uuid::Uuid;
 
-use novacron_driver::Handle;
+use novacron_model::compute::guest::Handle;
 
 const GUESTS: &str = "guests";
 const ENDED: &str = "ended";

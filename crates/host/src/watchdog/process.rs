@@ -14,7 +14,7 @@ use super::FencingWatchdog;
 use super::files::{Files, Guest};
 use super::watch::SLOTS;
 use crate::hardware::{boot_id, since_boot};
-use novacron_driver::Handle;
+use novacron_model::compute::guest::Handle;
 
 type Start = dyn Fn(u8) -> io::Result<()> + Send + Sync;
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::volume::DiskFormat;
 use crate::error::{Error, Result};
 
 /// Where a disk's bytes are stored. A volume keeps its source while a guest uses it, so the source
@@ -55,4 +56,12 @@ impl fmt::Display for DiskSource {
             Self::Nbd(socket) => write!(f, "nbd:unix:{}", socket.display()),
         }
     }
+}
+
+/// A disk and its backing image, whether or not a guest has it open.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskLayers {
+    pub source: DiskSource,
+    pub format: DiskFormat,
+    pub backing: Option<(DiskSource, DiskFormat)>,
 }

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use novacron_driver::no_such_bridge;
 use novacron_model::Result;
+use novacron_model::network::bridge::no_such_bridge;
 use uuid::Uuid;
 
 use super::process::Holder;

@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::DirBuilderExt;
 
 use futures::StreamExt;
-use novacron_driver::backup::DiskLayers;
 use novacron_model::Result;
-use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use uuid::Uuid;

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::bundle::{self, Bundle};
 use super::{CD, CONTAINER, ReceivedSource};
 use crate::{BackingImage, Pool, io_error};
-use novacron_driver::Boot;
+use novacron_model::compute::guest::Boot;
 
 const FILE: &str = "image.json";
 const FORMAT: u32 = 1;

@@ -3,8 +3,7 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use novacron_driver::backup::DiskLayers;
-use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 

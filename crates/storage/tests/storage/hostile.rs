@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use novacron_driver::Boot;
+use novacron_model::compute::guest::Boot;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes as Chunk;
 use futures::StreamExt;
-use novacron_driver::Boot;
+use novacron_model::compute::guest::Boot;
 use novacron_model::storage::image::{ImageFormat, ImageKind};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;

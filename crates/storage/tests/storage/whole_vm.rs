@@ -1,8 +1,8 @@
 //! Whole-VM bundles: round trip through pack and import, and rejection of invalid bundles.
 
 use futures::{StreamExt, TryStreamExt};
-use novacron_driver::Boot;
 use novacron_model::Code;
+use novacron_model::compute::guest::Boot;
 use novacron_model::storage::image::{ImageKind, ImageMachine};
 use novacron_model::units::Bytes;
 use novacron_storage::image::pack::{Kernel, Packing, Part, pack};
