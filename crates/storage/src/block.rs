@@ -244,7 +244,7 @@ impl BlockPool {
         self.backend.roll_back(&self.name(uid), tag).await
     }
 
-    /// See [`crate::Pool::claim`].
+    /// See [`crate::DirPool::claim`].
     pub async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         let Some(sharing) = self.backend.sharing() else { return Ok(()) };
         let stored = read_claim(sharing, &self.name(uid)).await?;
@@ -267,7 +267,7 @@ impl BlockPool {
         sharing.evict_clients(&self.name(uid)).await
     }
 
-    /// See [`crate::Pool::read_record`].
+    /// See [`crate::DirPool::read_record`].
     pub async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
         let Some(sharing) = self.sharing_of(uid).await? else {
             return records::read(&self.state_dir, uid);
@@ -277,7 +277,7 @@ impl BlockPool {
         Ok(value.and_then(|value| Some(value.strip_prefix(&uid.to_string())?.to_owned())))
     }
 
-    /// See [`crate::Pool::write_record`]. Other hosts see it for as long as the volume exists.
+    /// See [`crate::DirPool::write_record`]. Other hosts see it for as long as the volume exists.
     pub async fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
         if let Some((sharing, text)) = self.sharing_of(uid).await?.zip(text) {
             sharing.write_metadata(&self.name(uid), RECORD, &format!("{uid}{text}")).await?;
@@ -291,7 +291,7 @@ impl BlockPool {
         Ok(self.backend.size(&self.name(uid)).await?.map(|_| sharing))
     }
 
-    /// See [`crate::Pool::prepare_incoming`].
+    /// See [`crate::DirPool::prepare_incoming`].
     pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
         if self.is_incoming(uid, task).await? {
             self.delete_volume(uid).await?;

@@ -1,4 +1,4 @@
-//! The contract test suite for all pools: one public function per property, and
+//! The contract test suite for local and shared directory pools: one function per property, and
 //! [`pool_contract`](crate::pool_contract), which generates a test for each. A violation panics.
 //! Cases specific to one kind of pool (file layout, full disks, crashes) are not covered.
 
@@ -14,7 +14,7 @@ use novacron_model::storage::volume::DiskFormat::{self, Qcow2, Raw};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
 
-use super::{BackingImage, ExportRequest, Pool, VolumeRequest};
+use super::{BackingImage, DirPool, ExportRequest, VolumeRequest};
 
 pub use copies::*;
 
@@ -22,7 +22,7 @@ pub use copies::*;
 #[async_trait]
 pub trait Fixture: Send + Sync {
     /// Opens the pool as a restarted daemon would. The previous instance is closed by then.
-    async fn open(&self) -> Box<dyn Pool>;
+    async fn open(&self) -> DirPool;
 }
 
 /// Generates a test for every property. The expression creates a fixture with an empty pool.
@@ -63,10 +63,10 @@ pub async fn ensure_volume_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let wanted = empty(format);
-        let path = ensure(&*pool, &wanted).await;
+        let path = ensure(&pool, &wanted).await;
         overwrite(&path, b"precious");
         let larger = VolumeRequest { size: Bytes::mib(9), ..wanted };
-        assert_eq!(ensure(&*pool, &larger).await, path);
+        assert_eq!(ensure(&pool, &larger).await, path);
         assert!(read(&path).starts_with(b"precious"));
     }
 }
@@ -79,7 +79,7 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
             pool.grow_volume(wanted.uid, format, Bytes::mib(8)).await.is_err(),
             "the volume does not exist"
         );
-        let path = ensure(&*pool, &wanted).await;
+        let path = ensure(&pool, &wanted).await;
         if format == Raw {
             overwrite(&path, b"precious");
         }
@@ -103,7 +103,7 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
 pub async fn a_volume_outlives_the_daemon(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let wanted = empty(Qcow2);
-    let path = ensure(&*pool, &wanted).await;
+    let path = ensure(&pool, &wanted).await;
     drop(pool);
     let pool = fixture.open().await;
     assert_eq!(pool.volume(wanted.uid, Qcow2).await, Ok(path));
@@ -114,31 +114,31 @@ pub async fn missing_volume_is_reported_and_not_recreated(fixture: &dyn Fixture)
     let error = pool.volume(Uuid::now_v7(), Qcow2).await.expect_err("the volume does not exist");
     assert_eq!(error.code, Code::Unavailable);
     let wanted = empty(Raw);
-    ensure(&*pool, &wanted).await;
+    ensure(&pool, &wanted).await;
     assert!(pool.volume(wanted.uid, Qcow2).await.is_err(), "it has another format");
 }
 
 pub async fn delete_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (kept, deleted) = (empty(Qcow2), empty(Qcow2));
-    ensure(&*pool, &kept).await;
-    ensure(&*pool, &deleted).await;
-    let (kept_image, deleted_image) = (image(&*pool).await.0, image(&*pool).await.0);
+    ensure(&pool, &kept).await;
+    ensure(&pool, &deleted).await;
+    let (kept_image, deleted_image) = (image(&pool).await.0, image(&pool).await.0);
     for _ in 0..2 {
         assert_eq!(pool.delete_volume(deleted.uid).await, Ok(()));
         assert_eq!(pool.delete_image(deleted_image).await, Ok(()));
     }
     assert!(pool.volume(deleted.uid, Qcow2).await.is_err());
-    assert_eq!(pool.image(deleted_image).await, Ok(None));
+    assert_eq!(pool.image(deleted_image), None);
     assert!(pool.volume(kept.uid, Qcow2).await.is_ok());
-    assert!(pool.image(kept_image).await.is_ok_and(|found| found.is_some()));
+    assert!(pool.image(kept_image).is_some());
     // the name is free again
-    ensure(&*pool, &deleted).await;
+    ensure(&pool, &deleted).await;
 }
 
 pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (_, base) = image(&*pool).await;
+    let (_, base) = image(&pool).await;
     let cases = [
         (Qcow2, Bytes(0), None),
         (Raw, Bytes(0), None),
@@ -158,13 +158,13 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
 pub async fn image_is_published_atomically_and_read_only(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let id = Uuid::now_v7();
-    let work = stage(&*pool, id, b"half");
-    assert_eq!(pool.image(id).await, Ok(None));
+    let work = stage(&pool, id, b"half");
+    assert_eq!(pool.image(id), None);
     assert_eq!(pool.publish_image(id, &work).await, Ok(()));
     assert!(!pool.staging(id).exists());
     drop(pool);
     let pool = fixture.open().await;
-    let dir = pool.image(id).await.expect("a readable pool").expect("the image");
+    let dir = pool.image(id).expect("the image");
     let disk = dir.join("disk");
     assert!(read(&disk).starts_with(b"half"));
     let mode = fs::metadata(&disk).expect("a file").permissions();
@@ -175,20 +175,20 @@ pub async fn publishing_twice_keeps_the_first(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let id = Uuid::now_v7();
     for content in [b"first", b"other"] {
-        let work = stage(&*pool, id, content);
+        let work = stage(&pool, id, content);
         assert_eq!(pool.publish_image(id, &work).await, Ok(()));
-        let dir = pool.image(id).await.expect("a readable pool").expect("the image");
+        let dir = pool.image(id).expect("the image");
         assert!(read(&dir.join("disk")).starts_with(b"first"));
     }
 }
 
 pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (_, base) = image(&*pool).await;
+    let (_, base) = image(&pool).await;
     for (size, expected) in [(Bytes(0), IMAGE_SIZE), (Bytes(IMAGE_SIZE.0 + 1), Bytes(5 << 9))] {
         let wanted =
             VolumeRequest { uid: Uuid::now_v7(), format: Raw, size, base: Some(base.clone()) };
-        let content = read(&ensure(&*pool, &wanted).await);
+        let content = read(&ensure(&pool, &wanted).await);
         assert_eq!(content.len() as u64, expected.0);
         assert!(content.starts_with(b"image"));
     }
@@ -196,17 +196,17 @@ pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
 
 pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (id, base) = image(&*pool).await;
+    let (id, base) = image(&pool).await;
     let wanted =
         VolumeRequest { uid: Uuid::now_v7(), format: Raw, size: Bytes(0), base: Some(base) };
-    let path = ensure(&*pool, &wanted).await;
+    let path = ensure(&pool, &wanted).await;
     assert_eq!(pool.delete_image(id).await, Ok(()));
     assert!(read(&path).starts_with(b"image"));
 }
 
 pub async fn export_is_standalone(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (_, base) = image(&*pool).await;
+    let (_, base) = image(&pool).await;
     for format in [Qcow2, Raw] {
         let wanted =
             VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes(0), base: Some(base.clone()) };
@@ -214,7 +214,7 @@ pub async fn export_is_standalone(fixture: &dyn Fixture) {
         let backing = (format == Qcow2).then(|| base.clone());
         let export = ExportRequest { volume, format, backing, snapshot: None, into: Raw };
         assert!(pool.export_volume(&export).await.is_err(), "there is no such volume yet");
-        let path = ensure(&*pool, &wanted).await;
+        let path = ensure(&pool, &wanted).await;
         let mut exported = pool.export_volume(&export).await.expect("an export");
         assert_eq!(pool.delete_volume(volume).await, Ok(()));
         let mut content = Vec::new();
@@ -230,7 +230,7 @@ pub async fn usage_is_reported(fixture: &dyn Fixture) {
     let usage = pool.usage().await.expect("a readable pool");
     assert!(usage.total > Bytes(0) && usage.free <= usage.total, "{usage:?}");
     let wanted = empty(Raw);
-    let path = ensure(&*pool, &wanted).await;
+    let path = ensure(&pool, &wanted).await;
     let before = pool.volume_usage(wanted.uid).await.expect("a volume");
     overwrite(&path, &vec![7; 64 << 10]);
     let after = pool.volume_usage(wanted.uid).await.expect("a volume");
@@ -245,24 +245,24 @@ fn empty(format: DiskFormat) -> VolumeRequest {
 }
 
 /// A published raw image of [`IMAGE_SIZE`].
-async fn image(pool: &dyn Pool) -> (Uuid, BackingImage) {
+async fn image(pool: &DirPool) -> (Uuid, BackingImage) {
     let id = Uuid::now_v7();
     let mut content = b"image".to_vec();
     content.resize(4 * 512, 0);
     let work = stage(pool, id, &content);
     pool.publish_image(id, &work).await.expect("publishing");
-    let dir = pool.image(id).await.expect("a readable pool").expect("the image");
+    let dir = pool.image(id).expect("the image");
     (id, BackingImage { path: dir.join("disk"), format: Raw })
 }
 
-fn stage(pool: &dyn Pool, id: Uuid, content: &[u8]) -> PathBuf {
+fn stage(pool: &DirPool, id: Uuid, content: &[u8]) -> PathBuf {
     let work = pool.staging(id).join("work");
     fs::create_dir_all(&work).expect("a staging folder");
     fs::write(work.join("disk"), content).expect("a staged file");
     work
 }
 
-async fn ensure(pool: &dyn Pool, wanted: &VolumeRequest) -> PathBuf {
+async fn ensure(pool: &DirPool, wanted: &VolumeRequest) -> PathBuf {
     pool.ensure_volume(wanted).await.expect("a volume")
 }
 

@@ -27,7 +27,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -37,7 +36,7 @@ use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir,
 use self::marker::SharedPoolMember;
 use super::qemu_img::{Format, Layers};
 use super::{
-    BackingImage, Claim, CopySource, ExportRequest, Exported, FileStream, Percent, Pool, QemuImg,
+    BackingImage, Claim, CopySource, ExportRequest, Exported, FileStream, Percent, QemuImg,
     ReceiveMode, Usage, VolumeRequest, io_error, qcow2,
 };
 use crate::image::transfer;
@@ -50,6 +49,7 @@ pub const ARRIVED: &str = "arrival.json";
 /// This file in a staging directory marks an upload that its client may resume.
 pub const UPLOAD: &str = "upload.json";
 
+/// A directory that holds volumes and images.
 #[derive(Debug, Clone)]
 pub struct DirPool {
     inner: Arc<Inner>,
@@ -234,15 +234,14 @@ impl DirPool {
         })
         .await
     }
-}
 
-#[async_trait]
-impl Pool for DirPool {
-    fn path(&self) -> &Path {
+    /// The pool's directory, for display.
+    pub fn path(&self) -> &Path {
         &self.inner.path
     }
 
-    async fn usage(&self) -> Result<Usage> {
+    /// The capacity and free space of the pool's file system.
+    pub async fn usage(&self) -> Result<Usage> {
         self.verify().await?;
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         blocking(move || {
@@ -258,7 +257,10 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf> {
+    /// Creates the volume if it does not exist, and returns its path. To detect the loss of a
+    /// volume that was once ready, use [`Self::volume`] instead, which fails rather than recreating
+    /// it.
+    pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf> {
         let path = self.volume_path(wanted.uid, wanted.format);
         if path.exists() {
             return Ok(path);
@@ -268,7 +270,10 @@ impl Pool for DirPool {
         work_dir.finish(path).await
     }
 
-    async fn ensure_copy(
+    /// Creates the volume as an independent copy of `original` with the same base, and returns its
+    /// path. The copy is at least as large as the original. An existing volume is left unchanged.
+    /// Cancellation leaves nothing behind.
+    pub async fn ensure_copy(
         &self,
         wanted: &VolumeRequest,
         original: &CopySource,
@@ -283,7 +288,8 @@ impl Pool for DirPool {
         work_dir.finish(path).await
     }
 
-    async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
+    /// Returns the path of an existing volume.
+    pub async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
         let path = self.volume_path(uid, format);
         if path.exists() {
             return Ok(path);
@@ -293,14 +299,18 @@ impl Pool for DirPool {
             .hint("check that the pool's disk is mounted and that the file was not removed"))
     }
 
-    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
+    /// Grows an existing volume to at least `size` and returns its new virtual size. The volume
+    /// must not be in use.
+    pub async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
         let path = self.volume(uid, format).await?;
         let disk = BackingImage { path, format };
         self.enlarge(&disk, size).await?;
         disk_size(&disk).await
     }
 
-    async fn claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
+    /// Records that a VM is about to open a volume that other nodes could open too. Fails if the VM
+    /// has already claimed it with a later epoch. Node-local pools do not need claims.
+    pub async fn claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
         let (path, claim) = (self.inner.path.clone(), *claim);
         match self.inner.share {
             Some(_) => blocking(move || claims::claim(&path, volume, &claim)).await,
@@ -308,12 +318,15 @@ impl Pool for DirPool {
         }
     }
 
-    async fn check_claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
+    /// Fails if [`Self::claim`] would fail, but records nothing.
+    pub async fn check_claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
         let (path, claim) = (self.inner.path.clone(), *claim);
         blocking(move || claims::check(&path, volume, &claim)).await
     }
 
-    async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
+    /// Exports a volume or one of its snapshots to a standalone file. Cancellation leaves nothing
+    /// behind.
+    pub async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
         let path = self.volume(wanted.volume, wanted.format).await?;
         let top = BackingImage { path, format: wanted.format };
         let size = disk_size(&top).await?;
@@ -332,7 +345,8 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn volume_usage(&self, uid: Uuid) -> Result<Bytes> {
+    /// The disk space that a volume uses in the pool.
+    pub async fn volume_usage(&self, uid: Uuid) -> Result<Bytes> {
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         blocking(move || {
             let used = |path: &PathBuf| Some(fs::metadata(path).ok()?.blocks() * SECTOR);
@@ -341,11 +355,16 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<FileStream> {
+    /// Streams a volume's whole file, including snapshots, to another host. No snapshot may be
+    /// created or deleted meanwhile.
+    pub async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<FileStream> {
         Ok(transfer::send_file(self.volume(uid, format).await?, WorkDir::FILE))
     }
 
-    async fn receive_volume(
+    /// Creates a volume with the same base from another host's [`Self::send_volume`] stream, and
+    /// returns its path. Replaces an existing volume. Cancellation before that point changes
+    /// nothing.
+    pub async fn receive_volume(
         &self,
         wanted: &VolumeRequest,
         file: FileStream,
@@ -354,14 +373,17 @@ impl Pool for DirPool {
         self.receive_file(wanted, file, keep).await
     }
 
-    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    /// Prepares for a volume that a migration will copy from another host. Fails if the volume has
+    /// a file that this migration did not create; removes a file that it did.
+    pub async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         self.verify().await?;
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
         blocking(move || migration_owner::expect(&pool, uid, &paths, migration)).await
     }
 
-    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    /// Removes a volume if this migration created it.
+    pub async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         self.verify().await?;
         let pool = self.inner.path.clone();
         if blocking(move || migration_owner::created_by(&pool, uid, migration)).await? {
@@ -370,7 +392,8 @@ impl Pool for DirPool {
         Ok(())
     }
 
-    async fn delete_volume(&self, uid: Uuid) -> Result<()> {
+    /// Removes a volume; succeeds if it does not exist. The volume must not be in use.
+    pub async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         self.verify().await?;
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
@@ -383,23 +406,30 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+    /// The text of the last [`Self::write_record`] for this volume.
+    pub async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
         self.verify().await?;
         let pool = self.inner.path.clone();
         blocking(move || records::read(&pool, uid)).await
     }
 
-    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
+    /// Replaces or removes a text that is kept for a volume, whether or not its file exists.
+    pub async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
         self.verify().await?;
         let pool = self.inner.path.clone();
         blocking(move || records::write(&pool, uid, text.as_deref())).await
     }
 
-    fn staging(&self, image: Uuid) -> PathBuf {
+    /// The staging directory in which this host assembles an image's files; it need not exist.
+    /// Crash leftovers are removed when the pool is opened, except for fully received images.
+    pub fn staging(&self, image: Uuid) -> PathBuf {
         self.inner.incoming.join(image.to_string())
     }
 
-    async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()> {
+    /// The commit point of an import: `files`, a subdirectory of the staging directory, becomes the
+    /// durable, read-only image, and the staging directory is removed. Does nothing if the image
+    /// exists.
+    pub async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()> {
         self.verify().await?;
         let (from, to) = (files.to_owned(), self.image_path(image));
         let staging = self.staging(image);
@@ -414,12 +444,15 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn image(&self, image: Uuid) -> Result<Option<PathBuf>> {
+    /// Returns the directory of an image's files, if the image exists.
+    pub fn image(&self, image: Uuid) -> Option<PathBuf> {
         let path = self.image_path(image);
-        Ok(path.is_dir().then_some(path))
+        path.is_dir().then_some(path)
     }
 
-    async fn delete_image(&self, image: Uuid) -> Result<()> {
+    /// Removes an image and its staged files; succeeds if it does not exist. No volume may be
+    /// backed by the image.
+    pub async fn delete_image(&self, image: Uuid) -> Result<()> {
         self.verify().await?;
         let (path, staging) = (self.image_path(image), self.staging(image));
         let trash = self.inner.incoming.join(format!("deleted-{image}"));
@@ -437,7 +470,8 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn release_pool(&self) -> Result<()> {
+    /// Releases the directory of a deleted pool for reuse, unless it still holds data.
+    pub async fn release_pool(&self) -> Result<()> {
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         let Some(share) = share else { return Ok(()) };
         blocking(move || marker::clear(&path, &share)).await

@@ -58,7 +58,7 @@ use uuid::Uuid;
 use self::lock::{ImageLock, ImageLocks};
 use self::sink::{Sink, Written};
 use self::upload::UploadError;
-use crate::{Pool, QemuImg, io_error};
+use crate::{DirPool, QemuImg, io_error};
 
 pub use self::bundle::machine_in;
 pub(crate) use self::fetch::{TextFetchError, text as fetch_text};
@@ -136,7 +136,7 @@ pub type Progress<'a> = &'a (dyn Fn(Live) + Send + Sync);
 
 /// Imports images into one pool.
 pub struct Importer {
-    pool: Arc<dyn Pool>,
+    pool: Arc<DirPool>,
     qemu_img: QemuImg,
     limits: Limits,
     busy: Arc<ImageLocks>,
@@ -145,7 +145,7 @@ pub struct Importer {
 }
 
 impl Importer {
-    pub fn new(pool: Arc<dyn Pool>, qemu_img: QemuImg, limits: Limits) -> Self {
+    pub fn new(pool: Arc<DirPool>, qemu_img: QemuImg, limits: Limits) -> Self {
         Self { pool, qemu_img, limits, busy: Arc::default(), kept: Arc::default() }
     }
 
@@ -158,7 +158,7 @@ impl Importer {
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<ImageFiles> {
-        if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
+        if let Some(files) = ImageFiles::open(&self.pool, image)? {
             return Ok(files);
         }
         self.receive(image, source, sha256, progress).await?;
@@ -197,11 +197,11 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
         // Check before and after locking: a slow import of this upload may run in the meantime.
-        if let Some(completed) = self.completed(image).await? {
+        if let Some(completed) = self.completed(image)? {
             return Ok(completed);
         }
         let busy = Arc::new(self.busy.lock_image_soon(image).await?);
-        if let Some(completed) = self.completed(image).await? {
+        if let Some(completed) = self.completed(image)? {
             return Ok(completed);
         }
         let staging = self.pool.staging(image);
@@ -232,11 +232,11 @@ impl Importer {
     }
 
     /// Returns the status of an upload if it is already complete.
-    async fn completed(&self, image: Uuid) -> Result<Option<Uploaded>> {
+    fn completed(&self, image: Uuid) -> Result<Option<Uploaded>> {
         if let Some(received) = self.received_source(image)?.filter(ReceivedSource::is_durable) {
             return Ok(Some(Uploaded { offset: received.size, complete: true }));
         }
-        let files = ImageFiles::open(&*self.pool, image).await?;
+        let files = ImageFiles::open(&self.pool, image)?;
         Ok(files.map(|files| Uploaded { offset: files.size, complete: true }))
     }
 
@@ -314,7 +314,7 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<ImageFiles> {
         let _busy = self.busy.lock_image(image)?;
-        if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
+        if let Some(files) = ImageFiles::open(&self.pool, image)? {
             return Ok(files);
         }
         let staging = self.pool.staging(image);
@@ -326,13 +326,13 @@ impl Importer {
             return Err(error);
         }
         let lost = || Error::internal("the image is missing right after its import");
-        ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)
+        ImageFiles::open(&self.pool, image)?.ok_or_else(lost)
     }
 
     /// Streams the files of a ready image, for [`Importer::receive_image`] on another node.
-    pub async fn send_image(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
+    pub fn send_image(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
         let lost = || Error::unavailable(format!("the files of image {image} are missing"));
-        self.pool.image(image).await?.map(transfer::send).ok_or_else(lost)
+        self.pool.image(image).map(transfer::send).ok_or_else(lost)
     }
 
     /// Receives the files of an image that another node imported. Cancellation or an error leaves
@@ -346,7 +346,7 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<()> {
         let _busy = self.busy.lock_image(image)?;
-        if self.pool.image(image).await?.is_some() {
+        if self.pool.image(image).is_some() {
             return Ok(());
         }
         let staging = Staging::fresh(self.pool.staging(image))?;
@@ -367,7 +367,7 @@ impl Importer {
     /// SHA-256 of the source of an image that is ready.
     pub async fn sum(&self, image: Uuid) -> Result<String> {
         let lost = || Error::unavailable(format!("the files of image {image} are missing"));
-        let files = ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)?;
+        let files = ImageFiles::open(&self.pool, image)?.ok_or_else(lost)?;
         if !files.sha256.is_empty() {
             return Ok(files.sha256);
         }

@@ -56,7 +56,7 @@ impl BlockPool {
         Ok(work_dir)
     }
 
-    /// See [`crate::Pool::export_volume`]. A volume has one export at a time.
+    /// See [`crate::DirPool::export_volume`]. A volume has one export at a time.
     pub async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
         let name = self.name(wanted.volume);
         let work_dir = if wanted.snapshot.is_some() {

@@ -6,19 +6,19 @@ use novacron_model::units::Bytes;
 use std::path::PathBuf;
 use uuid::Uuid;
 
-use super::super::{CopySource, Pool, VolumeRequest};
+use super::super::{CopySource, DirPool, VolumeRequest};
 use super::{Fixture, empty, ensure, overwrite, read};
 
 pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let (original, copy) = (empty(format), empty(format));
-        let from = ensure(&*pool, &original).await;
+        let from = ensure(&pool, &original).await;
         if format == Raw {
             overwrite(&from, b"precious");
         }
         let before = read(&from);
-        let to = copied(&*pool, &copy, original.uid).await;
+        let to = copied(&pool, &copy, original.uid).await;
         assert!(read(&from) == before, "the original has changed");
         if format == Raw {
             assert!(read(&to) == before);
@@ -33,13 +33,13 @@ pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
 pub async fn ensure_copy_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (original, copy) = (empty(Raw), empty(Raw));
-    let from = ensure(&*pool, &original).await;
-    let to = copied(&*pool, &copy, original.uid).await;
+    let from = ensure(&pool, &original).await;
+    let to = copied(&pool, &copy, original.uid).await;
     overwrite(&to, b"mine");
     overwrite(&from, b"later");
     drop(pool);
     let pool = fixture.open().await;
-    assert_eq!(copied(&*pool, &copy, original.uid).await, to);
+    assert_eq!(copied(&pool, &copy, original.uid).await, to);
     assert!(read(&to).starts_with(b"mine"));
 }
 
@@ -47,10 +47,10 @@ pub async fn a_copy_may_be_larger_and_is_never_smaller(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let original = VolumeRequest { size: Bytes::mib(8), ..empty(format) };
-        ensure(&*pool, &original).await;
+        ensure(&pool, &original).await;
         for (requested, expected) in [(1, 8), (8, 8), (20, 20)] {
             let copy = VolumeRequest { size: Bytes::mib(requested), ..empty(format) };
-            copied(&*pool, &copy, original.uid).await;
+            copied(&pool, &copy, original.uid).await;
             let size = pool.grow_volume(copy.uid, format, Bytes(0)).await;
             assert_eq!(size, Ok(Bytes::mib(expected)), "{requested} MiB of {format:?}");
         }
@@ -69,7 +69,7 @@ pub async fn copy_of_missing_volume_fails_cleanly(fixture: &dyn Fixture) {
     }
 }
 
-async fn copied(pool: &dyn Pool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
+async fn copied(pool: &DirPool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
     let original = CopySource { uid: of, snapshot: None };
     pool.ensure_copy(copy, &original, &mut |_| ()).await.expect("a copy")
 }

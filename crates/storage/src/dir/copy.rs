@@ -14,8 +14,7 @@ use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
 use super::super::{
-    BackingImage, CopySource, FileStream, Percent, Pool, ReceiveMode, VolumeRequest, io_error,
-    qcow2,
+    BackingImage, CopySource, FileStream, Percent, ReceiveMode, VolumeRequest, io_error, qcow2,
 };
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
@@ -60,7 +59,7 @@ impl DirPool {
 }
 
 impl DirPool {
-    /// See [`Pool::receive_volume`].
+    /// See [`DirPool::receive_volume`].
     pub(super) async fn receive_file(
         &self,
         wanted: &VolumeRequest,

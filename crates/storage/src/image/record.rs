@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::bundle::{self, Bundle};
 use super::{CD, CONTAINER, ReceivedSource};
-use crate::{BackingImage, Pool, io_error};
+use crate::{BackingImage, DirPool, io_error};
 use novacron_model::compute::guest::Boot;
 
 const FILE: &str = "image.json";
@@ -59,8 +59,8 @@ pub struct ImageFiles {
 
 impl ImageFiles {
     /// Returns the image's files if it is published in the pool.
-    pub async fn open(pool: &dyn Pool, image: Uuid) -> Result<Option<Self>> {
-        let dir = pool.image(image).await?;
+    pub fn open(pool: &DirPool, image: Uuid) -> Result<Option<Self>> {
+        let dir = pool.image(image);
         dir.map(|dir| Self::read(&dir)).transpose()
     }
 

@@ -6,9 +6,7 @@ use std::path::Path;
 
 use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::units::Bytes;
-use novacron_storage::{
-    BackingImage, CopySource, DirPool, Pool, QemuImg, ReceiveMode, VolumeRequest,
-};
+use novacron_storage::{BackingImage, CopySource, DirPool, QemuImg, ReceiveMode, VolumeRequest};
 use uuid::Uuid;
 
 use crate::pool::image;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::units::Bytes;
 use novacron_storage::image::{ImageFiles, Importer, Limits};
-use novacron_storage::{BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest};
+use novacron_storage::{BackingImage, CopySource, DirPool, QemuImg, VolumeRequest};
 use uuid::Uuid;
 
 use crate::image::{qcow2, quiet, upload};
@@ -48,7 +48,7 @@ fn work_until_killed(test_dir: &Path, after: Duration) {
 async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
     let images = names(&path.join("images"));
     for name in &images {
-        let files = ImageFiles::open(pool, name.parse().unwrap()).await.unwrap().unwrap();
+        let files = ImageFiles::open(pool, name.parse().unwrap()).unwrap().unwrap();
         let disk = files.disk.unwrap();
         match disk.format {
             Qcow2 => drop(qemu_img(&["check", "-q", "-f", "qcow2", disk.path.to_str().unwrap()])),

@@ -11,9 +11,7 @@ use std::time::Duration;
 use novacron_model::storage::volume::DiskFormat::{self, Qcow2, Raw};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error};
-use novacron_storage::{
-    BackingImage, DirPool, ExportRequest, Exported, Pool, QemuImg, VolumeRequest,
-};
+use novacron_storage::{BackingImage, DirPool, ExportRequest, Exported, QemuImg, VolumeRequest};
 use uuid::Uuid;
 
 use crate::subprocess;
@@ -28,7 +26,7 @@ async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, Export
     fs::create_dir_all(&work).unwrap();
     fs::write(work.join("disk"), noise(SIZE)).unwrap();
     pool.publish_image(image, &work).await.unwrap();
-    let path = pool.image(image).await.unwrap().unwrap().join("disk");
+    let path = pool.image(image).unwrap().join("disk");
     let base = BackingImage { path, format: Raw };
     let wanted = VolumeRequest {
         uid: Uuid::now_v7(),

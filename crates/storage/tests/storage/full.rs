@@ -7,7 +7,7 @@ use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Result};
 use novacron_storage::image::{Importer, Limits, Part};
-use novacron_storage::{BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest};
+use novacron_storage::{BackingImage, CopySource, DirPool, QemuImg, VolumeRequest};
 use std::sync::Arc;
 use uuid::Uuid;
 

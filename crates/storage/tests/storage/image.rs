@@ -16,7 +16,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Code, Error};
 use novacron_storage::cloud_init::iso;
 use novacron_storage::image::{ImageFiles, Importer, Limits, Source};
-use novacron_storage::{DirPool, Pool, QemuImg, VolumeRequest};
+use novacron_storage::{DirPool, QemuImg, VolumeRequest};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
@@ -81,7 +81,7 @@ async fn a_clean_qcow2_is_kept_as_it_is() {
     assert!(fs::read(&files.disk.as_ref().unwrap().path).unwrap() == file);
     assert!(content(&fixture, &files) == noise);
     assert!(names(&fixture.path.join("incoming")).is_empty());
-    assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
+    assert_eq!(ImageFiles::open(&fixture.pool, image).unwrap(), Some(files));
 }
 
 /// An ISO with one file of this size.
@@ -107,7 +107,7 @@ async fn an_iso_is_kept_as_it_is_and_is_no_disk() {
         assert!(fs::read(&path).unwrap() == file);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o444);
         assert!(names(&fixture.path.join("incoming")).is_empty());
-        assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
+        assert_eq!(ImageFiles::open(&fixture.pool, image).unwrap(), Some(files));
     }
 }
 
@@ -179,7 +179,7 @@ async fn record_without_disk_format_defaults_to_qcow2() {
     let text = fs::read_to_string(&record).unwrap().replace(r#""disk":"qcow2","#, "");
     fs::remove_file(&record).unwrap();
     fs::write(&record, text).unwrap();
-    let files = ImageFiles::open(&*fixture.pool, image).await.unwrap().unwrap();
+    let files = ImageFiles::open(&fixture.pool, image).unwrap().unwrap();
     assert!(content(&fixture, &files) == noise);
 }
 

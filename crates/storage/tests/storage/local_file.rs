@@ -126,7 +126,7 @@ async fn local_copy_survives_daemon_restart_but_not_reboot() {
     fs::write(&record, kept).unwrap();
     let files = importer(&fixture).finish(image, &quiet).await.unwrap();
     assert!(content(&fixture, &files) == noise(8192));
-    assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
+    assert_eq!(ImageFiles::open(&fixture.pool, image).unwrap(), Some(files));
 }
 
 #[tokio::test]

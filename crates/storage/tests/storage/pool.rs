@@ -9,7 +9,7 @@ use novacron_model::Code;
 use novacron_model::storage::volume::DiskFormat::{self, Qcow2, Raw};
 use novacron_model::units::Bytes;
 use novacron_storage::contract::Fixture;
-use novacron_storage::{BackingImage, DirPool, Pool, QemuImg, VolumeRequest};
+use novacron_storage::{BackingImage, DirPool, QemuImg, VolumeRequest};
 use uuid::Uuid;
 
 use crate::tool::{fixture, info, names, noise, qemu_img, run};
@@ -18,9 +18,9 @@ struct Directory(tempfile::TempDir);
 
 #[async_trait]
 impl Fixture for Directory {
-    async fn open(&self) -> Box<dyn Pool> {
+    async fn open(&self) -> DirPool {
         let path = self.0.path().join("pool");
-        Box::new(DirPool::open(path, QemuImg::default()).await.unwrap())
+        DirPool::open(path, QemuImg::default()).await.unwrap()
     }
 }
 
@@ -42,7 +42,7 @@ pub async fn image(pool: &DirPool) -> (Uuid, BackingImage) {
     qemu_img(&["convert", "-f", "raw", "-O", "qcow2", from, to]);
     fs::remove_file(&raw).unwrap();
     pool.publish_image(image, &work).await.unwrap();
-    let path = pool.image(image).await.unwrap().unwrap().join("disk.qcow2");
+    let path = pool.image(image).unwrap().join("disk.qcow2");
     (image, BackingImage { path, format: Qcow2 })
 }
 
@@ -135,7 +135,7 @@ async fn open_removes_only_crash_leftovers() {
     let pool = DirPool::open(&fixture.path, QemuImg::default()).await.unwrap();
     assert_eq!(names(&incoming), [whole.file_name().unwrap().to_str().unwrap()]);
     assert_eq!(names(&whole), ["arrival.json", "source"]);
-    assert!(pool.image(image).await.unwrap().is_some());
+    assert!(pool.image(image).is_some());
     pool.volume(volume.uid, Qcow2).await.unwrap();
 }
 
@@ -209,7 +209,7 @@ async fn images_are_read_only_and_deleted_completely() {
     assert_eq!(fs::metadata(&base.path).unwrap().permissions().mode() & 0o222, 0);
     fixture.pool.delete_image(image).await.unwrap();
     fixture.pool.delete_image(image).await.unwrap();
-    assert_eq!(fixture.pool.image(image).await.unwrap(), None);
+    assert_eq!(fixture.pool.image(image), None);
     assert!(names(&fixture.path.join("images")).is_empty());
     assert!(names(&fixture.path.join("incoming")).is_empty());
 }

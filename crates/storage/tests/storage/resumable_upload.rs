@@ -10,7 +10,7 @@ use novacron_model::storage::image::Uploaded;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 use novacron_storage::image::{Importer, Limits, Part, UPLOAD_RETENTION};
-use novacron_storage::{DirPool, Pool, QemuImg};
+use novacron_storage::{DirPool, QemuImg};
 use uuid::Uuid;
 
 use crate::image::{assert_untouched, content, importer, quiet, sha256};

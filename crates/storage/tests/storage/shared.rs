@@ -9,7 +9,7 @@ use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::{Bytes, Error};
 use novacron_storage::contract::Fixture;
 use novacron_storage::{
-    BackingImage, Claim, DirPool, ExportRequest, Pool, QemuImg, SharedPoolMember, VolumeRequest,
+    BackingImage, Claim, DirPool, ExportRequest, QemuImg, SharedPoolMember, VolumeRequest,
 };
 use uuid::Uuid;
 
@@ -38,9 +38,9 @@ struct Directory(tempfile::TempDir);
 
 #[async_trait]
 impl Fixture for Directory {
-    async fn open(&self) -> Box<dyn Pool> {
+    async fn open(&self) -> DirPool {
         DirPool::mark(self.0.path().to_owned(), share("a")).await.unwrap();
-        Box::new(open(self.0.path(), "a").await.unwrap())
+        open(self.0.path(), "a").await.unwrap()
     }
 }
 

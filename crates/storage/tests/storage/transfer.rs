@@ -7,7 +7,6 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Bytes, Error, Result};
-use novacron_storage::Pool;
 use novacron_storage::image::ImageFiles;
 use uuid::Uuid;
 
@@ -34,7 +33,7 @@ async fn receive_image(
 }
 
 async fn chunks(source: &TestPool, image: Uuid) -> Vec<Chunk> {
-    let files = importer(source).send_image(image).await.unwrap();
+    let files = importer(source).send_image(image).unwrap();
     files.map(|chunk| chunk.unwrap()).collect().await
 }
 
@@ -46,11 +45,10 @@ fn of(chunks: Vec<Chunk>) -> Files {
 async fn an_image_is_the_same_in_the_other_pool() {
     let (source, target) = (fixture().await, fixture().await);
     let (image, content) = imported(&source).await;
-    let files = importer(&source).send_image(image).await.unwrap();
+    let files = importer(&source).send_image(image).unwrap();
     receive_image(&target, image, Some(&sha256(&content)), files).await.unwrap();
-    let open =
-        async |fixture: &TestPool| ImageFiles::open(&*fixture.pool, image).await.unwrap().unwrap();
-    let (old, new) = (open(&source).await, open(&target).await);
+    let open = |fixture: &TestPool| ImageFiles::open(&fixture.pool, image).unwrap().unwrap();
+    let (old, new) = (open(&source), open(&target));
     assert_eq!(
         (new.kind, new.virtual_size, new.size),
         (ImageKind::Disk, old.virtual_size, old.size)
@@ -92,7 +90,7 @@ async fn source_checksum_mismatch_is_rejected() {
     let (source, target) = (fixture().await, fixture().await);
     let (image, content) = imported(&source).await;
     let (good, other) = (sha256(&content), sha256(b"other"));
-    let files = importer(&source).send_image(image).await.unwrap();
+    let files = importer(&source).send_image(image).unwrap();
     let error = receive_image(&target, image, Some(&other), files).await.unwrap_err();
     assert!(error.message.contains(&good), "{error}");
     assert_untouched(&target);

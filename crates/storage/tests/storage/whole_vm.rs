@@ -73,7 +73,7 @@ async fn packed_vm_round_trips_through_import() {
         assert!(std::fs::read(&out).unwrap() == content, "{name}");
     }
     assert_eq!(files.disk.as_ref(), files.disks.values().next());
-    assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
+    assert_eq!(ImageFiles::open(&fixture.pool, image).unwrap(), Some(files));
     let dir = fixture.path.join("images").join(image.to_string());
     let held = ["disk-data.qcow2", "disk-root.raw", "image.json", "initrd", "kernel"];
     assert_eq!(names(&dir), held);

@@ -15,9 +15,7 @@ use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
 use novacron_storage::dir::marker;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
-use novacron_storage::{
-    DirPool, Exported, Pool as HostPool, QemuImg, ReceiveMode, SharedPoolMember, io_error,
-};
+use novacron_storage::{DirPool, Exported, QemuImg, ReceiveMode, SharedPoolMember, io_error};
 use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
@@ -82,7 +80,7 @@ impl Pools for HostPools {
             }
             DirPool::open(path, qemu_img).await?
         };
-        let pool: Arc<dyn HostPool> = Arc::new(pool);
+        let pool = Arc::new(pool);
         let importer = Importer::new(pool.clone(), self.qemu_img.clone(), self.limits);
         Ok(Arc::new(Dir { pool, importer, catalogue: self.catalogue.clone() }))
     }
@@ -113,7 +111,7 @@ fn share(pool: &Opening<'_>) -> SharedPoolMember {
 }
 
 struct Dir {
-    pool: Arc<dyn HostPool>,
+    pool: Arc<DirPool>,
     importer: Importer,
     catalogue: Catalogue,
 }
@@ -280,7 +278,7 @@ impl ImageStore for Dir {
     }
 
     async fn arrived(&self, uid: Uuid) -> Result<bool> {
-        let published = self.pool.image(uid).await?.is_some();
+        let published = self.pool.image(uid).is_some();
         Ok(published || self.importer.received_source(uid)?.is_some())
     }
 
@@ -309,7 +307,7 @@ impl ImageStore for Dir {
     }
 
     async fn send_image(&self, uid: Uuid) -> Result<ByteStream> {
-        self.importer.send_image(uid).await
+        self.importer.send_image(uid)
     }
 
     async fn receive_image(
@@ -324,7 +322,7 @@ impl ImageStore for Dir {
     }
 
     async fn image(&self, uid: Uuid) -> Result<ImageFiles> {
-        let files = HostFiles::open(&*self.pool, uid).await?;
+        let files = HostFiles::open(&self.pool, uid)?;
         let files = files.ok_or_else(|| {
             Error::unavailable(format!("the files of image {uid} are missing"))
                 .hint("import the image again")
