@@ -1,4 +1,4 @@
-//! The leader's alerting service: evaluates rules and delivers notifications.
+//! Evaluates alert rules and delivers notifications. `novacron_leader` runs it on the leader.
 //!
 //! `novacron_control::monitoring` makes the decisions. This crate runs the queries, commits the
 //! results and talks to receivers. It keeps nothing that a new leader would need.

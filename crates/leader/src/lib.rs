@@ -7,17 +7,32 @@
 //!                         └─▶ membership: reconciles Raft members and voters
 //! ```
 //!
+//! The daemon supervises the others as separate services on every replica. Each acts only while its
+//! replica is the leader: [`Autoscaler`], [`Models`], [`Tiering`], [`HistoryMirror`],
+//! [`run_alerting`] and the sources in [`series`].
+//!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.
 
+mod alerts;
 mod autoscaler;
 pub mod control_loop;
+mod history_mirror;
+mod leadership;
 mod leases;
 mod membership;
 mod meters;
+mod models;
+pub mod series;
 mod term;
+mod tiering;
 
+pub use alerts::run_alerting;
 pub use autoscaler::Autoscaler;
+pub use history_mirror::HistoryMirror;
+pub use leadership::{LeaderFlag, leader_flag};
 pub use leases::{Clocks, LeaseResponse, Leases};
 pub use membership::accepts_raft_from;
+pub use models::Models;
 pub use term::lead;
+pub use tiering::Tiering;

@@ -6,7 +6,6 @@
 //!  API, alerts ─▶ query ─────┴─ peers: the other stores      └─ external, if it is configured
 //! ```
 
-mod cluster_series;
 mod external;
 mod local;
 mod peers;
@@ -28,30 +27,19 @@ use query::ClusterQuery;
 pub use remote_write::service as remote_write_service;
 pub use scrape::service as scrape_service;
 
-/// Whether this node is the leader now.
-pub type LeaderFlag = Arc<dyn Fn() -> bool + Send + Sync>;
-
 /// The handles that node services use to publish and query metrics.
 pub struct NodeMetrics {
     sources: Mutex<Vec<Arc<dyn MetricSource>>>,
     local: Arc<LocalStore>,
     query: Arc<dyn MetricsQuery>,
-    is_leader: LeaderFlag,
 }
 
 impl NodeMetrics {
     pub fn open(config: &Config, data: &Path, role: &Role) -> Result<Arc<Self>> {
         novacron_api::metrics::install();
-        let is_leader: LeaderFlag = match role {
-            Role::Replica { store, .. } => {
-                let (leader, number) = (store.leader(), store.number());
-                Arc::new(move || *leader.borrow() == Some(number))
-            }
-            Role::Worker { .. } => Arc::new(|| false),
-        };
         let local = LocalStore::new(data, &config.metrics);
         let query = Arc::new(ClusterQuery::new(local.clone(), &config.metrics, role)?);
-        Ok(Arc::new(Self { sources: Mutex::default(), local, query, is_leader }))
+        Ok(Arc::new(Self { sources: Mutex::default(), local, query }))
     }
 
     /// Adds a source to every later scrape.
@@ -62,11 +50,6 @@ impl NodeMetrics {
     /// Queries the whole cluster on a replica, and only this node on a worker.
     pub fn query(&self) -> Arc<dyn MetricsQuery> {
         self.query.clone()
-    }
-
-    /// For sources whose series only the leader publishes.
-    pub fn leader_flag(&self) -> LeaderFlag {
-        self.is_leader.clone()
     }
 
     fn sources(&self) -> Vec<Arc<dyn MetricSource>> {

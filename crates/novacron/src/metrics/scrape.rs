@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use novacron_cluster::clock;
 use novacron_cluster::route::Route;
 use novacron_cluster::service::{NodeService, OnFailure};
+use novacron_leader::series::ClusterSeries;
 use novacron_model::Result;
 use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_tsdb::{Labels, NAME, Stats, exposition};
@@ -14,7 +15,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::cluster_series::ClusterSeries;
 use super::peers::SelectRoute;
 use super::{NodeMetrics, node_name};
 use crate::server::{Node, Role};
@@ -36,14 +36,7 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
         metrics.register(Arc::new(agent.clone()));
     }
     if let Role::Replica { store, .. } = &node.role {
-        let (store, is_leader) = (store.clone(), metrics.leader_flag());
-        let vm_counts = tokio::sync::Mutex::default();
-        metrics.register(Arc::new(ClusterSeries {
-            store,
-            is_leader,
-            node: name.clone(),
-            vm_counts,
-        }));
+        metrics.register(Arc::new(ClusterSeries::new(store.clone(), name.clone())));
     }
     let interval = i64::try_from(node.config.metrics.scrape_interval().as_millis()).unwrap_or(1000);
     Some(Arc::new(Scraper { metrics, node: name, interval }))

@@ -3,21 +3,21 @@
 
 mod certificate;
 mod hosts;
-mod series;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_alerting::guard::Guard;
-use novacron_alerting::{AlertSource, Alerting, Finding, QuorumReporter, Sources};
+use novacron_alerting::{AlertSource, Alerting, Finding, Sources};
 use novacron_api::Cluster;
 use novacron_cluster::ReplicaClusterApi;
 use novacron_cluster::route::Route;
 use novacron_cluster::service::{NodeService, OnFailure};
+use novacron_leader::run_alerting;
+use novacron_leader::series::AlertSeries;
 use novacron_model::Result;
 use novacron_raft::RaftStore;
-use novacron_trace::recorder;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{Node, Role};
@@ -25,7 +25,6 @@ use hosts::{HostDirectory, LocalHost};
 
 /// The time limit for one notification.
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct AlertService {
     host: Arc<LocalHost>,
@@ -36,14 +35,11 @@ struct AlertService {
 #[expect(clippy::unnecessary_wraps, reason = "the signature of a service constructor")]
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let host = Arc::new(LocalHost { certificate_expires: certificate::expiry(&node.config) });
-    node.metrics.register(Arc::new(series::AlertSeries {
-        store: node.role.store(),
-        is_leader: node.metrics.leader_flag(),
-        certificate_expires: host.certificate_expires,
-    }));
+    node.metrics.register(host.clone());
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));
     };
+    node.metrics.register(Arc::new(AlertSeries::new(store.clone())));
     let hosts = Arc::new(HostDirectory::new(member.clone(), host.clone()));
     let settings = &node.config.alerts;
     let alerting = Alerting {
@@ -86,45 +82,9 @@ impl NodeService for AlertService {
 
     async fn run(&self, stop: CancellationToken) -> Result<()> {
         if let Some((store, alerting)) = &self.replica {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = Box::pin(run_while_leading(store, alerting)) => {}
-                () = Box::pin(watch_quorum(store, alerting)) => {}
-            }
+            stop.run_until_cancelled(run_alerting(store, alerting)).await;
         }
         Ok(())
-    }
-}
-
-async fn run_while_leading(store: &RaftStore, alerting: &Alerting) {
-    let (mut leader, own) = (store.leader(), Some(store.number()));
-    loop {
-        if leader.wait_for(|leader| *leader == own).await.is_err() {
-            return;
-        }
-        // A new leader may not have applied the last notifications of the old one yet.
-        let lead = async {
-            store.catch_up().await;
-            alerting.run().await;
-        };
-        tokio::select! {
-            () = lead => {}
-            closed = async { leader.wait_for(|leader| *leader != own).await.is_err() } => {
-                if closed {
-                    return;
-                }
-            }
-        }
-    }
-}
-
-async fn watch_quorum(store: &RaftStore, alerting: &Alerting) {
-    let mut reporter = QuorumReporter::default();
-    loop {
-        tokio::time::sleep(alerting.interval).await;
-        // A leader that is cut off still regards itself as the leader, but cannot confirm a read.
-        let has_quorum = tokio::time::timeout(QUORUM_TIMEOUT, store.catch_up()).await;
-        reporter.report(alerting, recorder::node(), has_quorum.unwrap_or(false)).await;
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_leader::Autoscaler;
+use novacron_leader::{Autoscaler, leader_flag};
 
 use crate::server::{Node, Role};
 
@@ -11,7 +11,7 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { member, store } = &node.role else { return None };
     let autoscaler = Autoscaler::new(store.clone(), member.leases.clock(), node.metrics.query());
     node.metrics.register(autoscaler.clone());
-    let state = (autoscaler, node.metrics.leader_flag());
+    let state = (autoscaler, leader_flag(store));
     Some(from_fn(
         "autoscaler",
         OnFailure::Restart,

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_cluster::NodeRouter;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_cluster::{NodeRouter, clock};
-use novacron_history::{HistorySync, MirrorStatus, Source, backfill, mirror};
+use novacron_history::{HistorySync, Source, backfill};
+use novacron_leader::HistoryMirror;
 use novacron_model::monitoring::chain::ChainEntry;
 use novacron_model::monitoring::history::Stream;
-use novacron_model::{Error, Event, Level, Member};
+use novacron_model::{Error, Member};
 use novacron_raft::RaftStore;
-use novacron_store::{Store, Txn, events, object};
+use novacron_store::{Store, object};
 use tracing::{debug, info, warn};
 
 use crate::server::{Node, Role};
@@ -36,11 +37,15 @@ pub fn mirror_service(node: &Node) -> Option<Arc<dyn NodeService>> {
     if let Some(warning) = novacron_history::tls_warning(&url) {
         warn!("{warning}");
     }
-    let state = (node.history.clone()?, store.clone(), url, member.name.to_string());
-    Some(from_fn("history-mirror", OnFailure::Restart, state, |state, stop| async move {
-        let (sync, store, url, local_node) = state;
-        let report = status_reporter(store.clone(), local_node);
-        stop.run_until_cancelled(Box::pin(mirror_while_leading(sync, store, url, report))).await;
+    let mirror = HistoryMirror {
+        store: store.clone(),
+        clock: member.leases.clock(),
+        sync: node.history.clone()?,
+        url,
+        node: member.name.to_string(),
+    };
+    Some(from_fn("history-mirror", OnFailure::Restart, mirror, |mirror, stop| async move {
+        stop.run_until_cancelled(Box::pin(mirror.run())).await;
         Ok(())
     }))
 }
@@ -55,21 +60,6 @@ pub fn backfill_service(node: &Node) -> Option<Arc<dyn NodeService>> {
         stop.run_until_cancelled(Box::pin(fill_gaps(sync, store, router, name))).await;
         Ok(())
     }))
-}
-
-async fn mirror_while_leading(
-    sync: Arc<HistorySync>,
-    store: Arc<RaftStore>,
-    url: String,
-    report: impl Fn(MirrorStatus) + Send + Sync,
-) {
-    let (mut leader, number) = (store.leader(), store.number());
-    while leader.wait_for(|leader| *leader == Some(number)).await.is_ok() {
-        tokio::select! {
-            () = mirror(&sync, &url, &report) => {}
-            _ = leader.wait_for(|leader| *leader != Some(number)) => {}
-        }
-    }
 }
 
 /// Fetches entries that this node has missed from other members, at startup and periodically.
@@ -134,41 +124,5 @@ impl Source for PeerHistory<'_> {
             novacron_api::get_from_node(self.router, self.node, self.local_node, &path).await?;
         let lines = serde_json::Deserializer::from_slice(&text).into_iter::<ChainEntry>();
         lines.collect::<Result<_, _>>().map_err(|error| Error::unavailable(error.to_string()))
-    }
-}
-
-/// Reports changes in the PostgreSQL mirror's health to the log and as cluster events.
-fn status_reporter(store: Arc<RaftStore>, node: String) -> impl Fn(MirrorStatus) + Send + Sync {
-    move |status| {
-        let (level, kind, text) = match status {
-            MirrorStatus::Failing(reason) => {
-                warn!(why = reason, "the PostgreSQL mirror is behind and will catch up");
-                let text =
-                    format!("the PostgreSQL history mirror is behind and will catch up: {reason}");
-                (Level::Warning, "history.behind", text)
-            }
-            MirrorStatus::Recovered => {
-                info!("the PostgreSQL mirror recovered");
-                (Level::Info, "history.recovered", "the PostgreSQL mirror recovered".to_owned())
-            }
-        };
-        let event = Event {
-            sequence: 0,
-            time: clock::now(),
-            level,
-            kind: kind.to_owned(),
-            object: None,
-            text,
-            actor: format!("node {node}"),
-        };
-        let store = store.clone();
-        tokio::spawn(async move {
-            let mut txn = Txn::new();
-            if events::append(&mut txn, &event).is_ok()
-                && let Err(error) = store.commit(txn).await
-            {
-                warn!(%error, "failed to write an event");
-            }
-        });
     }
 }

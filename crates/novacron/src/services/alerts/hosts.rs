@@ -15,9 +15,11 @@ use novacron_alerting::guard::{Hosts, local_addresses};
 use novacron_alerting::{AlertSource, Finding};
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, clock};
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::{Member as MemberKind, Object, Result, Seconds, Time};
 use novacron_raft::transport::{Body, full};
 use novacron_store::object;
+use novacron_trace::recorder;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
@@ -64,6 +66,19 @@ impl Route for LocalHost {
     }
 }
 
+#[async_trait]
+impl MetricSource for LocalHost {
+    async fn collect(&self, out: &mut Scrape) {
+        if let Some(expires) = self.certificate_expires {
+            out.record(
+                "novacron_api_certificate_expiry_timestamp_seconds",
+                &[("node", recorder::node())],
+                float(expires.since(Time(0)) / 1000),
+            );
+        }
+    }
+}
+
 /// The facts of all members. Those of an unreachable member are the last ones that it reported.
 pub struct HostDirectory {
     member: Arc<Member>,
@@ -79,7 +94,8 @@ impl HostDirectory {
 
     async fn current(&self) -> Vec<(String, Facts)> {
         let state = self.member.peers.snapshot();
-        let members = state.map(|it| object::list::<MemberKind>(&it, None)).unwrap_or_default();
+        let members =
+            state.map(|state| object::list::<MemberKind>(&state, None)).unwrap_or_default();
         let mut known = self.known.lock().await;
         known.retain(|name, _| members.iter().any(|member| member.name() == name));
         let mut requests = Vec::new();

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use novacron_agent::Clock;
 use novacron_analytics::capacity::{DEFAULT_WINDOW, plan};
 use novacron_control::compute::capacity;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
@@ -11,18 +12,20 @@ use novacron_model::{Node, Result, Time};
 use novacron_raft::RaftStore;
 use novacron_store::{Store, object};
 
-use crate::metrics::LeaderFlag;
+use crate::leadership::{LeaderFlag, leader_flag};
 
 pub struct CapacityMetrics {
     store: Arc<RaftStore>,
+    clock: Arc<dyn Clock>,
     is_leader: LeaderFlag,
     /// Each resource that is forecast to run out, and when.
     deadlines: Mutex<Vec<(String, Time)>>,
 }
 
 impl CapacityMetrics {
-    pub fn new(store: Arc<RaftStore>, is_leader: LeaderFlag) -> Self {
-        Self { store, is_leader, deadlines: Mutex::default() }
+    pub fn new(store: Arc<RaftStore>, clock: Arc<dyn Clock>) -> Self {
+        let is_leader = leader_flag(&store);
+        Self { store, clock, is_leader, deadlines: Mutex::default() }
     }
 
     pub async fn refresh(&self, metrics: &dyn MetricsQuery, now: Time) -> Result<()> {
@@ -62,7 +65,7 @@ impl MetricSource for CapacityMetrics {
             out.record(
                 "novacron_capacity_remaining_seconds",
                 &[("resource", name.as_str())],
-                float(deadline.since(super::now())) / 1000.0,
+                float(deadline.since(self.clock.now())) / 1000.0,
             );
         }
     }

@@ -12,14 +12,14 @@ use novacron_raft::RaftStore;
 use novacron_store::{Snapshot, Store, object};
 use tokio::sync::Mutex;
 
-use super::LeaderFlag;
+use crate::leadership::{LeaderFlag, leader_flag};
 
 pub struct ClusterSeries {
-    pub store: Arc<RaftStore>,
-    pub is_leader: LeaderFlag,
-    pub node: String,
+    store: Arc<RaftStore>,
+    is_leader: LeaderFlag,
+    node: String,
     /// The VM counts of a revision. Decoding all VMs at every scrape would be expensive.
-    pub vm_counts: Mutex<Option<(u64, Scrape)>>,
+    vm_counts: Mutex<Option<(u64, Scrape)>>,
 }
 
 fn flag(holds: bool) -> f64 {
@@ -37,7 +37,8 @@ fn is_up(state: NodeState) -> bool {
 #[async_trait]
 impl MetricSource for ClusterSeries {
     async fn collect(&self, out: &mut Scrape) {
-        let (state, is_leader) = (self.store.snapshot(), (self.is_leader)());
+        let state = self.store.snapshot();
+        let is_leader = (self.is_leader)();
         let (last, applied) = self.store.log_indices();
         let free = self.store.health().free_bytes;
         for (name, value) in [
@@ -52,7 +53,8 @@ impl MetricSource for ClusterSeries {
         }
         if is_leader {
             self.write_nodes(&state, out).await;
-            let (mut cached, revision) = (self.vm_counts.lock().await, state.revision());
+            let mut cached = self.vm_counts.lock().await;
+            let revision = state.revision();
             if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
                 let counts = tokio::task::spawn_blocking(move || count_vms(&state)).await;
                 *cached = counts.ok().map(|counts| (revision, counts));
@@ -65,6 +67,11 @@ impl MetricSource for ClusterSeries {
 }
 
 impl ClusterSeries {
+    /// `node` is the name of this node in the labels of its series.
+    pub fn new(store: Arc<RaftStore>, node: String) -> Self {
+        Self { is_leader: leader_flag(&store), store, node, vm_counts: Mutex::default() }
+    }
+
     async fn write_nodes(&self, state: &Snapshot, out: &mut Scrape) {
         let nodes = object::list::<Node>(state, None);
         for node in &nodes {
@@ -95,7 +102,8 @@ impl ClusterSeries {
 
 fn count_vms(state: &Snapshot) -> Scrape {
     let mut out = Scrape::default();
-    let (mut counts, mut pending) = (BTreeMap::<(String, String), usize>::new(), 0);
+    let mut counts = BTreeMap::<(String, String), usize>::new();
+    let mut pending = 0;
     for vm in object::list::<Vm>(state, None) {
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
         let state = format!("{:?}", vm.status.state).to_lowercase();

@@ -1,31 +1,31 @@
-//! Publishes the number of alerts and the expiry of the API certificate as series.
+//! Publishes the number of alerts while this node is the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use novacron_model::Alert;
 use novacron_model::monitoring::alert::{AlertScope, AlertState};
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
-use novacron_model::{Alert, Time};
+use novacron_raft::RaftStore;
 use novacron_store::{Store, object};
-use novacron_trace::recorder;
+
+use crate::leadership::{LeaderFlag, leader_flag};
 
 pub struct AlertSeries {
-    pub store: Arc<dyn Store>,
-    pub is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
-    pub certificate_expires: Option<Time>,
+    store: Arc<RaftStore>,
+    is_leader: LeaderFlag,
+}
+
+impl AlertSeries {
+    pub fn new(store: Arc<RaftStore>) -> Self {
+        Self { is_leader: leader_flag(&store), store }
+    }
 }
 
 #[async_trait]
 impl MetricSource for AlertSeries {
     async fn collect(&self, out: &mut Scrape) {
-        if let Some(expires) = self.certificate_expires {
-            out.record(
-                "novacron_api_certificate_expiry_timestamp_seconds",
-                &[("node", recorder::node())],
-                float(expires.since(Time(0)) / 1000),
-            );
-        }
         if !(self.is_leader)() {
             return;
         }

@@ -1,0 +1,65 @@
+//! Mirrors the history database to PostgreSQL while this node is the leader.
+
+use std::sync::Arc;
+
+use novacron_agent::Clock;
+use novacron_history::{HistorySync, MirrorStatus, mirror};
+use novacron_model::{Event, Level};
+use novacron_raft::RaftStore;
+use novacron_store::{Store, Txn, events};
+use tracing::{info, warn};
+
+use crate::leadership::while_leading;
+
+#[derive(Clone)]
+pub struct HistoryMirror {
+    pub store: Arc<RaftStore>,
+    pub clock: Arc<dyn Clock>,
+    pub sync: Arc<HistorySync>,
+    /// The URL of the PostgreSQL database.
+    pub url: String,
+    /// The name of this node, as the actor of events.
+    pub node: String,
+}
+
+impl HistoryMirror {
+    /// Copies entries whenever this replica is the leader.
+    pub async fn run(&self) {
+        let report = |status| self.report(status);
+        while_leading(&self.store, || mirror(&self.sync, &self.url, &report)).await;
+    }
+
+    /// Reports a change in the mirror's health to the log and as a cluster event.
+    fn report(&self, status: MirrorStatus) {
+        let (level, kind, text) = match status {
+            MirrorStatus::Failing(reason) => {
+                warn!(why = reason, "the PostgreSQL mirror is behind and will catch up");
+                let text =
+                    format!("the PostgreSQL history mirror is behind and will catch up: {reason}");
+                (Level::Warning, "history.behind", text)
+            }
+            MirrorStatus::Recovered => {
+                info!("the PostgreSQL mirror recovered");
+                (Level::Info, "history.recovered", "the PostgreSQL mirror recovered".to_owned())
+            }
+        };
+        let event = Event {
+            sequence: 0,
+            time: self.clock.now(),
+            level,
+            kind: kind.to_owned(),
+            object: None,
+            text,
+            actor: format!("node {}", self.node),
+        };
+        let store = self.store.clone();
+        tokio::spawn(async move {
+            let mut txn = Txn::new();
+            if events::append(&mut txn, &event).is_ok()
+                && let Err(error) = store.commit(txn).await
+            {
+                warn!(%error, "failed to write an event");
+            }
+        });
+    }
+}

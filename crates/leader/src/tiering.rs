@@ -1,0 +1,103 @@
+//! Evaluates each tiering policy once per step on the leader, and queues its moves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_agent::Clock;
+use novacron_analytics::tiering::{Context, HistoryCache, evaluate};
+use novacron_control::storage::tiering;
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
+use novacron_model::monitoring::query::MetricsQuery;
+use novacron_model::storage::tiering::{DAY, TieringMoveState};
+use novacron_model::{Object, Result, TieringPolicy};
+use novacron_raft::RaftStore;
+use novacron_store::{Store, object};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::leadership::{LeaderFlag, commit_unless_stale, leader_flag, while_leading};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+pub struct Tiering {
+    store: Arc<RaftStore>,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<dyn MetricsQuery>,
+    is_leader: LeaderFlag,
+}
+
+#[async_trait]
+impl MetricSource for Tiering {
+    async fn collect(&self, out: &mut Scrape) {
+        if !(self.is_leader)() {
+            return;
+        }
+        let time = self.clock.now();
+        for policy in object::list::<TieringPolicy>(&self.store.snapshot(), None) {
+            let labels = [("policy", policy.name())];
+            let spent = float(policy.status.spent(time).0);
+            out.record("novacron_tiering_moved_bytes", &labels, spent);
+            let failed = policy.status.moves.iter().filter(|entry| {
+                entry.state == TieringMoveState::Failed
+                    && entry.finished.is_some_and(|end| time < end.plus(DAY))
+            });
+            out.record("novacron_tiering_failed_moves", &labels, float(failed.count() as u64));
+        }
+    }
+}
+
+impl Tiering {
+    pub fn new(
+        store: Arc<RaftStore>,
+        clock: Arc<dyn Clock>,
+        metrics: Arc<dyn MetricsQuery>,
+    ) -> Arc<Self> {
+        let is_leader = leader_flag(&store);
+        Arc::new(Self { store, clock, metrics, is_leader })
+    }
+
+    /// Evaluates the policies whenever this replica is the leader.
+    pub async fn run(&self) {
+        while_leading(&self.store, || self.lead()).await;
+    }
+
+    async fn lead(&self) {
+        self.store.catch_up().await;
+        let cache = HistoryCache::default();
+        // The inputs of each policy's last evaluation. A change of any makes it due.
+        let mut done: BTreeMap<Uuid, (u64, u64, bool)> = BTreeMap::new();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let policies = object::list::<TieringPolicy>(&self.store.snapshot(), None);
+            done.retain(|uid, _| policies.iter().any(|policy| policy.meta.uid == *uid));
+            for Object { meta, spec, .. } in policies {
+                let step = self.clock.now().0.unsigned_abs() / 1000 / spec.step.0.max(1);
+                let circumstances = (step, meta.generation, spec.is_in_window(self.clock.now()));
+                if done.get(&meta.uid) == Some(&circumstances) {
+                    continue;
+                }
+                if let Err(error) = self.run_policy(&cache, &meta.name).await {
+                    tracing::warn!(%error, policy = meta.name, "tiering failed; retrying");
+                    sleep(RETRY_DELAY).await;
+                } else {
+                    done.insert(meta.uid, circumstances);
+                }
+            }
+        }
+    }
+
+    async fn run_policy(&self, cache: &HistoryCache, name: &str) -> Result<()> {
+        let state = &self.store.snapshot();
+        let now = self.clock.now();
+        let Some(policy) = object::get::<TieringPolicy>(state, None, name)? else { return Ok(()) };
+        let context = Context { metrics: &*self.metrics, cache, state, check: tiering::check, now };
+        let result = evaluate(context, policy.clone()).await?;
+        let observed = tiering::observe(state, &policy, &result.measured, &result.detached, now)?;
+        let queued = tiering::queue(state, &policy, &result.plan.moves, now)?;
+        commit_unless_stale(&*self.store, observed).await?;
+        commit_unless_stale(&*self.store, queued).await
+    }
+}
