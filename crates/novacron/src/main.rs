@@ -18,7 +18,6 @@ mod host_setup;
 mod join;
 mod log_ring;
 mod logging;
-mod metrics;
 mod nbd_server;
 mod network;
 mod nodes;

@@ -25,6 +25,7 @@ use novacron_cli::Globals;
 use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
 use novacron_history::HistorySync;
+use novacron_metrics::NodeMetrics;
 use novacron_model::{JoinString, Name};
 use novacron_raft::BackupDir;
 use rustix::fs::Mode;
@@ -35,7 +36,6 @@ use tracing::info;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::log_ring::LogRing;
-use crate::metrics::NodeMetrics;
 use crate::services::{self, Stage};
 use crate::state::BackupSource;
 use crate::{allocator, history, logging, nodes, notify, state};
@@ -143,7 +143,8 @@ impl Node {
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
-        let metrics = NodeMetrics::open(&config, data.path(), &role)?;
+        let settings = config.metrics.settings();
+        let metrics = NodeMetrics::open(settings, data.path(), role.store(), role.member())?;
         Ok(Self {
             metrics,
             config,

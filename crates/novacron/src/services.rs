@@ -8,6 +8,7 @@ mod history;
 pub mod hypervisors;
 mod leader;
 mod load_balancers;
+mod metrics;
 mod models;
 mod removal;
 mod state_backup;
@@ -49,8 +50,8 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::Synced, autoscaler::service),
     (Stage::Synced, removal::replica_monitor),
     (Stage::Synced, check_in::announcement_service),
-    (Stage::AgentsStarted, crate::metrics::remote_write_service),
-    (Stage::AgentsStarted, crate::metrics::scrape_service),
+    (Stage::AgentsStarted, metrics::remote_write_service),
+    (Stage::AgentsStarted, metrics::scrape_service),
     (Stage::AgentsStarted, history::sync_service),
     (Stage::AgentsStarted, history::mirror_service),
     (Stage::AgentsStarted, history::backfill_service),

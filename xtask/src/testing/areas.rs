@@ -119,7 +119,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "metrics",
         covers: "The time-series store, PromQL, the Prometheus API and remote write",
-        packages: &["novacron-tsdb"],
+        packages: &["novacron-metrics", "novacron-tsdb"],
         before: &[phases::PROMQL_CASES],
         ..DEFAULTS
     },

@@ -41,8 +41,9 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-leader", 4),
     ("novacron-sim", 4),
     ("novacron-cluster", 5),
-    ("novacron", 6),
-    ("xtask", 7),
+    ("novacron-metrics", 6),
+    ("novacron", 7),
+    ("xtask", 8),
 ];
 
 /// Dependencies that the layers alone would allow but the design does not.
@@ -71,6 +72,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("novacron-sim", "novacron-raft"),
     ("novacron-sim", "novacron-raft-sim"),
     ("novacron-cluster", "novacron-raft-sim"),
+    ("novacron-metrics", "novacron-raft-sim"),
     ("novacron", "novacron-raft-sim"),
 ];
 

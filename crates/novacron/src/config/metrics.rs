@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use novacron_metrics::Settings;
 use novacron_model::{Bytes, Seconds};
 use reqwest::Url;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 use super::values;
@@ -70,16 +70,20 @@ impl Metrics {
         Duration::from_secs(self.scrape_interval.map_or(default, |seconds| seconds.0))
     }
 
-    /// The headers of every request to an external server.
-    pub fn headers(&self) -> Result<HeaderMap> {
-        let mut headers = HeaderMap::new();
-        for (name, value) in &self.remote_headers {
-            let invalid = || format!("[metrics] remote_headers: {name:?} is not a valid header");
-            let mut value = HeaderValue::from_str(value).with_context(invalid)?;
-            value.set_sensitive(true);
-            headers.insert(name.parse::<HeaderName>().with_context(invalid)?, value);
+    /// The values that the metrics store and its services use.
+    pub fn settings(&self) -> Settings {
+        Settings {
+            scrape_interval: self.scrape_interval(),
+            raw_days: self.raw_days,
+            keep_days: self.keep_days,
+            max_disk: self.max_disk,
+            max_series: self.max_series,
+            query_timeout: Duration::from_secs(self.query_timeout),
+            query_max_samples: self.query_max_samples,
+            remote_write_url: self.remote_write_url.clone(),
+            remote_query_url: self.remote_query_url.clone(),
+            remote_headers: self.remote_headers.clone(),
         }
-        Ok(headers)
     }
 
     /// Removes credentials, for printing.
@@ -120,7 +124,8 @@ impl Metrics {
                 bail!("[metrics] remote_{purpose}_url must be an http:// or https:// URL");
             }
         }
-        self.headers().map(drop)
+        self.settings().headers()?;
+        Ok(())
     }
 }
 

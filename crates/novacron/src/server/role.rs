@@ -133,6 +133,14 @@ impl Role {
         }
     }
 
+    /// `None` on a worker.
+    pub fn member(&self) -> Option<&Member> {
+        match self {
+            Self::Replica { member, .. } => Some(member),
+            Self::Worker { .. } => None,
+        }
+    }
+
     pub fn peers(&self) -> &Arc<PeerDirectory> {
         match self {
             Self::Replica { member, .. } => &member.peers,

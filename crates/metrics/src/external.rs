@@ -3,6 +3,7 @@
 //! For a tenant, every selector of the query is first limited to the uids of their projects, which
 //! remote write adds to each series.
 
+use std::error::Error as StdError;
 use std::time::Instant;
 
 use novacron_model::monitoring::query::{Labels, Point, Query, QueryResult, ResultType, Series};
@@ -17,7 +18,7 @@ use serde_json::value::RawValue;
 use super::local::convert;
 use super::query::Scope;
 use super::remote_write::PROJECT_UID_LABEL;
-use crate::config::Metrics;
+use crate::Settings;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -54,20 +55,27 @@ struct Item {
 }
 
 /// A client that sends the configured headers, and never to another address.
-pub fn client(settings: &Metrics) -> anyhow::Result<Client> {
+pub fn client(settings: &Settings) -> Result<Client, Box<dyn StdError + Send + Sync>> {
     let builder = Client::builder().default_headers(settings.headers()?).redirect(Policy::none());
     Ok(builder.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()?)
 }
 
 /// Describes a failed request without its URL, which may contain a password.
 pub fn describe(error: reqwest::Error) -> String {
-    anyhow::Error::from(error.without_url()).root_cause().to_string()
+    let error = error.without_url();
+    let mut cause: &dyn StdError = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
 }
 
 impl ExternalServer {
-    pub fn new(settings: &Metrics) -> anyhow::Result<Option<Self>> {
+    pub fn new(settings: &Settings) -> Result<Option<Self>> {
         let Some(url) = &settings.remote_query_url else { return Ok(None) };
-        Ok(Some(Self { client: client(settings)?, base: Url::parse(url)? }))
+        let client = client(settings).map_err(|error| Error::internal(error.to_string()))?;
+        let base = Url::parse(url).map_err(|error| Error::internal(error.to_string()))?;
+        Ok(Some(Self { client, base }))
     }
 
     pub async fn query(

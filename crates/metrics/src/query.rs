@@ -25,8 +25,7 @@ use tokio::time::timeout_at;
 use super::external::ExternalServer;
 use super::local::{LocalStore, blocking, convert};
 use super::peers;
-use crate::config::Metrics;
-use crate::server::Role;
+use crate::Settings;
 
 /// Queries that run at once for tenants, and as many again for the whole cluster.
 const CONCURRENT_QUERIES: usize = 4;
@@ -50,17 +49,18 @@ pub struct ClusterQuery {
 pub type Scope = Option<BTreeMap<String, Object<Project>>>;
 
 impl ClusterQuery {
-    pub fn new(local: Arc<LocalStore>, settings: &Metrics, role: &Role) -> anyhow::Result<Self> {
-        let peers = match role {
-            Role::Replica { member, .. } => Some((member.peers.clone(), member.number)),
-            Role::Worker { .. } => None,
-        };
+    pub fn new(
+        local: Arc<LocalStore>,
+        settings: &Settings,
+        store: Arc<dyn Store>,
+        member: Option<&novacron_cluster::Member>,
+    ) -> Result<Self> {
         Ok(Self {
             local,
-            store: role.store(),
-            peers,
+            store,
+            peers: member.map(|member| (member.peers.clone(), member.number)),
             external: ExternalServer::new(settings)?,
-            timeout: Duration::from_secs(settings.query_timeout),
+            timeout: settings.query_timeout,
             max_samples: settings.query_max_samples,
             tenant_slots: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
             cluster_slots: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),

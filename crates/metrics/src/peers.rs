@@ -85,7 +85,8 @@ pub async fn select(
     let remaining = deadline.saturating_duration_since(Instant::now());
     let timeout_millis = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
     let request = SelectRequest { selections: selections.to_vec(), max_samples, timeout_millis };
-    let request = serde_json::to_vec(&request).map_err(|it| Error::internal(it.to_string()))?;
+    let request =
+        serde_json::to_vec(&request).map_err(|error| Error::internal(error.to_string()))?;
     let (path, late) = (route::path(NAME), || Error::unavailable("it does not respond"));
     let sent = peers.request(node, Method::POST, &path, full(request));
     let response = timeout(HEADERS_TIMEOUT.min(remaining), sent).await.map_err(|_| late())?;

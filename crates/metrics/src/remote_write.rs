@@ -26,9 +26,7 @@ use tracing::{info, warn};
 
 use super::external::{client, describe};
 use super::local::LocalStore;
-use super::node_name;
-use crate::config::Metrics;
-use crate::server::Node;
+use crate::{NodeMetrics, Settings};
 
 /// Distinguishes projects that have had the same name.
 pub const PROJECT_UID_LABEL: &str = "project_uid";
@@ -48,7 +46,7 @@ type ProjectIds = BTreeMap<String, (String, i64)>;
 
 struct Writer {
     url: String,
-    settings: Metrics,
+    settings: Settings,
     node: String,
     local: Arc<LocalStore>,
     store: Arc<dyn Store>,
@@ -59,20 +57,25 @@ struct Writer {
     retries: AtomicU64,
 }
 
-pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let settings = node.config.metrics.clone();
+/// The `remote-write` service, if a server is configured. `node` is the name of this node.
+pub fn service(
+    metrics: &NodeMetrics,
+    node: String,
+    store: Arc<dyn Store>,
+) -> Option<Arc<dyn NodeService>> {
+    let settings = metrics.settings.clone();
     let writer = Arc::new(Writer {
         url: settings.remote_write_url.clone()?,
         settings,
-        node: node_name(node),
-        local: node.metrics.local.clone(),
-        store: node.role.store(),
+        node,
+        local: metrics.local.clone(),
+        store,
         sent_until: AtomicI64::new(clock::now().0),
         sent: AtomicU64::default(),
         rejected: AtomicU64::default(),
         retries: AtomicU64::default(),
     });
-    node.metrics.register(writer.clone());
+    metrics.register(writer.clone());
     Some(from_fn("remote-write", OnFailure::Restart, writer, |writer, stop| async move {
         stop.run_until_cancelled(writer.run()).await.unwrap_or(Ok(()))
     }))
@@ -137,7 +140,7 @@ impl Writer {
             while all.peek().is_some() {
                 let batch = all.by_ref().take(SERIES_PER_REQUEST);
                 let batch: Vec<Series> =
-                    batch.flat_map(|it| relabel(it, &node, &projects)).collect();
+                    batch.flat_map(|series| relabel(series, &node, &projects)).collect();
                 let samples = batch.iter().map(|series| series.samples.len() as u64).sum();
                 if samples > 0 {
                     requests.push((Bytes::from(remote_write::encode(&batch)?), samples));

@@ -9,7 +9,7 @@ use novacron_model::{Code, Error, Result};
 use novacron_tsdb::promql::check_sample_count;
 use novacron_tsdb::{Options, Selected, Selection, Store};
 
-use crate::config::Metrics;
+use crate::Settings;
 
 const DAY: i64 = 86_400_000;
 /// Metrics leave this much of the file system to the cluster state and to guests.
@@ -24,13 +24,13 @@ pub struct LocalStore {
 }
 
 impl LocalStore {
-    pub fn new(data: &Path, settings: &Metrics) -> Arc<Self> {
+    pub fn new(data: &Path, settings: &Settings) -> Arc<Self> {
         let dir = data.join("metrics");
         let days = |days: u64| i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY);
         let measured = dir.clone();
         let has_space = move || {
             let space = rustix::fs::statvfs(&measured).ok();
-            space.is_none_or(|it| it.f_bavail.saturating_mul(it.f_frsize) >= FREE_BYTES_MIN)
+            space.is_none_or(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) >= FREE_BYTES_MIN)
         };
         let options = Options {
             raw_retention: days(settings.raw_days),

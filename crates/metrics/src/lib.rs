@@ -12,34 +12,43 @@ mod peers;
 mod query;
 mod remote_write;
 mod scrape;
+mod settings;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::Result;
+use novacron_cluster::Member;
+use novacron_model::Result;
 use novacron_model::monitoring::collect::MetricSource;
 use novacron_model::monitoring::query::MetricsQuery;
+use novacron_store::Store;
 
-use crate::config::Config;
-use crate::server::Role;
 use local::LocalStore;
 use query::ClusterQuery;
 pub use remote_write::service as remote_write_service;
 pub use scrape::service as scrape_service;
+pub use settings::Settings;
 
 /// The handles that node services use to publish and query metrics.
 pub struct NodeMetrics {
+    settings: Settings,
     sources: Mutex<Vec<Arc<dyn MetricSource>>>,
     local: Arc<LocalStore>,
     query: Arc<dyn MetricsQuery>,
 }
 
 impl NodeMetrics {
-    pub fn open(config: &Config, data: &Path, role: &Role) -> Result<Arc<Self>> {
+    /// `data` is the data directory. `member` is `None` on a worker.
+    pub fn open(
+        settings: Settings,
+        data: &Path,
+        store: Arc<dyn Store>,
+        member: Option<&Member>,
+    ) -> Result<Arc<Self>> {
         novacron_api::metrics::install();
-        let local = LocalStore::new(data, &config.metrics);
-        let query = Arc::new(ClusterQuery::new(local.clone(), &config.metrics, role)?);
-        Ok(Arc::new(Self { sources: Mutex::default(), local, query }))
+        let local = LocalStore::new(data, &settings);
+        let query = Arc::new(ClusterQuery::new(local.clone(), &settings, store, member)?);
+        Ok(Arc::new(Self { settings, sources: Mutex::default(), local, query }))
     }
 
     /// Adds a source to every later scrape.
@@ -54,14 +63,5 @@ impl NodeMetrics {
 
     fn sources(&self) -> Vec<Arc<dyn MetricSource>> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
-
-/// The name of this node in the labels of its series.
-fn node_name(node: &crate::server::Node) -> String {
-    match (node.agents.first(), &node.role) {
-        (Some(agent), _) => agent.node().to_owned(),
-        (None, Role::Replica { member, .. }) => member.name.to_string(),
-        (None, Role::Worker { .. }) => String::new(),
     }
 }

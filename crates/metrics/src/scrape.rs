@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use novacron_cluster::clock;
 use novacron_cluster::route::Route;
 use novacron_cluster::service::{NodeService, OnFailure};
-use novacron_leader::series::ClusterSeries;
 use novacron_model::Result;
 use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_tsdb::{Labels, NAME, Stats, exposition};
@@ -16,8 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::peers::SelectRoute;
-use super::{NodeMetrics, node_name};
-use crate::server::{Node, Role};
+use crate::NodeMetrics;
 
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_mins(1);
@@ -29,17 +27,10 @@ struct Scraper {
     interval: i64,
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "the signature of every service constructor")]
-pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let (metrics, name) = (node.metrics.clone(), node_name(node));
-    for agent in &node.agents {
-        metrics.register(Arc::new(agent.clone()));
-    }
-    if let Role::Replica { store, .. } = &node.role {
-        metrics.register(Arc::new(ClusterSeries::new(store.clone(), name.clone())));
-    }
-    let interval = i64::try_from(node.config.metrics.scrape_interval().as_millis()).unwrap_or(1000);
-    Some(Arc::new(Scraper { metrics, node: name, interval }))
+/// The `metrics` service. `node` is the name of this node in the labels of its series.
+pub fn service(metrics: Arc<NodeMetrics>, node: String) -> Arc<dyn NodeService> {
+    let interval = i64::try_from(metrics.settings.scrape_interval.as_millis()).unwrap_or(1000);
+    Arc::new(Scraper { metrics, node, interval })
 }
 
 #[async_trait]
