@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod affinity;
+pub mod cidata;
 pub(crate) mod directories;
 pub(crate) mod drivers;
 pub(crate) mod file_mode;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use novacron_agent::NODE_SPAN;
 use novacron_cluster::clock;
+use novacron_node::log_ring::LogRing;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::{Event, Subscriber};
@@ -16,7 +17,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::{Log, LogFormat};
-use crate::log_ring::LogRing;
 
 /// Installs the global subscriber and returns the ring that it writes to.
 pub fn start(log: &Log) -> Result<LogRing> {

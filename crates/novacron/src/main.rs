@@ -4,19 +4,16 @@
 //! starts the services, the agents and the API; most other commands are clients of a server.
 
 mod allocator;
-mod cidata;
 mod config;
 mod data_dir;
 mod db;
 mod doctor;
 mod drivers;
 mod fleet;
-mod gateway;
 mod help;
 mod history;
 mod host_setup;
 mod join;
-mod log_ring;
 mod logging;
 mod nbd_server;
 mod network;

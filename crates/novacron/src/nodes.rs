@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use novacron_agent::cluster::lease::{LeaseClient, LeaseConfig};
+use novacron_agent::compute::cidata::CidataDisks;
 use novacron_agent::storage::pool::HostPools;
 use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Timing};
 use novacron_cluster::{AgentDeps, clock};
@@ -16,7 +17,6 @@ use novacron_storage::QemuImg;
 use novacron_storage::image::Limits;
 use novacron_store::Store;
 
-use crate::cidata::CidataDisks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::watchdog;

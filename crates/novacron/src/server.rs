@@ -10,7 +10,6 @@
 mod api;
 mod process;
 mod role;
-mod status;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,12 +20,15 @@ use anyhow::{Result, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
 use novacron_api::StandbyServer;
-use novacron_cli::Globals;
+use novacron_cli::{Globals, STOP_REASON_FILE};
 use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
 use novacron_history::HistorySync;
 use novacron_metrics::NodeMetrics;
 use novacron_model::{JoinString, Name};
+use novacron_node::log_ring::LogRing;
+use novacron_node::state_backup::BackupSource;
+use novacron_node::status::NodeStatus;
 use novacron_raft::BackupDir;
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -35,14 +37,11 @@ use tracing::info;
 
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::log_ring::LogRing;
 use crate::services::{self, Stage};
-use crate::state::BackupSource;
 use crate::{allocator, history, logging, nodes, notify, state};
 
 pub use role::Role;
 use role::SyncOutcome;
-pub use status::NodeStatus;
 
 /// If the sync with the cluster takes longer than this, the API starts to report why.
 const STANDBY_DELAY: Duration = Duration::from_millis(300);
@@ -139,7 +138,7 @@ impl Node {
         tokio::spawn(allocator::trim_periodically());
         let shutdown = process::shutdown_on_signal()?;
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
-        let status = NodeStatus::new(data.path());
+        let status = NodeStatus::new(data.path().join(STOP_REASON_FILE));
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());

@@ -14,7 +14,7 @@ mod removal;
 mod state_backup;
 mod store;
 mod tiering;
-mod trace_export;
+mod traces;
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ type Constructor = fn(&Node) -> Option<Arc<dyn NodeService>>;
 const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::StoreOpen, store::failure_monitor),
     (Stage::StoreOpen, store::view_sync),
-    (Stage::StoreOpen, trace_export::service),
+    (Stage::StoreOpen, traces::export_service),
     (Stage::StoreOpen, removal::worker_monitor),
     (Stage::StoreOpen, check_in::replica_service),
     (Stage::Synced, leader::service),

@@ -42,6 +42,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-sim", 4),
     ("novacron-cluster", 5),
     ("novacron-metrics", 6),
+    ("novacron-node", 6),
     ("novacron", 7),
     ("xtask", 8),
 ];
@@ -73,6 +74,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("novacron-sim", "novacron-raft-sim"),
     ("novacron-cluster", "novacron-raft-sim"),
     ("novacron-metrics", "novacron-raft-sim"),
+    ("novacron-node", "novacron-raft-sim"),
     ("novacron", "novacron-raft-sim"),
 ];
 

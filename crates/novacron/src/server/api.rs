@@ -6,11 +6,11 @@ use anyhow::{Context, Result};
 use novacron_api::{ApiConfig, Keys, ServerHandle, StandbyServer, TlsFiles};
 use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
+use novacron_node::gateway::LocalGateway;
+use novacron_node::history;
 use tracing::info;
 
 use super::{Node, Role};
-use crate::gateway::LocalGateway;
-use crate::history;
 
 /// Serves the API to clients and to other members.
 pub async fn start(node: &Node) -> Result<ServerHandle> {

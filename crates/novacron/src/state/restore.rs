@@ -20,9 +20,9 @@ use novacron_base::file::{self, AtomicFile};
 use novacron_cli::{Globals, RestoreArgs};
 use novacron_cluster::files::replaced_dir;
 use novacron_cluster::{Membership, identity};
+use novacron_node::state_backup::FILES;
 use novacron_raft::{Backup, Options};
 
-use super::FILES;
 use crate::config::Config;
 use crate::data_dir::{self, DataDir};
 

@@ -1,5 +1,6 @@
 //! Exports this node's spans to an OpenTelemetry collector, by OTLP over HTTP with protobuf.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +18,6 @@ use prost::Message;
 use reqwest::header::CONTENT_TYPE;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Tracing;
-use crate::server::Node;
-
 const PATH: &str = "/v1/traces";
 const BATCH_SPANS: usize = 512;
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -30,16 +28,24 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The attribute that only the spans of API requests have.
 const HTTP_STATUS: &str = "http.response.status_code";
 
-pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let settings = node.config.tracing.clone();
-    let base = settings.endpoint.as_deref()?.trim_end_matches('/').trim_end_matches(PATH);
-    let url = format!("{base}{PATH}");
-    Some(from_fn("trace-export", OnFailure::Restart, (url, settings), |(url, settings), stop| {
-        run(url, settings, stop)
-    }))
+/// Where to send spans.
+#[derive(Clone)]
+pub struct Settings {
+    /// The collector's URL, with or without the path for traces.
+    pub endpoint: String,
+    pub headers: BTreeMap<String, String>,
 }
 
-async fn run(url: String, settings: Tracing, stop: CancellationToken) -> Result<()> {
+/// The `trace-export` service.
+pub fn service(settings: Settings) -> Arc<dyn NodeService> {
+    let base = settings.endpoint.trim_end_matches('/').trim_end_matches(PATH);
+    let url = format!("{base}{PATH}");
+    from_fn("trace-export", OnFailure::Restart, (url, settings), |(url, settings), stop| {
+        run(url, settings, stop)
+    })
+}
+
+async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result<()> {
     let mut batch = recorder::take_unexported(BATCH_SPANS);
     let client = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).build();
     let client = client.map_err(|error| Error::internal(error.to_string()))?;
@@ -71,7 +77,7 @@ async fn run(url: String, settings: Tracing, stop: CancellationToken) -> Result<
 struct Exporter {
     client: reqwest::Client,
     url: String,
-    settings: Tracing,
+    settings: Settings,
 }
 
 impl Exporter {
@@ -86,7 +92,8 @@ impl Exporter {
             request = request.header(name.as_str(), value.as_str());
         }
         let response = request.body(encode(batch)).send().await;
-        let response = response.map_err(|it| Error::unavailable(it.without_url().to_string()))?;
+        let response =
+            response.map_err(|error| Error::unavailable(error.without_url().to_string()))?;
         let status = response.status();
         // OTLP allows a retry only after these statuses.
         if matches!(status.as_u16(), 429 | 502..=504) {

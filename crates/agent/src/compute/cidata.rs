@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use novacron_agent::{Cidata, CidataRequest};
 use novacron_model::{Error, Result};
 use novacron_storage::cloud_init;
 use uuid::Uuid;
+
+use crate::config::{Cidata, CidataRequest};
 
 pub struct CidataDisks {
     dir: PathBuf,

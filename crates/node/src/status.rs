@@ -1,11 +1,10 @@
 //! Why the node is not serving: published to the standby API while the daemon starts, and left in
 //! the data directory for the CLI when the daemon stops by itself.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use novacron_cli::STOP_REASON_FILE;
 use novacron_model::Error;
 use tokio::sync::watch;
 use tracing::{debug, error};
@@ -18,8 +17,7 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     /// Discards the stop reason of the previous run. The caller holds the directory's lock.
-    pub fn new(data: &Path) -> Arc<Self> {
-        let stop_reason_file = data.join(STOP_REASON_FILE);
+    pub fn new(stop_reason_file: PathBuf) -> Arc<Self> {
         // The file usually does not exist.
         let _ = std::fs::remove_file(&stop_reason_file);
         let waiting = watch::Sender::new(starting());

@@ -1,19 +1,16 @@
 //! The end of validity of the API's TLS certificate.
 
+use std::path::Path;
+
 use novacron_api::server::tls::CERT_LIFETIME;
 use novacron_cluster::clock;
 use novacron_model::{Seconds, Time};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::config::Config;
-
-/// When the certificate that the API loads or issues at start-up expires; `None` without TLS.
-pub fn expiry(config: &Config) -> Option<Time> {
-    if config.api.listen.ip().is_loopback() {
-        return None;
-    }
-    match &config.tls.cert {
+/// When the API's certificate expires: the one in `file`, or else one that is issued now.
+pub fn certificate_expiry(file: Option<&Path>) -> Option<Time> {
+    match file {
         Some(path) => not_after(&CertificateDer::from_pem_file(path).ok()?),
         None => Some(clock::now().plus(Seconds(CERT_LIFETIME.as_secs()))),
     }

@@ -21,7 +21,7 @@ const LINE_BYTES: usize = 8 << 10;
 const GAP: &str = "(lines are missing here: they came faster than they were read)\n";
 
 /// A cheaply cloneable handle to the ring.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct LogRing {
     ring: Arc<Mutex<Ring>>,
     /// Incremented for every line.
@@ -49,7 +49,7 @@ impl RingEntry {
 
 impl LogRing {
     pub fn new() -> Self {
-        Self { ring: Arc::default(), changes: watch::Sender::new(0) }
+        Self::default()
     }
 
     /// Appends a line for `node`. A line without a node appears in every node's log.

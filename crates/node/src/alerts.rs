@@ -1,0 +1,63 @@
+//! The `alerts` service of a node, and the sources of built-in rules that ask other members.
+
+mod certificate;
+mod hosts;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_alerting::{AlertSource, Alerting, Finding};
+use novacron_api::Cluster;
+use novacron_cluster::ReplicaClusterApi;
+use novacron_cluster::route::Route;
+use novacron_cluster::service::{NodeService, OnFailure};
+use novacron_leader::run_alerting;
+use novacron_model::Result;
+use novacron_raft::RaftStore;
+use tokio_util::sync::CancellationToken;
+
+pub use certificate::certificate_expiry;
+pub use hosts::{HostDirectory, LocalHost};
+
+/// Serves the facts of this host on every node, and runs alerting on a replica.
+pub struct AlertService {
+    pub host: Arc<LocalHost>,
+    /// `None` on a worker.
+    pub replica: Option<(Arc<RaftStore>, Alerting)>,
+}
+
+#[async_trait]
+impl NodeService for AlertService {
+    fn name(&self) -> &'static str {
+        "alerts"
+    }
+
+    fn on_failure(&self) -> OnFailure {
+        OnFailure::Restart
+    }
+
+    fn routes(&self) -> Vec<Arc<dyn Route>> {
+        vec![self.host.clone()]
+    }
+
+    async fn run(&self, stop: CancellationToken) -> Result<()> {
+        if let Some((store, alerting)) = &self.replica {
+            stop.run_until_cancelled(run_alerting(store, alerting)).await;
+        }
+        Ok(())
+    }
+}
+
+/// The source of the built-in rule `quorum-at-risk`.
+pub struct QuorumAtRisk(pub ReplicaClusterApi);
+
+#[async_trait]
+impl AlertSource for QuorumAtRisk {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let view = self.0.view().await;
+        let is_degraded =
+            view.members.iter().any(|member| member.voter && member.reachable == Some(false));
+        let at_risk = is_degraded && view.tolerates == 0;
+        Ok(at_risk.then(|| Finding::new(view.summary)).into_iter().collect())
+    }
+}
