@@ -175,7 +175,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "vsphere",
         covers: "Remote hypervisors and the vSphere driver, against the govmomi simulator",
-        packages: &["novacron-driver-vsphere", "novacron-gateway"],
+        packages: &["novacron-driver-vsphere", "novacron-remote"],
         other_tests: Some("test(/^hypervisors::/)"),
         ..DEFAULTS
     },

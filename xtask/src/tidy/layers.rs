@@ -28,7 +28,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-agent", 3),
     ("novacron-api", 3),
     ("novacron-alerting", 3),
-    ("novacron-gateway", 3),
+    ("novacron-remote", 3),
     ("novacron-driver-vsphere", 3),
     ("novacron-raft-sim", 3),
     ("novacron-driver-qemu", 3),

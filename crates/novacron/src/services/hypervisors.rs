@@ -1,4 +1,4 @@
-//! Runs the gateway to remote hypervisors on every replica, and lists their drivers.
+//! Runs the service for remote hypervisors on every replica, and lists their drivers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use novacron_cluster::{clock, identity};
 use novacron_driver::remote::{Endpoint, RemoteHypervisor};
 use novacron_driver_hyperv::HyperV;
 use novacron_driver_vsphere::Vsphere;
-use novacron_gateway::{Connector, Gateway, NodeLease, RemoteMetrics};
 use novacron_model::compute::driver::Driver;
 use novacron_model::{Error, Result};
+use novacron_remote::{Connector, NodeLease, RemoteHypervisors, RemoteMetrics};
 use rustls::ClientConfig;
 
 use crate::server::{Node, Role};
@@ -52,7 +52,7 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let (connector, deps) = (connector(&node.role)?, node.role.agent_deps());
     let metrics = Arc::new(RemoteMetrics::default());
     node.metrics.register(metrics.clone());
-    let gateway = Gateway {
+    let hypervisors = RemoteHypervisors {
         node: deps.node,
         store: node.role.store(),
         lease: Arc::new(Lease(deps.lessor)),
@@ -61,8 +61,8 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
         now: clock::now,
         fresh_uid: identity::fresh_uid,
     };
-    Some(from_fn("hypervisors", OnFailure::Restart, gateway, |gateway, stop| async move {
-        gateway.run(stop).await
+    Some(from_fn("hypervisors", OnFailure::Restart, hypervisors, |hypervisors, stop| async move {
+        hypervisors.run(stop).await
     }))
 }
 

@@ -105,16 +105,16 @@ pub(crate) async fn run(session: &Session) {
         sleep(POLL_INTERVAL).await;
         let is_reachable = session.view().contact == Contact::Reachable;
         if !is_reachable {
-            session.gateway.metrics.clear(session.name());
+            session.service.metrics.clear(session.name());
         } else if let Err(error) = poll(session).await {
             tracing::debug!(%error, hypervisor = session.name(), "cannot read the usage");
-            session.gateway.metrics.clear(session.name());
+            session.service.metrics.clear(session.name());
         }
     }
 }
 
 async fn poll(session: &Session) -> Result<()> {
-    let state = session.gateway.store.snapshot();
+    let state = session.service.store.snapshot();
     let mut subjects = BTreeMap::new();
     for vm in object::indexed::<Vm>(&state, VMS_INDEX, session.name()) {
         let is_running = matches!(vm.status.state, VmState::Running | VmState::Stopping);
@@ -133,6 +133,6 @@ async fn poll(session: &Session) -> Result<()> {
         subjects.insert(host.id, subject);
     }
     let usage = session.connected_driver()?.usage(&vms).await?;
-    session.gateway.metrics.update(session.name(), subjects, usage);
+    session.service.metrics.update(session.name(), subjects, usage);
     Ok(())
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Gateway, feed, metrics, vms};
+use crate::{RemoteHypervisors, feed, metrics, vms};
 
 const COMMIT_ATTEMPTS: usize = 20;
 /// Gives this node's replica time to apply the change that a commit conflicted with.
@@ -39,7 +39,7 @@ pub(crate) struct View {
 }
 
 pub(crate) struct Session {
-    pub gateway: Gateway,
+    pub service: RemoteHypervisors,
     pub hypervisor: Object<Hypervisor>,
     /// Set once the feed has created it.
     pub driver: OnceLock<Arc<dyn RemoteHypervisor>>,
@@ -51,11 +51,15 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub fn new(gateway: Gateway, state: &Snapshot, hypervisor: Object<Hypervisor>) -> Arc<Self> {
+    pub fn new(
+        service: RemoteHypervisors,
+        state: &Snapshot,
+        hypervisor: Object<Hypervisor>,
+    ) -> Arc<Self> {
         let section = section_key(hypervisor.name(), GATEWAY);
         let revision = state.get(&section).map_or(0, |record| record.revision);
         Arc::new(Self {
-            gateway,
+            service,
             hypervisor,
             driver: OnceLock::new(),
             queued: Notify::new(),
@@ -72,7 +76,7 @@ impl Session {
             () = vms::run(&self) => {}
             () = metrics::run(&self) => {}
         }
-        self.gateway.metrics.clear(self.name());
+        self.service.metrics.clear(self.name());
         if let Some(driver) = self.driver.get() {
             // The hypervisor expires the session if this fails.
             let _ = timeout(LOGOUT_TIMEOUT, driver.close()).await;
@@ -84,7 +88,7 @@ impl Session {
     }
 
     pub fn now(&self) -> Time {
-        (self.gateway.now)()
+        (self.service.now)()
     }
 
     pub fn view(&self) -> MutexGuard<'_, View> {
@@ -103,7 +107,7 @@ impl Session {
 
     /// Commits if this node is still the gateway. Returns false if a precondition failed.
     pub async fn try_commit(&self, txn: Txn) -> Result<bool> {
-        match self.gateway.store.commit(txn.require(self.is_gateway.clone())).await {
+        match self.service.store.commit(txn.require(self.is_gateway.clone())).await {
             Ok(_) => Ok(true),
             Err(CommitError::Precondition { .. }) => {
                 sleep(CONFLICT_DELAY).await;
@@ -116,7 +120,7 @@ impl Session {
     /// Commits the transaction from `plan`, and plans again after a conflict.
     pub async fn commit(&self, plan: impl Fn(&Snapshot) -> Result<Txn> + Send) -> Result<()> {
         for _ in 0..COMMIT_ATTEMPTS {
-            let txn = plan(&self.gateway.store.snapshot())?;
+            let txn = plan(&self.service.store.snapshot())?;
             if txn.is_empty() || self.try_commit(txn).await? {
                 return Ok(());
             }

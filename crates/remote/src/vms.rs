@@ -30,7 +30,7 @@ const DELETE_RETRY: Seconds = Seconds(60);
 
 /// Runs until the store is closed.
 pub(crate) async fn run(session: &Arc<Session>) {
-    let store = &session.gateway.store;
+    let store = &session.service.store;
     let mut tasks = JoinSet::new();
     let mut busy = BTreeSet::new();
     let mut timers: BTreeMap<Key, Time> = BTreeMap::new();
@@ -94,7 +94,7 @@ fn start_tasks(
     tasks: &mut JoinSet<(Key, Uuid, Option<Time>)>,
     busy: &mut BTreeSet<Uuid>,
 ) {
-    let state = session.gateway.store.snapshot();
+    let state = session.service.store.snapshot();
     session.view().queue.retain(|key| {
         if busy.len() >= TASKS_MAX {
             return true;
@@ -124,7 +124,7 @@ fn start_tasks(
 async fn reconcile(session: &Session, key: &str, uid: Uuid) -> Result<Option<Time>> {
     let (mut created, mut succeeded) = (None, None);
     for step in 0..STEPS_MAX {
-        let state = session.gateway.store.snapshot();
+        let state = session.service.store.snapshot();
         let vm = ManagedVm::load(&state, key, session.now())?.filter(|it| it.vm.meta.uid == uid);
         let Some(vm) = vm else { return Ok(None) };
         let Some(cached) = cached_observation(session, &vm) else { return Ok(None) };
@@ -202,7 +202,7 @@ async fn observe(
 
 /// Confirms with the leader that this node is the gateway and that the VM's spec is current.
 async fn authorize(session: &Session, key: &str, vm: &ManagedVm<'_>) -> Result<bool> {
-    if !session.gateway.lease.renew().await {
+    if !session.service.lease.renew().await {
         return Err(Error::unavailable("this node has no lease"));
     }
     let unchanged = Precondition::At(Key::new(key), vm.vm.meta.revision);

@@ -61,7 +61,7 @@ pub(crate) async fn run(session: &Session) {
 
 async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> {
     if session.driver.get().is_none() {
-        let driver = session.gateway.connector.connect(&session.hypervisor.spec).await?;
+        let driver = session.service.connector.connect(&session.hypervisor.spec).await?;
         session.driver.get_or_init(|| driver);
     }
     let changes = session.connected_driver()?.changes().await?;
@@ -72,7 +72,7 @@ async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
         return Err(Error::new(Code::TooLarge, message).hint("limit what its user can see"));
     }
     if changes.complete && session.view().contact != Contact::Reachable {
-        let stored = stored_vms(&session.gateway.store.snapshot(), session.name());
+        let stored = stored_vms(&session.service.store.snapshot(), session.name());
         stale.extend(stored.into_iter().map(|vm| vm.id));
     }
     apply(&mut session.view().inventory, changes, stale);
@@ -137,7 +137,7 @@ async fn publish(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
     }
     session.commit(|state| mirror(session, state).reachable(&session.view().inventory)).await?;
     stale.clear();
-    let current = session.gateway.store.snapshot();
+    let current = session.service.store.snapshot();
     let manager =
         |id: &String| current.indexed(COUNTERPART_INDEX, &object_name(session.name(), id), "");
     let keys: Vec<_> = ids.iter().flat_map(manager).collect();
@@ -158,12 +158,12 @@ async fn report_unreachable(session: &Session, error: &Error) -> Result<()> {
 fn set_contact(session: &Session, contact: Contact) {
     let before = std::mem::replace(&mut session.view().contact, contact);
     if before != contact {
-        session.enqueue(session.gateway.store.snapshot().indexed(VMS_INDEX, session.name(), ""));
+        session.enqueue(session.service.store.snapshot().indexed(VMS_INDEX, session.name(), ""));
     }
 }
 
 fn mirror<'a>(session: &'a Session, state: &'a Snapshot) -> Mirror<'a> {
-    let (hypervisor, fresh_uid) = (&session.hypervisor, session.gateway.fresh_uid);
+    let (hypervisor, fresh_uid) = (&session.hypervisor, session.service.fresh_uid);
     Mirror { state, hypervisor, now: session.now(), fresh_uid }
 }
 

@@ -1,5 +1,4 @@
-//! The gateway to remote hypervisors: a node service that drives the hypervisors assigned to its
-//! node.
+//! The node service that drives the remote hypervisors assigned to its node.
 //!
 //! ```text
 //!                 ┌─ feed ─────▶ nodes and discovered VMs
@@ -7,8 +6,8 @@
 //!  per hypervisor └─ metrics ──▶ the node's time-series store
 //! ```
 //!
-//! All decisions are pure functions in `control`. A session writes only while it is the
-//! hypervisor's gateway, and calls an operation only while its node also holds a lease.
+//! All decisions are pure functions in `control`. A session writes only while its node is the
+//! hypervisor's `status.gateway`, and calls an operation only while that node also holds a lease.
 
 mod export;
 mod feed;
@@ -70,9 +69,9 @@ impl Connector {
     }
 }
 
-/// The gateway service of one node.
+/// The `hypervisors` service of one node.
 #[derive(Clone)]
-pub struct Gateway {
+pub struct RemoteHypervisors {
     pub node: Name,
     pub store: Arc<dyn Store>,
     pub lease: Arc<dyn NodeLease>,
@@ -85,7 +84,7 @@ pub struct Gateway {
 /// A hypervisor's UID and generation, and the gateway's epoch. A session ends when one changes.
 type SessionId = (Uuid, u64, u64);
 
-impl Gateway {
+impl RemoteHypervisors {
     /// Runs a session for each hypervisor that is assigned to this node, until `stop`.
     pub async fn run(&self, stop: CancellationToken) -> Result<()> {
         let mut running: BTreeMap<SessionId, CancellationToken> = BTreeMap::new();
@@ -119,7 +118,8 @@ impl Gateway {
 
     fn assigned(&self, state: &Snapshot) -> BTreeMap<SessionId, Object<Hypervisor>> {
         let own = |hypervisor: Object<Hypervisor>| {
-            let gateway = hypervisor.status.gateway.as_ref().filter(|it| it.node == self.node)?;
+            let gateway =
+                hypervisor.status.gateway.as_ref().filter(|gateway| gateway.node == self.node)?;
             let id = (hypervisor.meta.uid, hypervisor.meta.generation, gateway.epoch);
             Some((id, hypervisor))
         };
