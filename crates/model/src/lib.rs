@@ -7,6 +7,7 @@
 
 pub mod autoscaling;
 pub mod backup;
+pub mod calendar;
 pub mod cluster;
 pub mod compute;
 pub mod error;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use novacron_base::file::{AtomicFile, PART_SUFFIX};
 use novacron_model::Time;
+use novacron_model::calendar::Retention;
 
 use crate::Backup;
 
@@ -111,10 +112,8 @@ fn is_due(mut times: impl Iterator<Item = Time>, now: Time) -> bool {
 }
 
 /// The backups to delete: those dated in the future first, then the oldest.
-fn surplus(mut times: Vec<Time>, now: Time, keep: usize) -> Vec<Time> {
-    times.sort_unstable_by_key(|time| (*time <= now, *time));
-    times.truncate(times.len().saturating_sub(keep));
-    times
+fn surplus(times: Vec<Time>, now: Time, keep: usize) -> Vec<Time> {
+    Retention::newest(keep).expired(times, |time| *time, now)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use novacron_model::autoscaling::policy::{
     ScalingMetric, ScalingSchedule, ScalingStep, ScalingTarget,
 };
-use novacron_model::compute::vm::schedule::TimeOfDay;
+use novacron_model::calendar::TimeOfDay;
 use serde_json::{Value, json};
 
 use crate::args::typed;

@@ -5,7 +5,7 @@ mod prune;
 use clap::{Args, Subcommand};
 use novacron_model::backup::policy::{BackupPolicySpec, CoveredVm, PolicyRun};
 use novacron_model::backup::schedule::BackupDay;
-use novacron_model::compute::vm::schedule::TimeOfDay;
+use novacron_model::calendar::TimeOfDay;
 use novacron_model::{BackupPolicy, Bytes, Object, Seconds};
 use serde_json::{Value, json};
 
@@ -290,8 +290,9 @@ pub(super) fn interval(time: Seconds) -> String {
 }
 
 fn retention(spec: &BackupPolicySpec) -> String {
-    let rules = spec.keep.rules().into_iter().filter(|(_, count, _)| *count > 0);
-    let rules: Vec<String> = rules.map(|(name, count, _)| format!("{count} {name}")).collect();
+    let rules = spec.keep.rules().into_iter().filter(|(_, count)| *count > 0);
+    let rules: Vec<String> =
+        rules.map(|(period, count)| format!("{count} {}", period.rule_name())).collect();
     if rules.is_empty() { "all backups".to_owned() } else { rules.join(", ") }
 }
 

@@ -1,10 +1,9 @@
 //! Scaling policies, which determine the size of a group, and the record of their decisions.
 
-use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::compute::vm::schedule::TimeOfDay;
+use crate::calendar::{TimeOfDay, Weekdays, Window, Zone};
 use crate::units::{Bytes, Seconds, Time};
 
 /// The largest `max` of a group.
@@ -177,23 +176,13 @@ impl ScalingSchedule {
 
     /// Whether the period includes `time`. It follows the wall clock of its time zone.
     pub fn includes(&self, time: Time) -> bool {
-        let stamp = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
-        let local = self.zone().unwrap_or(TimeZone::UTC).to_datetime(stamp);
-        let minute = i32::from(local.hour()) * 60 + i32::from(local.minute());
-        let (from, until) = (i32::from(self.from.minutes()), i32::from(self.until.minutes()));
-        let begins_on = |day: jiff::civil::Weekday| {
-            let offset = day.to_monday_zero_offset();
-            self.days.is_empty() || self.days.iter().any(|listed| *listed as i8 == offset)
-        };
-        if minute >= from {
-            begins_on(local.weekday()) && (minute < until || until <= from)
-        } else {
-            until <= from && minute < until && begins_on(local.weekday().previous())
-        }
+        let days = Weekdays::listed_or_all(self.days.iter().map(|day| *day as u8));
+        let zone = self.zone().unwrap_or(Zone::UTC);
+        Window { from: self.from, until: self.until, days, zone }.contains(time)
     }
 
-    fn zone(&self) -> Option<TimeZone> {
-        self.time_zone.as_deref().map_or(Some(TimeZone::UTC), |name| TimeZone::get(name).ok())
+    fn zone(&self) -> Option<Zone> {
+        self.time_zone.as_deref().map_or(Some(Zone::UTC), Zone::find)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Zoned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::schedule::{BackupSchedule, zoned};
+use super::schedule::BackupSchedule;
+use crate::calendar::{Period, Retention};
 use crate::error::{Error, Result};
 use crate::units::Time;
 
@@ -39,24 +39,25 @@ pub struct BackupRetention {
 }
 
 impl BackupRetention {
-    /// Each rule's name and count, and the `strftime` format that identifies its periods.
-    pub fn rules(&self) -> [(&'static str, u32, &'static str); 6] {
+    /// Each rule's period and count.
+    pub fn rules(&self) -> [(Period, u32); 6] {
         [
-            ("last", self.last, "%F %T%.f %z"),
-            ("hourly", self.hourly, "%F %H %z"),
-            ("daily", self.daily, "%F"),
-            ("weekly", self.weekly, "%G %V"),
-            ("monthly", self.monthly, "%Y %m"),
-            ("yearly", self.yearly, "%Y"),
+            (Period::Item, self.last),
+            (Period::Hour, self.hourly),
+            (Period::Day, self.daily),
+            (Period::Week, self.weekly),
+            (Period::Month, self.monthly),
+            (Period::Year, self.yearly),
         ]
     }
 
     pub fn check(&self) -> Result<()> {
-        let Some((name, ..)) = self.rules().into_iter().find(|rule| rule.1 > KEEP_MAX) else {
+        let Some((period, _)) = self.rules().into_iter().find(|(_, count)| *count > KEEP_MAX)
+        else {
             return Ok(());
         };
         let message = format!("a retention rule keeps at most {KEEP_MAX} backups");
-        Err(Error::invalid(format!("spec.keep.{name}"), message))
+        Err(Error::invalid(format!("spec.keep.{}", period.rule_name()), message))
     }
 
     /// The times to keep among those of one VM's backups, each with the names of its rules. A time
@@ -70,21 +71,10 @@ impl BackupRetention {
         if *self == Self::default() {
             return Ok(times.iter().map(|time| (*time, vec!["no retention rule"])).collect());
         }
-        let zone = schedule.zone()?;
-        let future = times.iter().filter(|time| **time > now);
-        let mut kept: BTreeMap<Time, Vec<&str>> =
-            future.map(|time| (*time, vec!["dated in the future"])).collect();
-        let past: Vec<(Time, Zoned)> =
-            times.range(..=now).rev().map(|time| (*time, zoned(*time, &zone))).collect();
-        for (rule, count, format) in self.rules() {
-            let mut periods = BTreeSet::new();
-            let newest =
-                past.iter().filter(|(_, local)| periods.insert(local.strftime(format).to_string()));
-            for (time, _) in newest.take(count as usize) {
-                kept.entry(*time).or_default().push(rule);
-            }
-        }
-        Ok(kept)
+        let rules = self.rules().map(|(period, count)| (period, count as usize));
+        let retention = Retention::by_period(rules.into(), schedule.zone()?);
+        let decisions = retention.decide(times.iter().copied().collect(), |time| *time, now);
+        Ok(decisions.into_iter().filter(|(_, reasons)| !reasons.is_empty()).collect())
     }
 }
 

@@ -1,14 +1,10 @@
 //! When a backup policy runs, in the civil time of a time zone.
 
-use jiff::civil::{self, Date};
-use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, ToSpan, Zoned};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::compute::vm::schedule::TimeOfDay;
+use crate::calendar::{Days, Schedule, TimeOfDay, Weekdays, Zone};
 use crate::error::{Error, Result};
-use crate::text::excerpt;
 use crate::units::{Seconds, Time};
 
 const INTERVAL_MIN: Seconds = Seconds(60);
@@ -57,7 +53,7 @@ impl Default for BackupSchedule {
 impl BackupSchedule {
     /// Validates the schedule, and normalizes its days and the spelling of its time zone.
     pub fn check(&mut self) -> Result<()> {
-        if let Some(name) = self.zone()?.iana_name() {
+        if let Some(name) = self.zone()?.name() {
             name.clone_into(&mut self.time_zone);
         }
         if self.every.is_some_and(|every| !(INTERVAL_MIN..=INTERVAL_MAX).contains(&every)) {
@@ -70,51 +66,17 @@ impl BackupSchedule {
         Ok(())
     }
 
-    /// The bundled database gives every node the same rules, whatever its host has installed.
-    pub(super) fn zone(&self) -> Result<TimeZone> {
-        let zone = TimeZoneDatabase::bundled().get(&self.time_zone).ok();
-        zone.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
-            let message = format!("\"{}\" is not a time zone", excerpt(&self.time_zone));
-            Error::invalid("spec.schedule.time_zone", message)
-                .hint("use an IANA name, such as Europe/Berlin or UTC")
-        })
+    pub(super) fn zone(&self) -> Result<Zone> {
+        Zone::parse(&self.time_zone, "spec.schedule.time_zone")
     }
 
     /// The first run after `time`.
     pub fn after(&self, time: Time) -> Result<Time> {
-        let zone = self.zone()?;
-        let today = zoned(time, &zone).date();
-        let days = (-1..=15_i64).filter_map(|offset| today.checked_add(offset.days()).ok());
-        let mut runs = days.filter_map(|day| self.first_of_day(day, &zone, time));
-        runs.next().ok_or_else(|| Error::internal(format!("the schedule has no run after {time}")))
+        let days = Days::OfWeek(Weekdays::listed_or_all(self.days.iter().map(|day| *day as u8)));
+        let schedule = Schedule { at: self.at, every: self.every, days, zone: self.zone()? };
+        let next = schedule.next_after(time);
+        next.ok_or_else(|| Error::internal(format!("the schedule has no run after {time}")))
     }
-
-    /// The first run after `time` among those that start from `at` on `day`.
-    fn first_of_day(&self, day: Date, zone: &TimeZone, time: Time) -> Option<Time> {
-        let start = self.start_of(day, zone)?;
-        let Some(every) = self.every else {
-            return (start > time && self.includes(day)).then_some(start);
-        };
-        let end = self.start_of(day.tomorrow().ok()?, zone)?;
-        let every = i64::try_from(every.0).ok()?.checked_mul(1000).filter(|every| *every > 0)?;
-        let first = if time < start { 0 } else { (time.0 - start.0) / every + 1 };
-        let runs = (first..=i64::from(u16::MAX)).map(|count| Time(start.0 + count * every));
-        runs.take_while(|run| *run < end).find(|run| self.includes(zoned(*run, zone).date()))
-    }
-
-    fn start_of(&self, day: Date, zone: &TimeZone) -> Option<Time> {
-        let at: civil::Time = self.at.to_string().parse().ok()?;
-        Some(Time(zone.to_timestamp(day.to_datetime(at)).ok()?.as_millisecond()))
-    }
-
-    fn includes(&self, day: Date) -> bool {
-        let offset = day.weekday().to_monday_zero_offset();
-        self.days.is_empty() || self.days.iter().any(|listed| *listed as i8 == offset)
-    }
-}
-
-pub(super) fn zoned(time: Time, zone: &TimeZone) -> Zoned {
-    Timestamp::from_millisecond(time.0).unwrap_or_default().to_zoned(zone.clone())
 }
 
 #[cfg(test)]

@@ -4,22 +4,19 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
-use jiff::tz::{TimeZone, TimeZoneDatabase};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::pool::PoolTier;
-use crate::compute::vm::schedule::TimeOfDay;
-use crate::error::{Error, Result};
+use crate::calendar::{TimeOfDay, Weekdays, Window, Zone};
+use crate::error::Result;
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
     Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, ObjectRef, Scope};
 use crate::name::Name;
-use crate::text::excerpt;
 use crate::units::{Bytes, Seconds, Time};
 
 /// The most moves that a policy records. It plans none while all of them are recent.
@@ -144,23 +141,16 @@ pub struct TieringWindow {
 }
 
 impl TieringPolicySpec {
-    pub fn zone(&self) -> Result<TimeZone> {
-        let zone = TimeZoneDatabase::bundled().get(&self.time_zone).ok();
-        zone.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
-            let message = format!("\"{}\" is not a time zone", excerpt(&self.time_zone));
-            Error::invalid("spec.time_zone", message)
-                .hint("use an IANA name, such as Europe/Berlin or UTC")
-        })
+    pub fn zone(&self) -> Result<Zone> {
+        Zone::parse(&self.time_zone, "spec.time_zone")
     }
 
     pub fn is_in_window(&self, time: Time) -> bool {
-        let instant = Timestamp::from_millisecond(time.0).unwrap_or_default();
-        let local = instant.to_zoned(self.zone().unwrap_or(TimeZone::UTC));
-        let minute = i32::from(local.hour()) * 60 + i32::from(local.minute());
-        let contains = |window: &TieringWindow| {
-            let since_start =
-                |minute: i32| (minute - i32::from(window.from.minutes()) + 1440) % 1440;
-            since_start(minute) < since_start(i32::from(window.to.minutes()))
+        let zone = self.zone().unwrap_or(Zone::UTC);
+        let contains = |&TieringWindow { from, to }: &TieringWindow| {
+            let window = Window { from, until: to, days: Weekdays::ALL, zone: zone.clone() };
+            // A tiering window that ends when it begins is empty.
+            from != to && window.contains(time)
         };
         self.windows.is_empty() || self.windows.iter().any(contains)
     }

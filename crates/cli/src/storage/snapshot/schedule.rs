@@ -1,7 +1,8 @@
 //! `novacron snapshot schedule`: a VM's automatic snapshots and their retention.
 
 use clap::Args;
-use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun, TimeOfDay};
+use novacron_model::calendar::TimeOfDay;
+use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun};
 use novacron_model::{Object, Vm};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! `novacron tiering policy …`
 
 use clap::{Args, Subcommand};
-use novacron_model::compute::vm::schedule::TimeOfDay;
+use novacron_model::calendar::TimeOfDay;
 use novacron_model::storage::tiering::{TieringPin, TieringPolicySpec, TieringWindow};
 use novacron_model::{Bytes, Seconds, TieringPolicy};
 use serde::Serialize;

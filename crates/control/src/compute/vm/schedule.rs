@@ -12,6 +12,7 @@
 //! snapshots. Several missed periods result in one run. Only snapshots that this controller owns
 //! and that still have its label are pruned, so removing the label keeps a snapshot.
 
+use novacron_model::calendar::Retention;
 use novacron_model::compute::vm::VmSpec;
 use novacron_model::compute::vm::schedule::{
     Cadence, ScheduleStatus, ScheduledRun, SnapshotSchedule,
@@ -312,15 +313,14 @@ impl ScheduleContext<'_> {
                 is_scheduled(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
             };
             let mut scheduled: Vec<_> = self.snapshots.iter().filter(ready).collect();
-            // A snapshot dated in the future predates a clock correction, so it sorts as oldest.
-            let next = cadence.after(self.schedule.at, cadence.due(self.schedule.at, self.now));
-            scheduled.sort_by_key(|snapshot| {
-                let created = snapshot.meta.created;
-                (created < next, created, snapshot.meta.name.clone())
-            });
-            let excess = scheduled.len().saturating_sub(keep);
+            scheduled.sort_by_key(|snapshot| snapshot.name());
+            // A snapshot dated after the current period predates a clock correction.
+            let next = cadence.after(self.schedule.at, self.now);
+            let period_end = Time(next.0 - 1);
+            let retention = Retention::newest(keep);
             let expired =
-                scheduled.into_iter().take(excess).find(|snapshot| !self.is_in_use(snapshot));
+                retention.expired(scheduled, |snapshot| snapshot.meta.created, period_end);
+            let expired = expired.into_iter().find(|snapshot| !self.is_in_use(snapshot));
             let Some(expired) = expired else { continue };
             let mut txn = self.remove(expired)?;
             volume_copy::require_no_copies(self.state, &mut txn, expired)?;

@@ -4,15 +4,13 @@
 //! Mondays, and on the first of each month.
 
 use std::fmt;
-use std::str::FromStr;
 
-use jiff::ToSpan;
-use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::calendar::{Days, Schedule, TimeOfDay, Weekdays, Zone};
 use crate::error::{Error, Result};
-use crate::units::Time;
+use crate::units::{Seconds, Time};
 
 /// Number of snapshots to keep per cadence; older scheduled snapshots are deleted. Zero disables a
 /// cadence.
@@ -75,11 +73,7 @@ pub enum Cadence {
     Monthly,
 }
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
-/// The first Monday after the epoch, which was a Thursday.
-const MONDAY: i64 = 4 * DAY;
+const HOUR: Seconds = Seconds(3600);
 
 impl Cadence {
     pub const ALL: [Self; 4] = [Self::Hourly, Self::Daily, Self::Weekly, Self::Monthly];
@@ -95,117 +89,35 @@ impl Cadence {
 
     /// The latest due time at or before `now`.
     pub fn due(self, time_of_day: TimeOfDay, now: Time) -> Time {
-        let Some((period, offset)) = self.period(time_of_day) else {
-            let first = month(now, 0, time_of_day);
-            return if first > now { month(now, -1, time_of_day) } else { first };
-        };
-        Time(
-            now.0
-                .saturating_sub(offset)
-                .div_euclid(period)
-                .saturating_mul(period)
-                .saturating_add(offset),
-        )
+        self.schedule(time_of_day).latest_until(now).unwrap_or(now)
     }
 
     /// The next due time after `due`.
     pub fn after(self, time_of_day: TimeOfDay, due: Time) -> Time {
-        // A schedule whose time of day has changed may be due once more in the same period.
-        let due = self.due(time_of_day, due);
-        match self.period(time_of_day) {
-            Some((period, _)) => Time(due.0.saturating_add(period)),
-            None => month(due, 1, time_of_day),
-        }
+        self.schedule(time_of_day).next_after(due).unwrap_or(Time(i64::MAX))
     }
 
-    /// Period length and offset from the Unix epoch; `None` for months, which vary in length.
-    fn period(self, time_of_day: TimeOfDay) -> Option<(i64, i64)> {
-        let minutes = i64::from(time_of_day.0);
+    fn schedule(self, at: TimeOfDay) -> Schedule {
+        let daily =
+            Schedule { at, every: None, days: Days::OfWeek(Weekdays::ALL), zone: Zone::UTC };
         match self {
-            Self::Hourly => Some((HOUR, minutes % 60 * MINUTE)),
-            Self::Daily => Some((DAY, minutes * MINUTE)),
-            Self::Weekly => Some((7 * DAY, MONDAY + minutes * MINUTE)),
-            Self::Monthly => None,
+            Self::Hourly => Schedule { at: at.in_first_hour(), every: Some(HOUR), ..daily },
+            Self::Daily => daily,
+            Self::Weekly => Schedule { days: Days::OfWeek(Weekdays::MONDAY), ..daily },
+            Self::Monthly => Schedule { days: Days::FirstOfMonth, ..daily },
         }
     }
 
     /// The snapshot name for a run, without the VM prefix; constant within a period.
     pub fn snapshot_name(self, due: Time) -> String {
-        let time = zoned(due);
-        let day = time.strftime("%Y%m%d");
-        match self {
-            Self::Hourly => format!("auto-hourly-{day}-{}", time.strftime("%H")),
-            _ => format!("auto-{self}-{day}"),
-        }
+        let format = if self == Self::Hourly { "%Y%m%d-%H" } else { "%Y%m%d" };
+        format!("auto-{self}-{}", Zone::UTC.format(due, format))
     }
 }
 
 impl fmt::Display for Cadence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
-    }
-}
-
-fn zoned(time: Time) -> jiff::Zoned {
-    let stamp = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
-    stamp.to_zoned(TimeZone::UTC)
-}
-
-/// The first of the month of `time`, or of one that is `months` later.
-fn month(time: Time, months: i32, time_of_day: TimeOfDay) -> Time {
-    let first = zoned(time).date().first_of_month();
-    let first = first.checked_add(months.months()).unwrap_or(first);
-    let stamp = first.to_zoned(TimeZone::UTC).map(|first| first.timestamp());
-    Time(stamp.unwrap_or_default().as_millisecond() + i64::from(time_of_day.0) * MINUTE)
-}
-
-/// A time of day: `HH:MM`, UTC.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ToSchema)]
-#[schema(value_type = String, pattern = "^([01][0-9]|2[0-3]):[0-5][0-9]$", example = "02:00")]
-pub struct TimeOfDay(u16);
-
-impl TimeOfDay {
-    /// Minutes since midnight.
-    pub fn minutes(self) -> u16 {
-        self.0
-    }
-}
-
-impl fmt::Display for TimeOfDay {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:02}:{:02}", self.0 / 60, self.0 % 60)
-    }
-}
-
-impl FromStr for TimeOfDay {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let two = |part: &str| {
-            let digits = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
-            part.parse::<u16>().ok().filter(|_| digits)
-        };
-        let time = text.split_once(':').and_then(|(hour, minute)| {
-            let (hour, minute) = (two(hour)?, two(minute)?);
-            (hour < 24 && minute < 60).then_some(Self(hour * 60 + minute))
-        });
-        time.ok_or_else(|| {
-            let shown: String = text.chars().filter(|c| !c.is_control()).take(16).collect();
-            Error::new(crate::Code::Invalid, format!("\"{shown}\" is not a time of day"))
-                .hint("write hours and minutes in UTC, such as 02:00")
-        })
-    }
-}
-
-impl Serialize for TimeOfDay {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for TimeOfDay {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
     }
 }
 
@@ -247,6 +159,9 @@ pub struct ScheduledRun {
 mod tests {
     use super::*;
 
+    const MINUTE: i64 = 60_000;
+    const DAY: i64 = 24 * 60 * MINUTE;
+
     fn time(text: &str) -> Time {
         text.parse().unwrap()
     }
@@ -283,14 +198,6 @@ mod tests {
         let due = time("2026-11-23T14:05:00Z");
         assert_eq!(Cadence::Hourly.snapshot_name(due), "auto-hourly-20261123-14");
         assert_eq!(Cadence::Weekly.snapshot_name(due), "auto-weekly-20261123");
-    }
-
-    #[test]
-    fn a_time_of_day_is_read_strictly() {
-        assert_eq!("23:59".parse::<TimeOfDay>().unwrap().to_string(), "23:59");
-        for bad in ["", "24:00", "12:60", "1:00", "12", "+1:00", "12:00:00", "-1:00"] {
-            assert!(bad.parse::<TimeOfDay>().is_err(), "{bad}");
-        }
     }
 
     #[test]
