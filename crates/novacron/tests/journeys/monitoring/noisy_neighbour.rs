@@ -30,6 +30,11 @@ fn confine(node: &Daemon, vm: &str, nice: &str) {
     });
 }
 
+fn is_confined(node: &Daemon, vm: &str) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pid_of(&node.vm(vm))));
+    status.unwrap().lines().any(|line| line == "Cpus_allowed_list:\t0")
+}
+
 fn run_in_background(node: &Daemon, vm: &str, script: &str) {
     node.sh(vm, &format!("({script}) </dev/null >/dev/null 2>&1 &"));
 }
@@ -57,8 +62,9 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     client.run(&[&["alert-route", "create", "ops", "--webhook", &hook.url], &timing[..]].concat());
     for (vm, nice) in [("hog", "-20"), ("db", "-15")] {
         client.run(&["launch", "micro", vm, "--cpus", "1", "--memory", "256MiB", "--zone", "far"]);
-        confine(&client, vm, nice);
+        // The agent sets a guest's affinity once after its start, which must not undo this one.
         client.sh(vm, "true");
+        confine(&client, vm, nice);
     }
     run_in_background(&client, "db", STEADY_LOAD);
 
@@ -73,6 +79,7 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     }
     let reports = || hook.alerts("anomaly", "firing").into_iter().filter(names_the_hog).count();
     let earlier = reports();
+    assert!(is_confined(&client, "hog") && is_confined(&client, "db"), "no CPU is shared");
     run_in_background(&client, "hog", FULL_LOAD);
     client.until(&["anomaly", "list"], "the webhook", |_| reports() > earlier);
     client.run(&["stop", "hog", "--force", "--timeout", "0s"]);
