@@ -6,4 +6,5 @@ pub mod daemon;
 pub mod debs;
 pub mod halting_tool;
 pub mod qmp;
+mod stalled_boot;
 pub mod web_server;

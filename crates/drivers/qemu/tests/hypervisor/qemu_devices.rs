@@ -12,7 +12,7 @@ use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::Bytes;
 
 use super::qemu::Qemu;
-use super::qemu_guests::{free_port, micro, read_banner, run_in, wait_for_agent};
+use super::qemu_guests::{free_port, micro, read_banner, run_in, wait_for_agent, wait_for_boot};
 
 /// A running micro guest whose guest agent responds.
 struct RunningGuest {
@@ -28,7 +28,7 @@ impl RunningGuest {
         change(&qemu, &mut machine);
         let driver = qemu.driver().await;
         let handle = contract::start(&*driver, &machine).await;
-        contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+        wait_for_boot(&*driver, &handle, machine.uid, "micro guest is up", 1).await;
         wait_for_agent(&*driver, &handle).await;
         Self { qemu, machine, driver, handle }
     }

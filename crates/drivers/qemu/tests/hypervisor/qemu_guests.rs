@@ -19,6 +19,7 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use tokio::io::AsyncReadExt;
+use uuid::Uuid;
 
 use super::qemu::{Qemu, run};
 
@@ -28,7 +29,7 @@ async fn guest_agent_works_in_real_guest() {
     let driver = qemu.driver().await;
     let mut events = driver.events();
     let handle = contract::start(&*driver, &machine).await;
-    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    wait_for_boot(&*driver, &handle, machine.uid, "micro guest is up", 1).await;
     contract::wait_for_event(&mut events, machine.uid, "AGENT").await;
     let info = wait_for_agent(&*driver, &handle).await;
     assert!(!info.version.is_empty() && !info.hostname.is_empty(), "{info:?}");
@@ -51,7 +52,7 @@ async fn guest_agent_works_in_real_guest() {
     assert_eq!(wait_for_agent(&*driver, &handle).await.version, info.version);
     // The agent reconnects after a reset.
     driver.control().unwrap().reset(&handle).await.unwrap();
-    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 2).await;
+    wait_for_boot(&*driver, &handle, machine.uid, "micro guest is up", 2).await;
     wait_for_agent(&*driver, &handle).await;
     driver.stop(&handle, Stop::Agent).await.unwrap();
     contract::wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
@@ -123,7 +124,7 @@ async fn forwarded_port_reaches_guest() {
     }];
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
-    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    wait_for_boot(&*driver, &handle, machine.uid, "micro guest is up", 1).await;
     let banner = contract::eventually("SSH banner", async || read_banner(port).await).await;
     assert!(banner.starts_with(b"SSH-2.0"), "{banner:?}");
     driver.stop(&handle, Stop::PowerButton).await.unwrap();
@@ -165,7 +166,7 @@ async fn a_debian_disk_boots_by_the_firmware() {
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
     // It takes minutes on a machine without KVM that is busy.
-    contract::wait_for_serial(&*driver, machine.uid, "login:", 1).await;
+    wait_for_boot(&*driver, &handle, machine.uid, "login:", 1).await;
     let info = wait_for_agent(&*driver, &handle).await;
     assert!(info.os.contains("Debian"), "{info:?}");
     let agent = driver.guest_agent().unwrap();
@@ -303,4 +304,26 @@ pub async fn read_banner(port: u16) -> Option<Vec<u8>> {
     let read = read.ok()?.ok().filter(|read| *read > 0)?;
     line.truncate(read);
     Some(line)
+}
+
+/// Waits until `banner` has appeared `times` times. Under emulation on a busy machine, about one
+/// boot in 200 hangs because a CPU stops receiving timer interrupts; that boot is repeated once.
+pub async fn wait_for_boot(
+    driver: &dyn Hypervisor,
+    handle: &Handle,
+    uid: Uuid,
+    banner: &str,
+    times: usize,
+) {
+    let has_booted = contract::eventually("the end of the boot", async || {
+        let log = driver.serial().unwrap().tail(uid, u64::MAX).await.unwrap();
+        let log = String::from_utf8_lossy(&log);
+        let has_booted = log.matches(banner).count() >= times;
+        let has_stalled = log.rsplit(banner).next()?.contains("Possible timer handling issue");
+        (has_booted || has_stalled).then_some(has_booted)
+    });
+    if !has_booted.await {
+        driver.control().unwrap().reset(handle).await.unwrap();
+        contract::wait_for_serial(driver, uid, banner, times).await;
+    }
 }

@@ -8,7 +8,7 @@ use novacron_driver::contract::{self, Fixture};
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::units::Bytes;
 
-use super::qemu_guests::{micro, run_in, wait_for_agent};
+use super::qemu_guests::{micro, run_in, wait_for_agent, wait_for_boot};
 
 #[tokio::test]
 async fn counters_reflect_guest_cpu_and_disk_load() {
@@ -16,7 +16,7 @@ async fn counters_reflect_guest_cpu_and_disk_load() {
     machine.drives = qemu.machine().drives;
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
-    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    wait_for_boot(&*driver, &handle, machine.uid, "micro guest is up", 1).await;
     wait_for_agent(&*driver, &handle).await;
     let (agent, metrics) = (driver.guest_agent().unwrap(), driver.metrics().unwrap());
     let before = contract::eventually("counters of disks", async || {

@@ -10,6 +10,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The limit for every wait. It is generous because shared test machines are slow.
+use super::stalled_boot::BootWait;
+
 pub const TIMEOUT: Duration = Duration::from_mins(2);
 const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
 
@@ -263,24 +265,25 @@ impl Daemon {
     /// Waits until the command succeeds.
     pub fn retry_until_success(&self, timeout: Duration, args: &[&str]) -> String {
         let deadline = Instant::now() + timeout;
+        self.retry_while(args, || Instant::now() < deadline)
+    }
+
+    fn retry_while(&self, args: &[&str], mut has_time_left: impl FnMut() -> bool) -> String {
         loop {
             let output = self.cli(args);
             if output.status.success() {
                 return String::from_utf8_lossy(&output.stdout).into_owned();
             }
             let message = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                Instant::now() < deadline,
-                "{args:?} never succeeded: {message}\n{}",
-                self.log()
-            );
+            assert!(has_time_left(), "{args:?} never succeeded: {message}\n{}", self.log());
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
     /// Waits for the guest agent, runs a shell command in the guest and returns stdout.
     pub fn sh(&self, vm: &str, line: &str) -> String {
-        self.retry_until_success(TIMEOUT, &["exec", vm, "--", "true"]);
+        let mut wait = BootWait::new(vm, 1);
+        self.retry_while(&["exec", vm, "--", "true"], || wait.has_time_left(self));
         self.run(&["exec", vm, "--", "sh", "-c", line])
     }
 
@@ -290,13 +293,13 @@ impl Daemon {
 
     /// Waits until the serial log contains the text `times` times.
     pub fn wait_for_serial(&self, vm: &str, text: &str, times: usize) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut wait = BootWait::new(vm, times);
         loop {
             let log = self.run(&["logs", vm]);
             if log.matches(text).count() >= times {
                 return;
             }
-            assert!(Instant::now() < deadline, "{vm} never printed {text:?}:\n{log}");
+            assert!(wait.has_time_left(self), "{vm} never printed {text:?}:\n{log}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -1,0 +1,60 @@
+//! Under emulation on a busy machine, about one Linux boot in 200 hangs before init, because the
+//! guest's first CPU stops receiving timer interrupts. The fixtures reset such a guest once.
+
+use std::time::{Duration, Instant};
+
+use super::daemon::{Daemon, TIMEOUT};
+
+/// What Linux adds to its report of an RCU stall in this case.
+const STALL: &str = "Possible timer handling issue";
+/// What the test guests print once they have booted.
+const BANNERS: [&str; 2] = ["guest is up", "login:"];
+/// Linux reports no stall that is shorter.
+const STALL_TIMEOUT: Duration = Duration::from_secs(21);
+
+/// The deadline of a wait for a guest.
+pub struct BootWait<'a> {
+    vm: &'a str,
+    /// The boot that is awaited, from 1. A stall after it is a fault of the product.
+    boot: usize,
+    started: Instant,
+    was_reset: bool,
+}
+
+impl<'a> BootWait<'a> {
+    pub fn new(vm: &'a str, boot: usize) -> Self {
+        Self { vm, boot, started: Instant::now(), was_reset: false }
+    }
+
+    /// Resets the guest and waits anew if the boot has stalled.
+    pub fn has_time_left(&mut self, node: &Daemon) -> bool {
+        if !self.was_reset && self.started.elapsed() > STALL_TIMEOUT {
+            let log = node.cli(&["logs", self.vm]).stdout;
+            if has_stalled(&String::from_utf8_lossy(&log), self.boot) {
+                eprintln!("the boot of {} has stalled; resetting it", self.vm);
+                node.run(&["vm", "reset", self.vm, "--yes"]);
+                self.was_reset = true;
+                self.started = Instant::now();
+            }
+        }
+        self.started.elapsed() < TIMEOUT
+    }
+}
+
+fn has_stalled(log: &str, boot: usize) -> bool {
+    let banners = BANNERS.iter().flat_map(|banner| log.match_indices(banner));
+    let positions: Vec<usize> = banners.map(|(position, _)| position).collect();
+    let last = positions.iter().max().copied().unwrap_or(0);
+    positions.len() < boot && log[last..].contains(STALL)
+}
+
+#[test]
+fn only_a_stall_of_the_awaited_boot_counts() {
+    let stall = format!("rcu: \t{STALL} on cpu=0 timer-softirq=38\n");
+    let booted = "micro guest is up: web\n";
+    assert!(has_stalled(&stall, 1));
+    assert!(has_stalled(&format!("{booted}{stall}"), 2));
+    assert!(!has_stalled("", 1));
+    assert!(!has_stalled(&format!("{booted}{stall}"), 1));
+    assert!(!has_stalled(&format!("{stall}{booted}"), 2));
+}
