@@ -1,5 +1,7 @@
 //! Structured logging to standard error and to the in-memory ring. One filter applies to both.
 
+mod repeats;
+
 use std::fmt::{Debug, Write};
 use std::io::{IsTerminal, stderr};
 use std::sync::Arc;
@@ -17,13 +19,15 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::{Log, LogFormat};
+use repeats::RepeatLimit;
 
 /// Installs the global subscriber and returns the ring that it writes to.
 pub fn start(log: &Log) -> Result<LogRing> {
     let filter = EnvFilter::try_new(&log.level)
         .with_context(|| format!("[log] level = \"{}\" is not a filter", log.level))?;
     let ring = LogRing::new();
-    let layers = tracing_subscriber::registry().with(filter).with(RingLayer { ring: ring.clone() });
+    let filtered = tracing_subscriber::registry().with(filter).with(RepeatLimit::default());
+    let layers = filtered.with(RingLayer { ring: ring.clone() });
     let lines = fmt::layer().with_writer(stderr);
     match log.format {
         LogFormat::Text => {
@@ -112,6 +116,22 @@ mod tests {
     fn text(ring: &LogRing, node: &str) -> String {
         let chunk = ring.read(node, u64::MAX, false).next().now_or_never().unwrap().unwrap();
         String::from_utf8(chunk.unwrap().to_vec()).unwrap()
+    }
+
+    #[test]
+    fn a_repeated_error_of_openraft_is_logged_once() {
+        let ring = LogRing::new();
+        let limited = tracing_subscriber::registry().with(RepeatLimit::default());
+        with_default(limited.with(RingLayer { ring: ring.clone() }), || {
+            for _ in 0..3 {
+                tracing::error!(target: "openraft::core", "no vote");
+                tracing::error!(target: "openraft::core", "no heartbeat");
+                tracing::error!("no disk");
+            }
+        });
+        let log = text(&ring, "a");
+        let counts = ["no vote", "no heartbeat", "no disk"].map(|line| log.matches(line).count());
+        assert_eq!(counts, [1, 1, 3]);
     }
 
     fn ring_subscriber(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
