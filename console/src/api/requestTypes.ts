@@ -47,19 +47,10 @@ type WithOptionalDefaults<T> = T extends SchemaWithDefaults
 /** The spec of a new object. */
 export type Spec<K extends CreatableKind> = WithOptionalDefaults<Drafts[K]['spec']>
 
-/** In a merge patch, `null` removes an entry of a map. The schema states that only for labels and annotations in `meta`. */
-type WithRemovableEntries<T> = T extends readonly unknown[]
-  ? T
-  : T extends object
-    ? { [Field in keyof T]: WithRemovableEntries<T[Field]> | (string extends Field ? null : never) }
-    : T
-
 export type Patch<K extends PatchableKind> = Patches[K]
 
 /** A merge patch of a spec: `null` resets a field, and a list replaces the whole list. */
-export type SpecPatch<K extends PatchableKind> = WithRemovableEntries<
-  WithOptionalDefaults<NonNullable<Patches[K]['spec']>>
->
+export type SpecPatch<K extends PatchableKind> = WithOptionalDefaults<NonNullable<Patches[K]['spec']>>
 
 type OperationId<K extends KindName, Verb extends string> = `${SnakeCase<Verb>}_${SnakeCase<K>}`
 

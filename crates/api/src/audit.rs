@@ -20,7 +20,7 @@ use crate::trace;
 
 pub(crate) use changes::SENSITIVE_FIELDS;
 pub use denials::{Denials, denied};
-pub use streams::{action_of, record_access};
+pub use streams::record_access;
 
 /// The audited action of a request.
 #[derive(Debug, Clone, Copy)]

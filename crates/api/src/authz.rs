@@ -56,8 +56,8 @@ pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     }
 }
 
-/// Authorizes an operation and applies rate limits. `requirement` is `None` for an operation
-/// that no table lists, which only unrestricted callers may use.
+/// Authorizes an operation and applies rate limits. `requirement` is `None` for a method that
+/// the path does not have, which only unrestricted callers may use.
 pub fn authorize(
     api: &Api,
     caller: &Caller,

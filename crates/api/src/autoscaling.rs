@@ -1,7 +1,5 @@
 //! The parts of auto-scaling that admission cannot do: checking PromQL, and simulating a policy.
 
-use axum::Json;
-use axum::response::{IntoResponse, Response};
 use novacron_control::autoscaling::replay;
 use novacron_ml::Sample;
 use novacron_ml::demand::DemandPredictor;
@@ -11,10 +9,11 @@ use novacron_model::{Code, Error, KindId, Seconds, Time};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use crate::authz::requirements::Access::InProject;
+use crate::operation::Operation;
 use crate::problem::ApiResult;
-use crate::resource::{self, body};
+use crate::resource;
 use crate::rest::context::RequestContext;
-use crate::rest::payload::Payload;
 use crate::state::Api;
 
 /// A simulation can use a core for several seconds, so they run one at a time.
@@ -43,19 +42,25 @@ pub fn check_queries(api: &Api, kind: KindId, body: &Value) -> ApiResult<()> {
     Ok(())
 }
 
-pub async fn post_simulation(call: RequestContext, body: Payload) -> ApiResult<Response> {
-    call.params(&[])?;
-    call.accepts("application/json")?;
-    Ok(Json(simulate(&call.api, call.project(), body.or_empty()).await?).into_response())
+pub(crate) fn operations() -> Vec<Operation> {
+    let path = "/v1/projects/{project}/scaling-simulations";
+    vec![
+        Operation::post(path, InProject("scaling-group:read"))
+            .doc("scaling-groups", "simulate_scaling", "Replays a scaling policy on past load.")
+            .describe(
+                "Compares it with Kubernetes' HPA rule at equal VM-hours. Nothing is changed.",
+            )
+            .problems(&[404, 406, 422])
+            .returns(200, "The result of the replay.", simulate)
+            .graphql_query("simulateScaling"),
+    ]
 }
 
-pub async fn simulate(
-    api: &Api,
-    project: Option<&str>,
-    body: Value,
+async fn simulate(
+    call: RequestContext,
+    request: ScalingSimulationRequest,
 ) -> ApiResult<ScalingSimulation> {
-    resource::scope_uid(&api.store.snapshot(), project)?;
-    let request: ScalingSimulationRequest = body::strict(body)?;
+    resource::scope_uid(&call.api.store.snapshot(), call.project())?;
     replay::check_request(&request)?;
     let permit = SIMULATIONS.acquire().await.map_err(|error| Error::internal(error.to_string()))?;
     let simulation = tokio::task::spawn_blocking(move || {

@@ -14,7 +14,8 @@ mod compat;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{RawPathParams, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -31,7 +32,10 @@ use novacron_store::{Snapshot, Store, object};
 use crate::auth::stream_expiry::{self, Ended};
 use crate::auth::{Caller, Peer};
 use crate::gateway::Duplex;
+use crate::operation::registry;
 use crate::problem::ApiError;
+use crate::resource::Target;
+use crate::rest::context::target_of;
 use crate::state::Api;
 
 /// Header that carries the authenticated caller between members.
@@ -39,9 +43,30 @@ pub const CALLER: &str = "novacron-caller";
 /// How long an upload waits for its image to be assigned a node.
 const PLACEMENT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+/// The kind of object whose node serves an operation.
+#[derive(Debug, Clone, Copy)]
+pub enum Owner {
+    Vm,
+    LoadBalancer,
+    Volume,
+    Image,
+    Node,
+}
+
+pub async fn forward(
+    State(api): State<Arc<Api>>,
+    params: Result<RawPathParams, RawPathParamsRejection>,
+    request: Request,
+    next: Next,
+) -> Response {
     let forwarded = matches!(request.extensions().get::<Peer>(), Some(Peer::Member));
-    let node = if forwarded { None } else { owning_node(&api, request.uri().path()).await };
+    let operation = registry::of_request(request.method(), request.extensions());
+    let node = match (operation.and_then(|operation| operation.owner), &params) {
+        (Some(owner), Ok(params)) if !forwarded => {
+            owning_node(&api, owner, target_of(params)).await
+        }
+        _ => None,
+    };
     match node.filter(|node| !api.config.nodes.serves(node)) {
         None => next.run(request).await,
         Some(node) => proxy_request(&api, &node, request).await.unwrap_or_else(|error| {
@@ -52,42 +77,33 @@ pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) 
     }
 }
 
-/// The only node that can serve a path; `None` if any node can.
-async fn owning_node(api: &Api, path: &str) -> Option<String> {
-    // The only character that clients may encode in a name is the colon after an organization.
-    let path = path.strip_prefix("/v1/")?.replace("%3A", ":").replace("%3a", ":");
-    let parts: Vec<&str> = path.split('/').collect();
+/// The only node that can serve a request about `target`; `None` if any node can.
+async fn owning_node(api: &Api, owner: Owner, target: Target<'_>) -> Option<String> {
+    let project = target.project.unwrap_or_default();
+    let name = target.name;
     let state = api.store.snapshot();
-    match parts.as_slice() {
-        [
-            "projects",
-            project,
-            "vms",
-            name,
-            "exec" | "files" | "directory" | "export" | "metrics" | "figures" | "logs" | "serial"
-            | "screen",
-        ] => {
+    match owner {
+        Owner::Vm => {
             let vm = find::<Vm>(&state, project, name).filter(|vm| !vm.spec.driver.is_remote())?;
             Some(vm.status.placement?.node?.to_string())
         }
-        ["projects", project, "load-balancers", name, "traffic"] => {
+        Owner::LoadBalancer => {
             let balancer: Object<novacron_model::LoadBalancer> = find(&state, project, name)?;
             Some(balancer.status.node()?.to_string())
         }
-        ["projects", project, "volumes", name, "export"] => {
+        Owner::Volume => {
             let volume: Object<Volume> = find(&state, project, name)?;
             Some(volume.status.location?.node.to_string())
         }
-        ["projects", project, "images", name, "content"] => {
+        Owner::Image => {
             let node = wait_for_image_node(&*api.store, project, name);
             tokio::time::timeout(PLACEMENT_TIMEOUT, node).await.ok()??.into()
         }
         // Any node can report that a node does not exist.
-        ["nodes", name, "metrics" | "figures" | "logs"] => {
+        Owner::Node => {
             let node = object::get::<Node>(&state, None, name).ok()??;
             node.status.remote.is_none().then_some(node.meta.name)
         }
-        _ => None,
     }
 }
 

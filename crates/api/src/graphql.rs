@@ -1,27 +1,16 @@
-//! GraphQL: a schema generated from the route table and the OpenAPI components, backed by the same
-//! functions as REST. Queries and mutations use `POST /graphql`; subscriptions use
-//! `graphql-transport-ws` on `GET /graphql`.
+//! GraphQL: a schema generated from the route table, the operations and the OpenAPI components,
+//! backed by the same functions as REST. Queries and mutations use `POST /graphql`; subscriptions
+//! use `graphql-transport-ws` on `GET /graphql`.
 //!
 //! Field names are the JSON names in camel case. Values without a fixed shape (labels, secrets,
 //! image sources) use the scalar `JSON`; 64-bit integers use the scalar `Long`.
 
-mod account;
-mod autoscaling;
-mod history;
-mod import;
 mod inputs;
-mod keys;
 mod limits;
-mod metrics;
 mod mutation;
-mod network_check;
-mod placement;
-mod predictions;
+mod operations;
 mod query;
 mod subscription;
-mod tiering;
-mod traces;
-mod traffic;
 mod types;
 
 use std::sync::Arc;
@@ -30,17 +19,19 @@ use async_graphql::dynamic::{FieldValue, Schema, SchemaBuilder, SchemaError};
 use async_graphql::http::ALL_WEBSOCKET_PROTOCOLS;
 use async_graphql::{ErrorExtensions, Request};
 use async_graphql_axum::{GraphQLProtocol, GraphQLWebSocket};
+use axum::Json;
+use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
-use axum::extract::{Extension, State, WebSocketUpgrade};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
-use axum::{Json, Router};
 use novacron_model::tenancy::project;
 use novacron_model::{Code, Error};
+use tokio::sync::OnceCell;
 
 use crate::auth::{Caller, stream_expiry};
-use crate::authz::{self, requirements};
+use crate::authz;
+use crate::authz::requirements::Access::Authenticated;
+use crate::operation::{Operation, registry};
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::RenderedObject;
 use crate::rest::context::RequestContext;
@@ -55,21 +46,26 @@ const DEPTH_MAX: usize = 16;
 const COMPLEXITY_MAX: usize = 1000;
 const DIRECTIVES_MAX: usize = 8;
 
-/// The GraphQL routes; the schema is built once.
-pub fn routes(api: &Arc<Api>) -> Router<Arc<Api>> {
-    match schema(api.clone()) {
-        Ok(schema) => {
-            Router::new().route("/graphql", post(execute).get(subscribe)).layer(Extension(schema))
-        }
-        Err(error) => {
-            tracing::error!(%error, "the GraphQL schema is invalid; /graphql is disabled");
-            Router::new()
-        }
-    }
+pub(crate) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::post("/graphql", Authenticated).served_by(execute),
+        Operation::get("/graphql", Authenticated).ignores_params().served_by(subscribe),
+    ]
 }
 
-/// Builds the schema. It fails only on a programming error, which the tests would catch.
-pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
+/// The schema is built at its first use, because most nodes never need it.
+async fn schema() -> ApiResult<&'static Schema> {
+    static SCHEMA: OnceCell<Schema> = OnceCell::const_new();
+    let build = async || {
+        let built = tokio::task::spawn_blocking(build_schema).await;
+        built.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    };
+    let invalid = |error| Error::internal(format!("the GraphQL schema is invalid: {error}"));
+    Ok(SCHEMA.get_or_try_init(build).await.map_err(invalid)?)
+}
+
+/// Fails only on a programming error, which the tests would catch.
+fn build_schema() -> Result<Schema, SchemaError> {
     let types = types::Types::new();
     let builder = Schema::build("Query", Some("Mutation"), Some("Subscription"));
     let result_types = subscription::change_types().into_iter().chain(mutation::created_types());
@@ -79,7 +75,6 @@ pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
         .register(query::root(&types))
         .register(mutation::root(&types))
         .register(subscription::root(&types))
-        .data(api)
         .limit_depth(DEPTH_MAX)
         .limit_complexity(COMPLEXITY_MAX)
         .limit_directives(DIRECTIVES_MAX)
@@ -87,12 +82,7 @@ pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
         .finish()
 }
 
-async fn execute(
-    Extension(schema): Extension<Schema>,
-    call: RequestContext,
-    body: Payload,
-) -> ApiResult<Response> {
-    call.params(&[])?;
+async fn execute(call: RequestContext, body: Payload) -> ApiResult<Response> {
     let body = body.required()?;
     if body.is_array() {
         let error = Error::new(Code::Invalid, "batched queries are not supported");
@@ -101,13 +91,11 @@ async fn execute(
     let request: Request = serde_json::from_value(body).map_err(|error| {
         ApiError::malformed(Error::new(Code::Invalid, format!("not a GraphQL request: {error}")))
     })?;
-    let response = schema.execute(request.data(call.caller)).await;
+    let response = schema().await?.execute(request.data(call.caller).data(call.api)).await;
     Ok(Json(response).into_response())
 }
 
 async fn subscribe(
-    State(api): State<Arc<Api>>,
-    Extension(schema): Extension<Schema>,
     call: RequestContext,
     protocol: Result<GraphQLProtocol, StatusCode>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
@@ -116,10 +104,13 @@ async fn subscribe(
         let error = Error::new(Code::Invalid, "send queries with POST, subscribe by WebSocket");
         return Err(ApiError::new(StatusCode::UPGRADE_REQUIRED, error));
     };
-    let (caller, id) = (call.caller, trace::current().unwrap_or_default());
+    let RequestContext { api, caller, .. } = call;
+    let id = trace::current().unwrap_or_default();
+    let schema = schema().await?.clone();
     let serve = move |socket| async move {
         let mut data = async_graphql::Data::default();
         data.insert(caller.clone());
+        data.insert(api.clone());
         let connection = GraphQLWebSocket::new(socket, schema, protocol).with_data(data);
         tokio::select! {
             () = trace::resume(id, api.clone(), connection.serve()) => {}
@@ -132,13 +123,6 @@ async fn subscribe(
 /// An object as the value of a field.
 fn object_value(object: &RenderedObject) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(object.value().map_err(failed)?)))
-}
-
-/// Converts a REST result to a field value.
-fn json_value(
-    result: ApiResult<impl serde::Serialize>,
-) -> async_graphql::Result<Option<FieldValue<'static>>> {
-    Ok(Some(FieldValue::owned_any(serde_json::to_value(result.map_err(failed)?)?)))
 }
 
 /// Converts an API error to a GraphQL error, with the problem's fields as extensions.
@@ -163,12 +147,12 @@ fn caller<'a>(
     ctx: &async_graphql::dynamic::ResolverContext<'a>,
 ) -> async_graphql::Result<&'a Caller> {
     let caller = ctx.ctx.data::<Caller>()?;
-    let field = ctx.ctx.field().name();
+    let operation = registry::by_field(ctx.ctx.field().name());
     let named = inputs::text(ctx, "project")?;
-    // Without a project, these fields cover all projects; others use the default project.
-    let of_all = matches!(field, "events" | "usage") || field.ends_with("History");
+    let of_all = operation.is_some_and(|operation| operation.graphql.spans_projects);
     let project = named.as_deref().or((!of_all).then_some(project::DEFAULT));
-    authz::authorize(api(ctx)?, caller, requirements::of_field(field), project).map_err(failed)?;
+    let requirement = operation.and_then(|operation| operation.requirement);
+    authz::authorize(api(ctx)?, caller, requirement, project).map_err(failed)?;
     Ok(caller)
 }
 

@@ -4,6 +4,9 @@
 //! a stored object becomes JSON. Operations that need a node (consoles, files, uploads) go through
 //! a [`Gateway`]; live cluster state comes from a [`Cluster`].
 //!
+//! Each operation is defined once, in `endpoints`. Its route, OpenAPI entry, GraphQL field and
+//! permission check are derived from that definition.
+//!
 //! ```text
 //!  server ─▶ relay ─▶ auth::guard ─▶ authz ──▶ rest, graphql ─▶ resource ─▶ control's admission ─▶ store
 //!                                                    └────────▶ watch ◀─────────────────────────────┘
@@ -18,24 +21,25 @@ mod backup_keys;
 pub mod cluster;
 pub mod config;
 mod console;
+mod endpoints;
 mod entropy;
 mod forward;
 pub mod gateway;
-pub mod graphql;
+mod graphql;
 pub mod history;
-mod import;
 mod keys;
 pub mod metrics;
 pub mod metrics_query;
 pub mod nodes;
 pub mod openapi;
+mod operation;
 pub mod problem;
 mod prometheus;
 mod rate_limit;
 mod relay;
 pub mod resource;
 pub mod resource_metrics;
-pub mod rest;
+mod rest;
 pub mod route_table;
 pub mod server;
 pub mod state;

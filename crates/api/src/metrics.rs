@@ -61,7 +61,6 @@ pub fn render_recorded() -> String {
 
 /// `GET /metrics`.
 pub async fn show(call: RequestContext) -> ApiResult<Response> {
-    call.params(&[])?;
     let missing = || Error::unavailable("another recorder collects this process's metrics");
     let handle = RECORDER.get().and_then(Option::as_ref).ok_or_else(missing)?;
     let media = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];

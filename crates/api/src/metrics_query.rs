@@ -10,8 +10,8 @@ use novacron_model::{Project, Time};
 use novacron_store::object;
 
 use crate::auth::Caller;
+use crate::operation::params::bad;
 use crate::problem::ApiResult;
-use crate::rest::params::bad;
 use crate::state::Api;
 use crate::{authz, entropy};
 

@@ -1,49 +1,22 @@
-//! The OpenAPI 3.1 document, generated from the route table and the model's types.
-//!
-//! [`schemas`] builds the components and [`paths`] the operations common to all kinds. [`guest`],
-//! [`metrics`], [`history`], [`placement`], [`sessions`] and [`rest`] add the others.
+//! The OpenAPI 3.1 document, generated from the operations and the model's types.
 
-mod autoscaling;
-mod guest;
-pub(crate) mod history;
-mod import;
-mod metrics;
-mod network_check;
 mod operation;
-mod paths;
-mod placement;
-mod predictions;
-mod rest;
 pub(crate) mod schemas;
-mod sessions;
-mod tiering;
-mod traces;
-mod traffic;
 
 use serde_json::{Map, Value, json};
 
+use crate::operation::registry;
 use crate::route_table::{self, Row};
+
+pub(crate) use operation::LABEL;
 
 /// The document as a value.
 pub fn document() -> Value {
     let rows = route_table::rows();
     let mut all = Map::new();
-    for row in &rows {
-        paths::add(&mut all, row);
+    for definition in registry::all() {
+        operation::add(&mut all, definition);
     }
-    guest::add(&mut all);
-    metrics::add(&mut all);
-    history::add(&mut all);
-    placement::add(&mut all);
-    network_check::add(&mut all);
-    predictions::add(&mut all);
-    tiering::add(&mut all);
-    autoscaling::add(&mut all);
-    import::add(&mut all);
-    rest::add(&mut all);
-    sessions::add(&mut all);
-    traces::add(&mut all);
-    traffic::add(&mut all);
     json!({
         "openapi": "3.1.0",
         "info": {

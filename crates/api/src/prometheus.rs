@@ -9,19 +9,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::Method;
 use axum::response::Response;
-use axum::routing::get;
 use novacron_model::monitoring::query::QueryResult;
 use novacron_model::{Code, Error, Time};
 use serde_json::{Map, json};
 
+use crate::authz::requirements::Access::Authenticated;
 use crate::entropy;
 use crate::metrics_query::{self, QueryParams, TIME_MAX, parse_time, visible_projects};
+use crate::operation::Operation;
+use crate::operation::params::bad;
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
-use crate::rest::params::bad;
 use crate::state::Api;
 use response::{Failure, success};
 
@@ -37,18 +38,29 @@ const UNBOUNDED: [&str; 2] = ["-292273086-05-16T16:47:06Z", "292277025-08-18T07:
 
 type Reply = Result<Response, Failure>;
 
-pub fn routes() -> Router<Arc<Api>> {
-    Router::new()
-        .route("/api/v1/query", get(instant_query).post(instant_query))
-        .route("/api/v1/query_range", get(range_query).post(range_query))
-        .route("/api/v1/series", get(series).post(series))
-        .route("/api/v1/labels", get(label_names).post(label_names))
-        .route("/api/v1/label/{name}/values", get(label_values))
-        .route("/api/v1/metadata", get(async |form: Form| metadata(&form)))
-        .route("/api/v1/query_exemplars", get(async || exemplars()).post(async || exemplars()))
-        .route("/api/v1/rules", get(async |form: Form| alerts::rules(&form)))
-        .route("/api/v1/alerts", get(async |form: Form| alerts::alerts(&form)))
-        .route("/api/v1/status/buildinfo", get(async || build_info()))
+pub(crate) fn operations() -> Vec<Operation> {
+    // The results hold only the series that the caller may read.
+    let route = |method: &Method, path: &str| {
+        Operation::new(method.clone(), format!("{ROOT}/{path}"), Authenticated).ignores_params()
+    };
+    let get = |path| route(&Method::GET, path);
+    let mut all = vec![
+        get("label/{name}/values").served_by(label_values),
+        get("metadata").served_by(async |form: Form| metadata(&form)),
+        get("rules").served_by(async |form: Form| alerts::rules(&form)),
+        get("alerts").served_by(async |form: Form| alerts::alerts(&form)),
+        get("status/buildinfo").served_by(async || build_info()),
+    ];
+    for method in &[Method::GET, Method::POST] {
+        all.extend([
+            route(method, "query").served_by(instant_query),
+            route(method, "query_range").served_by(range_query),
+            route(method, "series").served_by(series),
+            route(method, "labels").served_by(label_names),
+            route(method, "query_exemplars").served_by(async || exemplars()),
+        ]);
+    }
+    all
 }
 
 /// A request with its parameters, those of the body first.

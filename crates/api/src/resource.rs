@@ -11,9 +11,9 @@ pub mod patch;
 pub(crate) mod typed;
 
 use async_trait::async_trait;
-use novacron_control::DeleteOptions;
+use novacron_control::{DeleteOptions, Resource};
 use novacron_model::request::DeletePreview;
-use novacron_model::{Error, Meta, Project, ProjectName};
+use novacron_model::{Error, Meta, Object, Project, ProjectName};
 use novacron_store::{Record, Revision, Snapshot, object};
 use serde::Serialize;
 use serde_json::Value;
@@ -70,6 +70,14 @@ pub struct Target<'a> {
     /// Set for project-scoped kinds.
     pub project: Option<&'a str>,
     pub name: &'a str,
+}
+
+impl Target<'_> {
+    /// Checks the name and reads the object.
+    pub fn find<K: Resource>(self, state: &Snapshot) -> ApiResult<Object<K>> {
+        Typed::<K>::OPERATIONS.check_name(self.name)?;
+        Ok(object::expect::<K>(state, scope_uid(state, self.project)?, self.name)?)
+    }
 }
 
 /// The condition of an `If-Match` header.

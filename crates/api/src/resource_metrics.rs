@@ -11,10 +11,9 @@ use novacron_model::{Bytes, Meta, Name, Node, Object, Seconds, Time, Vm};
 use novacron_store::object;
 
 use crate::entropy;
+use crate::operation::params::bad;
 use crate::problem::ApiResult;
 use crate::resource::{Target, Typed, scope_uid};
-use crate::rest::guests;
-use crate::rest::params::bad;
 use crate::state::Api;
 use stored::{Item, Usage};
 
@@ -23,7 +22,7 @@ pub const NAMES_MAX: usize = 200;
 
 /// A VM's metrics for the last hour, or since `from`.
 pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<MetricSeries> {
-    let vm = guests::vm(api, target)?;
+    let vm = target.find::<Vm>(&api.store.snapshot())?;
     series(&Usage::of_vms(api, target.project), vm_items(api, &[vm]).await?, from).await
 }
 

@@ -36,7 +36,7 @@ use crate::history::Streams;
 use crate::problem::ApiError;
 use crate::rate_limit::Limiter;
 use crate::state::Api;
-use crate::{console, graphql, metrics, rest};
+use crate::{console, metrics, rest};
 use crate::{forward, relay, trace};
 
 /// Grace period for in-flight requests at shutdown.
@@ -166,7 +166,7 @@ async fn bind(address: SocketAddr) -> Result<TcpListener> {
 }
 
 fn router(api: Arc<Api>) -> Router {
-    let routes = rest::routes().merge(graphql::routes(&api)).fallback(console::serve);
+    let routes = rest::routes().fallback(console::serve);
     let guarded = routes
         .layer(middleware::from_fn_with_state(api.clone(), forward::forward))
         .layer(middleware::from_fn_with_state(api.clone(), gate::gate))

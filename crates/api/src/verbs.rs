@@ -26,9 +26,9 @@ use serde_json::Value;
 use crate::audit::AuditedAction;
 use crate::auth::{Caller, links};
 use crate::authz::visibility;
+use crate::endpoints::objects;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, Target, body, commit};
-use crate::rest::objects;
 use crate::route_table::{self, Row, Verb};
 use crate::state::Api;
 

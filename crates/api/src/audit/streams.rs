@@ -1,7 +1,6 @@
 //! Audits guest access and data transfers, which do not change the store. The node that authorizes
 //! the request writes the entry, because the node that executes it may be an untrusted worker.
 
-use axum::http::Method;
 use novacron_model::monitoring::audit::{AuditEntry, AuditResult};
 use novacron_model::{Scope, key};
 
@@ -9,25 +8,6 @@ use super::Stored;
 use crate::auth::Caller;
 use crate::resource::{self, Target};
 use crate::{entropy, trace};
-
-/// The audit action of a route, if it is such a request.
-pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
-    Some(match (method.as_str(), route.trim_start_matches("/v1/projects/{project}/")) {
-        ("POST" | "GET", "vms/{name}/exec") => "vm.exec",
-        ("PUT", "vms/{name}/files") => "vm.push",
-        ("GET", "vms/{name}/files") => "vm.pull",
-        ("PUT", "vms/{name}/directory") => "vm.mkdir",
-        ("GET", "vms/{name}/directory") => "vm.list_files",
-        ("GET", "vms/{name}/serial") => "vm.serial",
-        ("GET", "vms/{name}/screen") => "vm.screen",
-        ("GET", "vms/{name}/export") => "vm.export",
-        ("GET", "volumes/{name}/export") => "volume.export",
-        ("PUT", "images/{name}/content") => "image.upload",
-        ("GET", "/v1/discovered-vms/{name}/export") => "discovered-vm.export",
-        ("GET", "/v1/system/backup") => "system.backup",
-        _ => return None,
-    })
-}
 
 /// Writes the entry in the background, so that guests stay accessible when the store is
 /// unavailable.

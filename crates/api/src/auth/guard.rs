@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -16,6 +16,7 @@ use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
 use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens};
+use crate::operation::registry;
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::RelayedCaller;
 use crate::state::Api;
@@ -53,7 +54,7 @@ fn has_credential(request: &Request) -> bool {
 }
 
 fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
-    let public = is_public(request.method(), request.uri().path());
+    let public = is_public(request);
     let peer = request.extensions().get::<Peer>().copied();
     if let Some(Peer::Tcp { local, .. }) = peer {
         origin::check(api, local, request)?;
@@ -80,14 +81,10 @@ fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
     }
 }
 
-/// Whether a path is public: console files, probes, the OpenAPI document and sign-in.
-fn is_public(method: &Method, path: &str) -> bool {
-    let reading = method == Method::GET || method == Method::HEAD;
-    match path {
-        "/v1/session" | "/v1/session/refresh" | "/v1/session/attempts" => method == Method::POST,
-        "/v1/openapi.json" | "/v1/session/providers" => reading,
-        _ => !is_api_path(path),
-    }
+/// Whether a request needs no credential: for the console's files, or for a public operation.
+fn is_public(request: &Request) -> bool {
+    let operation = registry::of_request(request.method(), request.extensions());
+    operation.map_or_else(|| !is_api_path(request.uri().path()), |operation| operation.is_public)
 }
 
 /// Whether a path belongs to the API rather than the console or a probe.

@@ -11,7 +11,9 @@ use axum::response::{IntoResponse, Response};
 use super::requirements;
 use crate::audit;
 use crate::auth::{Caller, Peer};
+use crate::operation::registry;
 use crate::resource::Target;
+use crate::rest::context::target_of;
 use crate::state::Api;
 
 pub async fn gate(
@@ -27,20 +29,13 @@ pub async fn gate(
     let route = extensions.get::<MatchedPath>().filter(|_| !forwarded);
     if let (Some(caller), Some(route)) = (extensions.get::<Caller>(), route) {
         let requirement = requirements::of_route(request.method(), route.as_str());
-        let param = |wanted| {
-            let mut pairs = params.iter().flat_map(RawPathParams::iter);
-            pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
-        };
-        let project = param("project");
-        if let Err(error) = super::authorize(&api, caller, requirement, project) {
+        let target = params.as_ref().map_or(Target { project: None, name: "" }, target_of);
+        if let Err(error) = super::authorize(&api, caller, requirement, target.project) {
             return error.into_response();
         }
-        if let Some(action) = audit::action_of(request.method(), route.as_str()) {
-            audit::record_access(
-                caller,
-                action,
-                Target { project, name: param("name").unwrap_or_default() },
-            );
+        let operation = registry::by_route(request.method(), route.as_str());
+        if let Some(action) = operation.and_then(|operation| operation.audit_action) {
+            audit::record_access(caller, action, target);
         }
     }
     next.run(request).await

@@ -1,29 +1,27 @@
-//! `Mutation`: create, patch, delete and the verbs of every kind, plus guest access.
-
-use std::sync::Arc;
+//! `Mutation`: create, patch, delete and the verbs of every kind, and the mutations that operations
+//! declare.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, Object, ResolverContext, TypeRef};
 use async_graphql::{Error, Result};
 use novacron_control::DeleteOptions;
-use novacron_model::{Kind, Task, Vm};
+use novacron_model::{Kind, Task};
 use serde_json::{Map, Value, json};
 
 use super::inputs::{
     argument, body, flag, number, project_argument, project_of, required_argument, text,
 };
-use super::types::{LONG, Shape, Types, camel, input_name, plain};
-use super::{account, api, caller, failed, placement};
+use super::types::{Components, LONG, Shape, Types, camel, input_name, plain};
+use super::{api, caller, failed, operations};
+use crate::endpoints::objects::{self, verb_response};
 use crate::openapi::schemas::{created_name, object_name, patch_name};
+use crate::operation::Root;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Target};
-use crate::rest::{consoles, guests, objects, version};
-use crate::route_table::{self, Row, Verb, VerbResponse};
-use crate::{audit, auth, verbs};
-
-pub(super) type Components = Arc<Map<String, Value>>;
+use crate::route_table::{self, Row, Verb};
+use crate::verbs;
 
 pub(super) fn root(types: &Types) -> Object {
-    let components: Components = Arc::new(types.components.clone());
+    let components = &types.components;
     let mut root = Object::new("Mutation");
     for row in route_table::rows() {
         if row.allows.create {
@@ -39,22 +37,7 @@ pub(super) fn root(types: &Types) -> Object {
             root = root.field(verb(row, kind_verb, components.clone()));
         }
     }
-    let root = root.field(exec(components.clone())).field(ticket(components.clone()));
-    let root = account::changes(&components).into_iter().fold(root, Object::field);
-    root.field(sign_in_link())
-        .field(placement::apply_balance())
-        .field(placement::set_rebalancer(components.clone()))
-        .field(activate_cluster())
-        .field(super::keys::rotate())
-}
-
-fn activate_cluster() -> Field {
-    Field::new("activateCluster", TypeRef::named_nn("ClusterVersion"), |ctx| {
-        FieldFuture::new(async move {
-            let version = version::activated(api(&ctx)?, caller(&ctx)?).await.map_err(failed)?;
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(version)?)))
-        })
-    })
+    operations::add_fields(root, Root::Mutation, components)
 }
 
 /// The result types of create mutations: the object and its creation task.
@@ -152,13 +135,8 @@ fn delete(row: Row) -> Field {
 
 fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
     let object = object_name(row.kind);
-    let result_type = match verb.response {
-        VerbResponse::Task => object_name(Task::KIND),
-        VerbResponse::Object => object.clone(),
-        VerbResponse::Link => "SignInLink".to_owned(),
-        VerbResponse::BackupKey => "ExportedBackupKey".to_owned(),
-        VerbResponse::PrunePreview => "PrunePreview".to_owned(),
-    };
+    let (.., result) = verb_response(&row, verb);
+    let result_type = result.name().unwrap_or_default();
     let name = camel(&format!("{}{object}", verb.name));
     let field = Field::new(name, TypeRef::named_nn(result_type), move |ctx| {
         let components = components.clone();
@@ -181,45 +159,6 @@ fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
         }
         Some(body) => field.argument(argument("input", &input_name(&(body.name)()))),
     }
-}
-
-fn exec(components: Components) -> Field {
-    let row = route_table::row_of(Vm::KIND);
-    let field = Field::new("execVm", TypeRef::named_nn("ExecResult"), move |ctx| {
-        let components = components.clone();
-        FieldFuture::new(async move {
-            let caller = caller(&ctx)?;
-            let (api, named) = (api(&ctx)?, Named::read(&ctx, &row)?);
-            let body = body(&ctx, &components, "input", "ExecRequest")?;
-            audit::record_access(caller, "vm.exec", named.target());
-            let result = guests::run(api, named.target(), body).await.map_err(failed)?;
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(result)?)))
-        })
-    });
-    on_object(row, field).argument(required_argument("input", "ExecRequestInput"))
-}
-
-fn ticket(components: Components) -> Field {
-    let row = route_table::row_of(Vm::KIND);
-    let field = Field::new("createTicket", TypeRef::named_nn("Ticket"), move |ctx| {
-        let components = components.clone();
-        FieldFuture::new(async move {
-            let (api, named) = (api(&ctx)?, Named::read(&ctx, &row)?);
-            let body = body(&ctx, &components, "input", "TicketRequest")?;
-            let ticket = consoles::create_ticket(api, caller(&ctx)?, named.target(), body);
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(ticket.map_err(failed)?)?)))
-        })
-    });
-    on_object(row, field).argument(required_argument("input", "TicketRequestInput"))
-}
-
-fn sign_in_link() -> Field {
-    Field::new("createSignInLink", TypeRef::named_nn("SignInLink"), |ctx| {
-        FieldFuture::new(async move {
-            let link = auth::links::sign_in(api(&ctx)?, caller(&ctx)?).await;
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(link.map_err(failed)?)?)))
-        })
-    })
 }
 
 /// The project and name arguments of a field.

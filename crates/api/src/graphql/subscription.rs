@@ -8,10 +8,10 @@ use futures::{Stream, StreamExt};
 use novacron_model::{Kind, Scope, Task};
 use serde_json::{Value, json};
 
-use super::inputs::{argument, number, project_argument, project_of, texts};
-use super::query::event_filter;
+use super::inputs::{argument, number, project_argument, project_of, text, texts};
 use super::types::{LONG, Shape, Types, camel, plain};
 use super::{api, caller, failed};
+use crate::endpoints::events;
 use crate::openapi::schemas::object_name;
 use crate::resource::list;
 use crate::route_table::{self, Row};
@@ -94,6 +94,19 @@ fn events() -> SubscriptionField {
     .argument(argument("object", TypeRef::STRING))
     .argument(argument("level", "Level"))
     .argument(argument("from", LONG))
+}
+
+/// Builds a filter from the arguments `project`, `object` and `level`.
+fn event_filter(ctx: &ResolverContext<'_>) -> async_graphql::Result<events::Filter> {
+    let level = ctx.args.get("level").filter(|level| !level.is_null());
+    let object = text(ctx, "object")?;
+    Ok(events::Filter {
+        project: text(ctx, "project")?,
+        cluster: false,
+        object: object.as_deref().map(events::parse_object).transpose().map_err(failed)?,
+        level: level.map(|level| level.deserialize()).transpose()?,
+        since: None,
+    })
 }
 
 fn progress() -> SubscriptionField {

@@ -2,6 +2,7 @@
 //! type if clients send it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use async_graphql::Value as Graph;
 use async_graphql::dynamic::{
@@ -16,9 +17,11 @@ use crate::route_table;
 pub(super) const LONG: &str = "Long";
 pub(super) const JSON: &str = "JSON";
 
+pub(super) type Components = Arc<Map<String, Value>>;
+
 /// The OpenAPI components from which GraphQL types are generated.
 pub(super) struct Types {
-    pub components: Map<String, Value>,
+    pub components: Components,
     /// Components that clients send.
     input_types: BTreeSet<String>,
 }
@@ -38,14 +41,14 @@ impl Types {
     pub fn new() -> Self {
         let rows = route_table::rows();
         let components = schemas::components(&rows);
-        let input_types = schemas::reachable_from_requests(&components, &rows);
-        Self { components, input_types }
+        let input_types = schemas::reachable_from_requests(&components);
+        Self { components: Arc::new(components), input_types }
     }
 
     /// Adds all types to a schema.
     pub fn register(&self, builder: SchemaBuilder) -> SchemaBuilder {
         let mut builder = builder.register(Scalar::new(LONG)).register(Scalar::new(JSON));
-        for (name, schema) in &self.components {
+        for (name, schema) in self.components.iter() {
             match self.named(name) {
                 Shape::Enum(_) => builder = builder.register(enumeration(name, schema)),
                 Shape::Object(_) => {
@@ -74,7 +77,7 @@ impl Types {
         for (field, property, required) in properties(schema) {
             object = object.field(self.output_field(field, property, required));
         }
-        super::query::stream_urls(name, object)
+        super::operations::add_urls(name, object)
     }
 
     fn output_field(&self, name: &str, property: &Value, required: bool) -> Field {

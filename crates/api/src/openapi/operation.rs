@@ -1,6 +1,10 @@
-//! A builder for OpenAPI operations: parameters, bodies and responses.
+//! Describes an operation in OpenAPI's terms.
 
 use serde_json::{Map, Value, json};
+
+use super::schemas::schema_ref;
+use crate::operation::param::Place;
+use crate::operation::{Content, Operation, Param, Success};
 
 /// Problem statuses with their response's name and meaning.
 const PROBLEMS: [(u16, &str, &str); 16] = [
@@ -22,8 +26,8 @@ const PROBLEMS: [(u16, &str, &str); 16] = [
     (507, "StorageFull", "The disk is full."),
 ];
 
-/// Problems that any operation can return.
-const ALWAYS: [u16; 5] = [400, 401, 403, 429, 503];
+/// Problems that any operation can return. One that is not public can also return 401.
+const ALWAYS: [u16; 4] = [400, 403, 429, 503];
 
 pub(super) fn problem_responses() -> Value {
     let items = PROBLEMS.map(|(_, name, description)| {
@@ -33,133 +37,86 @@ pub(super) fn problem_responses() -> Value {
     Value::Object(Map::from_iter(items))
 }
 
-pub(super) fn schema_ref(name: &str) -> Value {
-    json!({ "$ref": format!("#/components/schemas/{name}") })
+/// Adds the operation to `paths`, unless it is undocumented.
+pub(super) fn add(paths: &mut Map<String, Value>, operation: &Operation) {
+    let Some(doc) = &operation.doc else { return };
+    let mut entry = json!({
+        "tags": [doc.tag],
+        "operationId": doc.id,
+        "summary": doc.summary,
+        "parameters": operation.params.iter().filter_map(parameter).collect::<Value>(),
+        "responses": responses(operation),
+    });
+    if let Some(description) = doc.description {
+        entry["description"] = description.into();
+    }
+    if doc.is_deprecated {
+        entry["deprecated"] = true.into();
+    }
+    if operation.is_public {
+        entry["security"] = json!([]);
+    }
+    if let Some(body) = &operation.body {
+        let content = content_map(&body.content);
+        entry["requestBody"] = json!({ "required": body.is_required, "content": content });
+    }
+    let new_item = || json!({ "parameters": path_params(operation) });
+    let item = paths.entry(&operation.path).or_insert_with(new_item);
+    item[operation.method.as_str().to_lowercase()] = entry;
 }
 
-/// One operation under construction.
-pub(super) struct Operation(Map<String, Value>);
-
-impl Operation {
-    pub fn new(tag: &str, id: &str, summary: &str) -> Self {
-        let start = json!({
-            "tags": [tag], "operationId": id, "summary": summary, "parameters": [], "responses": {},
-        });
-        let Value::Object(fields) = start else { unreachable!("an object literal") };
-        Self(fields).problems(&ALWAYS)
+fn parameter(param: &Param) -> Option<Value> {
+    let place = match param.place {
+        Place::QueryAndArgument | Place::Query => "query",
+        Place::Header => "header",
+        Place::Argument => return None,
+    };
+    let mut parameter = json!({
+        "name": param.name, "in": place, "description": param.description, "schema": param.schema(),
+    });
+    if param.is_required {
+        parameter["required"] = true.into();
     }
+    Some(parameter)
+}
 
-    pub fn open(mut self) -> Self {
-        self.0.insert("security".to_owned(), json!([]));
-        if let Some(responses) = self.0["responses"].as_object_mut() {
-            responses.remove("401");
-        }
-        self
-    }
-
-    /// Marks the operation as deprecated in favour of the path `successor`.
-    pub fn deprecated(mut self, successor: &str) -> Self {
-        self.0.insert("deprecated".to_owned(), true.into());
-        self.0.insert("summary".to_owned(), format!("Deprecated: use `{successor}`.").into());
-        self
-    }
-
-    pub fn describe(mut self, text: &str) -> Self {
-        self.0.insert("description".to_owned(), text.into());
-        self
-    }
-
-    pub fn parameter(mut self, parameter: Value) -> Self {
-        if let Some(list) = self.0["parameters"].as_array_mut() {
-            list.push(parameter);
-        }
-        self
-    }
-
-    pub fn query(self, name: &str, schema: &Value, description: &str) -> Self {
-        self.parameter(json!({
-            "name": name, "in": "query", "description": description, "schema": schema,
-        }))
-    }
-
-    pub fn header(self, name: &str, schema: &Value, description: &str) -> Self {
-        self.parameter(json!({
-            "name": name, "in": "header", "description": description, "schema": schema,
-        }))
-    }
-
-    /// A body in one or more content types.
-    pub fn body(mut self, required: bool, content: &[(&str, Value)]) -> Self {
-        let body = json!({ "required": required, "content": content_map(content) });
-        self.0.insert("requestBody".to_owned(), body);
-        self.problems(&[413, 415])
-    }
-
-    pub fn json_body(self, required: bool, schema: &str) -> Self {
-        self.body(required, &[("application/json", schema_ref(schema))])
-    }
-
-    pub fn response(self, status: u16, description: &str, content: &[(&str, Value)]) -> Self {
-        self.response_with(status, description, content, &[])
-    }
-
-    pub fn response_with(
-        mut self,
-        status: u16,
-        description: &str,
-        content: &[(&str, Value)],
-        headers: &[(&str, &str)],
-    ) -> Self {
-        let mut response = json!({ "description": description });
-        if !content.is_empty() {
-            response["content"] = content_map(content);
-        }
-        for (name, meaning) in headers {
-            response["headers"][*name] = json!({
-                "description": meaning, "schema": { "type": "string" },
-            });
-        }
-        self.0["responses"][status.to_string()] = response;
-        self
-    }
-
-    pub fn consistent(self) -> Self {
-        self.query(
-            "consistent",
-            &json!({ "type": "boolean" }),
-            "Read a state that includes all writes acknowledged so far.",
-        )
-    }
-
-    pub fn json_response(self, status: u16, description: &str, schema: &str) -> Self {
-        self.response(status, description, &[("application/json", schema_ref(schema))])
-    }
-
-    pub fn problems(mut self, statuses: &[u16]) -> Self {
-        for (status, name, _) in PROBLEMS.iter().filter(|(code, ..)| statuses.contains(code)) {
+fn responses(operation: &Operation) -> Map<String, Value> {
+    let mut all = Map::new();
+    for (status, name, _) in PROBLEMS {
+        let is_common = ALWAYS.contains(&status) || (status == 401 && !operation.is_public);
+        if is_common || operation.problems.contains(&status) {
             let reference = json!({ "$ref": format!("#/components/responses/{name}") });
-            self.0["responses"][status.to_string()] = reference;
+            all.insert(status.to_string(), reference);
         }
-        self
     }
-
-    /// Adds the operation to `paths`.
-    pub fn at(self, paths: &mut Map<String, Value>, method: &str, path: &str) {
-        let entry = paths.entry(path).or_insert_with(|| json!({ "parameters": path_params(path) }));
-        entry[method] = Value::Object(self.0);
-    }
+    all.extend(
+        operation.responses.iter().map(|success| (success.status.to_string(), response(success))),
+    );
+    all
 }
 
-fn content_map(content: &[(&str, Value)]) -> Value {
+fn response(success: &Success) -> Value {
+    let mut response = json!({ "description": success.description });
+    if !success.content.is_empty() {
+        response["content"] = content_map(&success.content);
+    }
+    for (name, meaning) in &success.headers {
+        response["headers"][*name] =
+            json!({ "description": meaning, "schema": { "type": "string" } });
+    }
+    response
+}
+
+fn content_map(content: &Content) -> Value {
     let items = content.iter().map(|(media, schema)| {
-        let part = if schema.is_null() { json!({}) } else { json!({ "schema": schema }) };
+        let part = schema.to_json().map_or_else(|| json!({}), |schema| json!({ "schema": schema }));
         ((*media).to_owned(), part)
     });
     Value::Object(items.collect())
 }
 
 /// A DNS label, which is what most names are, as a regular expression without anchors.
-pub(super) const LABEL: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
+pub(crate) const LABEL: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
 
 /// The pattern of quota names.
 pub(super) fn holder_pattern() -> String {
@@ -167,13 +124,17 @@ pub(super) fn holder_pattern() -> String {
 }
 
 /// The parameters in a path's braces.
-fn path_params(path: &str) -> Value {
+fn path_params(operation: &Operation) -> Value {
+    let path = &operation.path;
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let items = names.map(|name| {
         let is_owned = path.contains("/snapshots/") || path.contains("/discovered-vms/");
         let label = LABEL;
         let project = format!("^({label}:)?{label}$");
         let schema = match name {
+            "name" if let Some((_, pattern)) = operation.identifier => {
+                json!({ "type": "string", "pattern": pattern })
+            }
             "name" if path.contains("/tasks/") || path.contains("/grants/") => {
                 json!({ "type": "string", "format": "uuid" })
             }

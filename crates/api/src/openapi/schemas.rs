@@ -4,27 +4,15 @@
 use std::collections::BTreeSet;
 
 use novacron_model::cluster::join_token::NewJoinToken;
-use novacron_model::cluster::keyring::KeyStatus;
-use novacron_model::compute::placement::{Explanation, PlacementDryRun};
-use novacron_model::identity::provider::{BeginSignIn, SignInAttempt, SignInProviders};
-use novacron_model::identity::session::{
-    ChangePassword, RecoveryCodes, RefreshSession, SecondFactorChoice, SecondFactorOffer, Session,
-    SignIn, SignInLink,
-};
-use novacron_model::monitoring::chain::Verification;
-use novacron_model::monitoring::metrics::{MetricSeries, MetricSummaryList};
-use novacron_model::request::{
-    BalanceRequest, DeletePreview, DraftMeta, ExecRequest, ExecResult, NewToken, System, Ticket,
-    TicketRequest,
-};
-use novacron_model::storage::catalogue::Catalogue;
-use novacron_model::storage::image::Uploaded;
+use novacron_model::request::{DraftMeta, NewToken};
 use novacron_model::tenancy::quota::QuotaResource;
-use novacron_model::tenancy::usage::{MeterEntry, UsagePeriod, UsageReport};
-use novacron_model::{AuditEntry, ClusterView, Event, JoinToken, Kind, Meta, NameRule, Token};
+use novacron_model::tenancy::usage::MeterEntry;
+use novacron_model::{AuditEntry, Event, JoinToken, Kind, Meta, NameRule, Token};
 use serde_json::{Map, Value, json};
 
-use super::operation::{holder_pattern, schema_ref};
+use super::operation::{LABEL, holder_pattern};
+use crate::operation::param::ParamKind;
+use crate::operation::registry;
 use crate::problem::Problem;
 use crate::route_table::{Row, Schemas, collect};
 
@@ -50,11 +38,15 @@ pub(crate) fn components(rows: &[Row]) -> Components {
     for schema in all.values_mut() {
         bound_integers(schema);
     }
-    let request_schemas = reachable_from_requests(&all, rows);
+    let request_schemas = reachable_from_requests(&all);
     for name in request_schemas {
         close(&mut all, &name);
     }
     all
+}
+
+pub(crate) fn schema_ref(name: &str) -> Value {
+    json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 /// `vm` → `Vm`, `join-token` → `JoinToken`.
@@ -85,60 +77,28 @@ fn model(rows: &[Row]) -> Components {
     let mut found = Schemas::new();
     for row in rows {
         (row.schemas)(&mut found);
-        for body in row.verbs.iter().filter_map(|verb| verb.body) {
-            (body.schemas)(&mut found);
-        }
     }
+    // The parts of derived components, and the errors.
     collect::<Meta>(&mut found);
     collect::<DraftMeta>(&mut found);
     collect::<Event>(&mut found);
-    collect::<novacron_model::monitoring::trace::Trace>(&mut found);
     collect::<AuditEntry>(&mut found);
     collect::<MeterEntry>(&mut found);
-    collect::<UsagePeriod>(&mut found);
-    collect::<UsageReport>(&mut found);
-    collect::<Verification>(&mut found);
-    collect::<Problem>(&mut found);
-    collect::<Uploaded>(&mut found);
-    collect::<Catalogue>(&mut found);
-    collect::<MetricSeries>(&mut found);
-    collect::<novacron_model::network::balancer::traffic::Traffic>(&mut found);
-    collect::<MetricSummaryList>(&mut found);
-    collect::<novacron_model::monitoring::query::QueryResult>(&mut found);
-    collect::<DeletePreview>(&mut found);
-    collect::<ExecRequest>(&mut found);
-    collect::<ExecResult>(&mut found);
-    collect::<novacron_model::compute::guest_access::GuestListing>(&mut found);
-    collect::<TicketRequest>(&mut found);
-    collect::<Ticket>(&mut found);
-    collect::<SignIn>(&mut found);
-    collect::<SignInProviders>(&mut found);
-    collect::<BeginSignIn>(&mut found);
-    collect::<SignInAttempt>(&mut found);
-    collect::<SignInLink>(&mut found);
-    collect::<novacron_model::backup::key::ExportedBackupKey>(&mut found);
-    collect::<novacron_model::backup::policy::PrunePreview>(&mut found);
-    collect::<Session>(&mut found);
-    collect::<RefreshSession>(&mut found);
-    collect::<ChangePassword>(&mut found);
-    collect::<SecondFactorOffer>(&mut found);
-    collect::<SecondFactorChoice>(&mut found);
-    collect::<RecoveryCodes>(&mut found);
     collect::<NewToken>(&mut found);
     collect::<NewJoinToken>(&mut found);
-    collect::<ClusterView>(&mut found);
-    collect::<KeyStatus>(&mut found);
-    collect::<System>(&mut found);
-    collect::<Explanation>(&mut found);
-    collect::<novacron_model::network::check::NetworkCheck>(&mut found);
-    collect::<novacron_model::compute::import::ImportPlan>(&mut found);
-    collect::<novacron_model::compute::import::ImportRequest>(&mut found);
-    collect::<novacron_model::autoscaling::simulation::ScalingSimulation>(&mut found);
-    collect::<novacron_model::autoscaling::simulation::ScalingSimulationRequest>(&mut found);
-    collect::<PlacementDryRun>(&mut found);
-    collect::<BalanceRequest>(&mut found);
-    super::predictions::collect_schemas(&mut found);
-    super::tiering::collect_schemas(&mut found);
+    collect::<Problem>(&mut found);
+    for operation in registry::all() {
+        let sent = operation.body.iter().flat_map(|body| &body.content);
+        let returned = operation.responses.iter().flat_map(|response| &response.content);
+        for (_, schema) in sent.chain(returned) {
+            schema.collect(&mut found);
+        }
+        for param in &operation.params {
+            if let ParamKind::Typed(schema) = &param.kind {
+                schema.collect(&mut found);
+            }
+        }
+    }
     let converted = found.into_iter().map(|(name, schema)| {
         (name, serde_json::to_value(schema).unwrap_or_else(|_| json!({ "type": "object" })))
     });
@@ -236,8 +196,6 @@ fn secret() -> Value {
     })
 }
 
-const LABEL: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
-
 /// The schema of a draft's `meta`, which depends on the kind's naming rule.
 fn draft_meta(row: &Row) -> &'static str {
     match row.names {
@@ -303,7 +261,7 @@ fn patch_of(all: &mut Components, name: &str) -> Value {
     for (field, property) in properties {
         let property = match nested(&property) {
             Some(inner) => patch_of(all, &inner),
-            None => property,
+            None => with_removable_entries(property),
         };
         let keeps = required.contains(&field);
         changed.insert(field, if keeps { property } else { nullable(&property) });
@@ -314,6 +272,14 @@ fn patch_of(all: &mut Components, name: &str) -> Value {
     }
     all.insert(patch.clone(), schema);
     schema_ref(&patch)
+}
+
+/// In a merge patch, null removes an entry of a map.
+fn with_removable_entries(mut property: Value) -> Value {
+    if let Some(kind) = property.pointer_mut("/additionalProperties/type") {
+        *kind = json!([kind.take(), "null"]);
+    }
+    property
 }
 
 fn required_of(schema: &Value) -> BTreeSet<String> {
@@ -366,28 +332,10 @@ fn bound_integers(schema: &mut Value) {
 }
 
 /// Names of the schemas that clients send.
-pub(crate) fn reachable_from_requests(all: &Components, rows: &[Row]) -> BTreeSet<String> {
-    let bodies = [
-        "ExecRequest",
-        "TicketRequest",
-        "ImportRequest",
-        "ScalingSimulationRequest",
-        "BalanceRequest",
-        "RebalancerSettings",
-        "DetectionRequest",
-        "ForecastRequest",
-        "SignIn",
-        "BeginSignIn",
-        "RefreshSession",
-        "ChangePassword",
-        "SecondFactorChoice",
-    ];
-    let mut open: Vec<String> = bodies.map(str::to_owned).into();
-    for row in rows {
-        let name = object_name(row.kind);
-        open.extend([format!("{name}Draft"), patch_name(&name)]);
-        open.extend(row.verbs.iter().filter_map(|verb| Some((verb.body?.name)())));
-    }
+pub(crate) fn reachable_from_requests(all: &Components) -> BTreeSet<String> {
+    let bodies = registry::all().iter().filter_map(|operation| operation.body.as_ref());
+    let names = bodies.flat_map(|body| &body.content).filter_map(|(_, schema)| schema.name());
+    let mut open: Vec<String> = names.map(str::to_owned).collect();
     let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
         if let Some(schema) = all.get(&name)

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::response::success;
 use super::{Form, Reply};
 use crate::authz::visibility::Visibility;
-use crate::rest::params::bad;
+use crate::operation::params::bad;
 use crate::route_table;
 
 /// Clients need these fields, and the evaluation of a rule is not recorded. Prometheus has this

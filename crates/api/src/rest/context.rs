@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::rejection::PathRejection;
-use axum::extract::{FromRequestParts, Path};
+use axum::extract::{FromRequestParts, Path, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
-use novacron_model::{Code, Error};
+use novacron_control::Resource;
+use novacron_model::{Code, Error, Object};
 
-use super::params::Params;
 use crate::auth::Caller;
+use crate::operation::params::Params;
+use crate::operation::registry;
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::idempotency::Claim;
 use crate::resource::{IfMatch, Target};
@@ -22,23 +24,24 @@ pub struct RequestContext {
     pub project: Option<String>,
     /// Empty where the path has none.
     pub name: String,
+    pub params: Params,
+    /// The path and the headers are empty for a GraphQL field.
     pub path: String,
     pub headers: HeaderMap,
-    query: Option<String>,
 }
 
 impl RequestContext {
-    /// The query parameters; those not in `known` are rejected.
-    pub fn params(&self, known: &[&str]) -> ApiResult<Params> {
-        Params::parse(self.query.as_deref().unwrap_or_default(), known)
-    }
-
     pub fn project(&self) -> Option<&str> {
         self.project.as_deref()
     }
 
     pub fn target(&self) -> Target<'_> {
         Target { project: self.project(), name: &self.name }
+    }
+
+    /// The object that the request names.
+    pub fn find<K: Resource>(&self) -> ApiResult<Object<K>> {
+        self.target().find(&self.api.store.snapshot())
     }
 
     /// Rejects clients that do not accept `media`.
@@ -90,8 +93,13 @@ impl RequestContext {
     }
 }
 
-/// Whether a read requests the latest state instead of this node's replica. The handler validates
-/// the parameter.
+/// The object that a path names, for middleware.
+pub fn target_of(params: &RawPathParams) -> Target<'_> {
+    let find = |wanted| params.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+    Target { project: find("project"), name: find("name").unwrap_or_default() }
+}
+
+/// Whether a read requests the latest state instead of this node's replica.
 fn is_consistent(query: Option<&str>) -> bool {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
     pairs.any(|(name, value)| name == "consistent" && value != "false")
@@ -107,6 +115,12 @@ impl FromRequestParts<Arc<Api>> for RequestContext {
             .map_err(|_| ApiError::malformed(Error::new(Code::Invalid, "the path is not UTF-8")))?;
         let caller = parts.extensions.get::<Caller>().cloned();
         let caller = caller.ok_or_else(ApiError::unauthenticated)?;
+        let params = match registry::of_request(&parts.method, &parts.extensions) {
+            Some(operation) if !operation.ignores_params => {
+                Params::from_query(parts.uri.query().unwrap_or_default(), &operation.params)?
+            }
+            _ => Params::default(),
+        };
         if is_consistent(parts.uri.query()) && !api.config.cluster.catch_up().await {
             let error =
                 Error::unavailable("a consistent read is not possible: the cluster has no leader");
@@ -119,7 +133,7 @@ impl FromRequestParts<Arc<Api>> for RequestContext {
             name: named.remove("name").unwrap_or_default(),
             path: parts.uri.path().to_owned(),
             headers: parts.headers.clone(),
-            query: parts.uri.query().map(str::to_owned),
+            params,
         })
     }
 }

@@ -47,8 +47,9 @@ impl StandbyServer {
             let reason = reason.borrow().clone();
             std::future::ready(unavailable(reason, matches!(peer, Peer::Unix { .. })))
         };
-        let router =
-            Router::new().route("/healthz", get(crate::rest::system::healthz)).fallback(respond);
+        let router = Router::new()
+            .route("/healthz", get(crate::endpoints::system::healthz))
+            .fallback(respond);
         let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
         let serving = Serving { router, closing, connections: connections.clone() };
         connections.spawn(serving.clone().unix(socket, config.group.is_some()));

@@ -17,9 +17,9 @@ use super::listing::Listing;
 use super::{FeedItem, Notice};
 use crate::auth::Caller;
 use crate::authz::visibility::{PER_OBJECT_KINDS, Visibility};
+use crate::endpoints::events;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, list};
-use crate::rest::events;
 use crate::route_table::Row;
 use crate::state::Api;
 

@@ -1,0 +1,70 @@
+//! The cluster's members, version and data key.
+
+use novacron_control::Request;
+use novacron_control::cluster::member::version;
+use novacron_model::cluster::ClusterVersion;
+use novacron_model::cluster::keyring::KeyStatus;
+use novacron_model::{ClusterView, Scope};
+
+use crate::audit::AuditedAction;
+use crate::authz::requirements::Access::System;
+use crate::keys;
+use crate::operation::Operation;
+use crate::problem::ApiResult;
+use crate::resource::commit;
+use crate::rest::context::RequestContext;
+
+pub(super) fn operations() -> Vec<Operation> {
+    let key = "Shows the id of the active data key and when it was activated.";
+    let rotation = "Re-encrypts all secrets with a new key and ends all sessions.";
+    vec![
+        Operation::get("/v1/cluster", System("cluster:read"))
+            .doc("members", "get_cluster", "Shows the cluster's members, leader and quorum.")
+            .describe(
+                "The responding node's current view. `summary` describes the failure tolerance and \
+                 the recommended action.",
+            )
+            .problems(&[406])
+            .returns(200, "The cluster.", view)
+            .graphql_query("cluster"),
+        Operation::post("/v1/cluster/activate", System("cluster:activate"))
+            .doc("members", "activate_cluster", "Activates the newest cluster version.")
+            .describe(
+                "Fails until every member supports it. Older binaries can no longer take part.",
+            )
+            .problems(&[409])
+            .returns(200, "The version is active.", activate)
+            .graphql_mutation("activateCluster"),
+        Operation::get("/v1/cluster/key", System("cluster:read"))
+            .doc("system", "get_data_key", key)
+            .problems(&[406])
+            .returns(200, "The key's status, without key material.", data_key)
+            .graphql_query("dataKey"),
+        Operation::post("/v1/cluster/key/rotate", System("system:rotate-key"))
+            .doc("system", "rotate_data_key", rotation)
+            .describe("Every member with a replica must be reachable. API tokens stay valid.")
+            .problems(&[409])
+            .returns(200, "The new key is in use.", rotate_data_key)
+            .graphql_mutation("rotateDataKey"),
+    ]
+}
+
+async fn view(call: RequestContext) -> ApiResult<ClusterView> {
+    Ok(call.api.config.cluster.view().await)
+}
+
+/// Activates the newest version that all members support.
+async fn activate(call: RequestContext) -> ApiResult<ClusterVersion> {
+    let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
+    let audited =
+        AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
+    Ok(commit::admitted(&call.api, &call.caller, audited, None, admit).await?.0)
+}
+
+async fn data_key(call: RequestContext) -> ApiResult<KeyStatus> {
+    keys::status(&call.api)
+}
+
+async fn rotate_data_key(call: RequestContext) -> ApiResult<KeyStatus> {
+    keys::rotate(&call.api, &call.caller).await
+}

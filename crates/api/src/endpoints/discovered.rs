@@ -1,0 +1,53 @@
+//! Exports a discovered VM's definition and disks, for an import.
+
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use novacron_model::compute::hypervisor::vmx;
+use novacron_model::{DiscoveredVm, Error, Hypervisor};
+use novacron_store::object;
+
+use super::exports::file;
+use crate::authz::requirements::Access::System;
+use crate::gateway::Content;
+use crate::operation::{BYTES, Operation, Param, Schema, TEXT};
+use crate::problem::ApiResult;
+use crate::rest::context::RequestContext;
+
+/// The highest position of a disk.
+const DISK_MAX: u64 = 63;
+
+pub(super) fn operations() -> Vec<Operation> {
+    let summary = "Exports a discovered VM's definition, or one of its disks.";
+    let disk = "The position of a disk in `spec.vm.disks`.";
+    vec![
+        Operation::get("/v1/discovered-vms/{name}/export", System("discovered-vm:export"))
+            .doc("discovered-vms", "export_discovered_vm", summary)
+            .describe(
+                "For a disk, the VM must be powered off and have no snapshots. It is not changed.",
+            )
+            .param(Param::integer("disk", 0..=DISK_MAX, disk))
+            .audited("discovered-vm.export")
+            .problems(&[404, 409, 422])
+            .response(200, "A `.vmx` file, or with `disk` the raw disk.")
+            .with_content(TEXT, Schema::Unspecified)
+            .with_content(BYTES, Schema::Unspecified)
+            .served_by(export)
+            .graphql_url_on(&Schema::object::<DiscoveredVm>()),
+    ]
+}
+
+async fn export(call: RequestContext) -> ApiResult<Response> {
+    let spec = call.find::<DiscoveredVm>()?.spec;
+    let Some(position) = call.params.number::<usize>("disk") else {
+        let media = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
+        return Ok((media, vmx::definition(&spec.vm)).into_response());
+    };
+    let missing = || Error::invalid("disk", format!("the VM has {} disks", spec.vm.disks.len()));
+    let size = spec.vm.disks.get(position).ok_or_else(missing)?.size.0;
+    let state = call.api.store.snapshot();
+    let hypervisor = object::expect::<Hypervisor>(&state, None, spec.hypervisor.as_str())?;
+    let unsupported = || Error::unsupported("this server cannot connect to hypervisors");
+    let read = call.api.config.remote_disks.as_ref().ok_or_else(unsupported)?;
+    let bytes = read(hypervisor.spec, spec.vm, position).await?;
+    Ok(file(&call, Content { size, bytes }, &format!("{}-{position}.raw", call.name)))
+}
