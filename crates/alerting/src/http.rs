@@ -1,14 +1,15 @@
 //! Sends a notification to a webhook, Slack or Alertmanager.
 
-use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use novacron_control::monitoring::notify::Notification;
+use novacron_http::{
+    Addresses, Policy, Proxy, Redirects, Timeouts, Trust, parse_retry_after, root_cause,
+};
 use novacron_model::monitoring::alert_route::AlertReceiver;
 use novacron_model::{Error, Result};
 use reqwest::Client;
 use reqwest::header::RETRY_AFTER;
-use reqwest::redirect::Policy;
 
 use crate::delivery::{SendError, Target, host};
 use crate::{message, now};
@@ -46,36 +47,33 @@ pub(crate) async fn send(
     let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     // With another status, the receiver refuses this notification, and may accept the others.
     let is_busy = matches!(status.as_u16(), 429 | 503);
+    let parse = |text| parse_retry_after(text, SystemTime::now());
     Err(SendError {
         message: format!("the receiver returned {status}{note}"),
-        retry_after: header.filter(|_| is_busy).and_then(parse_retry_after),
+        retry_after: header.filter(|_| is_busy).and_then(parse),
     })
 }
 
-/// The header has seconds or a date.
-fn parse_retry_after(text: &str) -> Option<Duration> {
-    let until_date =
-        || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
-    text.parse().ok().map(Duration::from_secs).or_else(until_date)
-}
-
 async fn client(target: &Target<'_>) -> Result<Client> {
-    let mut builder = Client::builder()
-        .redirect(Policy::none())
-        .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")));
-    if let Some(addresses) = &target.addresses {
-        let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, 0)).collect();
-        builder = builder.no_proxy().resolve_to_addrs(host(&target.url), &addresses);
-    }
+    let (proxy, addresses) = match target.addresses.clone() {
+        Some(addresses) => {
+            (Proxy::None, Addresses::Pinned { host: host(&target.url).to_owned(), addresses })
+        }
+        None => (Proxy::Environment, Addresses::Any),
+    };
+    let policy = Policy {
+        trust: Trust::System,
+        proxy,
+        addresses,
+        redirects: Redirects::None,
+        // The caller limits the time of the whole delivery.
+        timeouts: Timeouts::default(),
+    };
     // Building a client reads the host's CA certificates from disk.
-    let built = tokio::task::spawn_blocking(move || builder.build()).await;
+    let built = tokio::task::spawn_blocking(move || policy.client()).await;
     built.map_err(|error| Error::internal(error.to_string()))?.map_err(failed)
 }
 
-/// The root cause of an error, without the URL, which is a secret.
 fn failed(error: reqwest::Error) -> Error {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    Error::unavailable(format!("cannot reach the receiver: {cause}"))
+    Error::unavailable(format!("cannot reach the receiver: {}", root_cause(error)))
 }

@@ -6,10 +6,12 @@
 use std::error::Error as StdError;
 use std::time::Instant;
 
+use novacron_http::{
+    Addresses, BodyError, Options, Policy, Proxy, Redirects, Timeouts, Trust, read_body, root_cause,
+};
 use novacron_model::monitoring::query::{Labels, Point, Query, QueryResult, ResultType, Series};
 use novacron_model::{Code, Error, Result, Time};
 use novacron_tsdb::promql;
-use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +22,7 @@ use super::query::Scope;
 use super::remote_write::PROJECT_UID_LABEL;
 use crate::Settings;
 
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 pub struct ExternalServer {
     client: Client,
@@ -56,18 +58,15 @@ struct Item {
 
 /// A client that sends the configured headers, and never to another address.
 pub fn client(settings: &Settings) -> Result<Client, Box<dyn StdError + Send + Sync>> {
-    let builder = Client::builder().default_headers(settings.headers()?).redirect(Policy::none());
-    Ok(builder.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()?)
-}
-
-/// Describes a failed request without its URL, which may contain a password.
-pub fn describe(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let mut cause: &dyn StdError = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
+    let policy = Policy {
+        trust: Trust::System,
+        proxy: Proxy::Environment,
+        addresses: Addresses::Any,
+        redirects: Redirects::None,
+        // Each request has its own limit.
+        timeouts: Timeouts::default(),
+    };
+    Ok(policy.client_with(Options { headers: settings.headers()?, ..Options::default() })?)
 }
 
 impl ExternalServer {
@@ -135,16 +134,15 @@ impl ExternalServer {
             self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
         let request =
             request.body(body).timeout(deadline.saturating_duration_since(Instant::now()));
-        let mut response = request.send().await.map_err(|error| failed(&describe(error)))?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&describe(error)))? {
-            body.extend_from_slice(&chunk);
-            if body.len() > RESPONSE_BYTES_MAX {
-                let message = format!("the result is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
-                return Err(Error::new(Code::Invalid, message).hint("select fewer series"));
-            }
-        }
+        let response = request.send().await.map_err(|error| failed(&root_cause(error)))?;
         let status = response.status();
+        let body = read_body(response, RESPONSE_BYTES_MAX).await.map_err(|error| match error {
+            BodyError::TooLarge => {
+                let message = format!("the result is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
+                Error::new(Code::Invalid, message).hint("select fewer series")
+            }
+            BodyError::Transport(error) => failed(&root_cause(error)),
+        })?;
         match serde_json::from_slice::<Envelope<T>>(&body) {
             Ok(Envelope { error: Some(message), .. }) if matches!(status.as_u16(), 400 | 422) => {
                 Err(Error::new(Code::Invalid, message))

@@ -24,7 +24,7 @@ use reqwest::{Client, StatusCode};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::external::{client, describe};
+use super::external::client;
 use super::local::LocalStore;
 use crate::{NodeMetrics, Settings};
 
@@ -174,7 +174,7 @@ impl Writer {
                     return;
                 }
                 Ok(status) => status.to_string(),
-                Err(error) => describe(error),
+                Err(error) => novacron_http::root_cause(error),
             };
             if !backoff.has_started() {
                 warn!(reason, "remote write failed; retrying until it succeeds");

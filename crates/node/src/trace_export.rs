@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
+use novacron_http::{Addresses, Options, Policy, Proxy, Redirects, Timeouts, Trust};
 use novacron_model::{Error, Result};
 use novacron_trace::recorder::{self, Finished};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -23,6 +24,7 @@ const BATCH_SPANS: usize = 512;
 const INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const REDIRECTS_MAX: usize = 10;
 /// How long shutdown waits for the last batch.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The attribute that only the spans of API requests have.
@@ -47,7 +49,14 @@ pub fn service(settings: Settings) -> Arc<dyn NodeService> {
 
 async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result<()> {
     let mut batch = recorder::take_unexported(BATCH_SPANS);
-    let client = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).build();
+    let policy = Policy {
+        trust: Trust::System,
+        proxy: Proxy::Environment,
+        addresses: Addresses::Any,
+        redirects: Redirects::Limited(REDIRECTS_MAX),
+        timeouts: Timeouts { total: Some(REQUEST_TIMEOUT), ..Timeouts::default() },
+    };
+    let client = policy.client_with(Options { user_agent: None, ..Options::default() });
     let client = client.map_err(|error| Error::internal(error.to_string()))?;
     let exporter = Exporter { client, url, settings };
     let export = async {

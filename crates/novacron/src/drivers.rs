@@ -94,7 +94,7 @@ async fn open_containers(
     for engine in engines {
         let registries = RegistryPolicy {
             insecure: settings.insecure_registries.clone(),
-            is_denied: |address| novacron_alerting::guard::is_denied(address, &[], &[]),
+            is_denied: |address| novacron_http::address::is_denied(address, &[], &[]),
         };
         drivers.push(Arc::new(ContainerDriver::new(engine, data.path(), registries).await));
     }

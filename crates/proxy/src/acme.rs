@@ -15,7 +15,7 @@ use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
     Identifier, Key, NewOrder, OrderStatus, RetryPolicy,
 };
-use reqwest::redirect::Policy;
+use novacron_http::{Addresses, Options, Policy, Proxy, Redirects, Timeouts, Trust, root_cause};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::config::Certificate;
@@ -180,17 +180,25 @@ struct Client {
 
 impl Client {
     fn new(directory: &Directory) -> Result<Self, Error> {
-        let mut builder = reqwest::Client::builder()
-            .https_only(true)
-            .redirect(Policy::none())
-            .timeout(REQUEST_TIMEOUT)
-            .user_agent("novacron");
-        if let Some(path) = &directory.ca_file {
-            let pem = std::fs::read(path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-            builder = builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(&pem)?);
-        }
-        Ok(Self { http: builder.build().map_err(root_cause)?, retry_after: Arc::default() })
+        let trust = match &directory.ca_file {
+            Some(path) => {
+                let pem = std::fs::read(path)
+                    .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+                Trust::Roots(reqwest::Certificate::from_pem_bundle(&pem)?)
+            }
+            None => Trust::System,
+        };
+        let policy = Policy {
+            trust,
+            proxy: Proxy::Environment,
+            addresses: Addresses::Any,
+            redirects: Redirects::None,
+            timeouts: Timeouts { total: Some(REQUEST_TIMEOUT), ..Timeouts::default() },
+        };
+        let options =
+            Options { user_agent: Some("novacron"), https_only: true, ..Options::default() };
+        let http = policy.client_with(options).map_err(root_cause)?;
+        Ok(Self { http, retry_after: Arc::default() })
     }
 
     fn order_error(&self, error: &Error) -> OrderError {
@@ -211,19 +219,8 @@ impl Client {
     }
 }
 
-/// The header has seconds or a date.
 fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
-    let delay = text.parse().ok().map(Duration::from_secs).or_else(until_date)?;
-    Some(delay.min(RETRY_AFTER_MAX))
-}
-
-/// The outer errors say only that a request failed.
-fn root_cause(error: reqwest::Error) -> Error {
-    let error = error.without_url();
-    let first: &dyn std::error::Error = &error;
-    let last = std::iter::successors(Some(first), |cause| cause.source()).last();
-    last.unwrap_or(first).to_string().into()
+    Some(novacron_http::parse_retry_after(text, now)?.min(RETRY_AFTER_MAX))
 }
 
 impl HttpClient for Client {

@@ -5,6 +5,7 @@ use crate::workspace::{Dependency, Package};
 /// The layer of each crate. `dev-dependencies` are exempt.
 const LAYERS: &[(&str, u8)] = &[
     ("novacron-base", 0),
+    ("novacron-http", 0),
     ("novacron-model", 0),
     ("novacron-import", 0),
     ("novacron-ml", 0),

@@ -1,5 +1,5 @@
 //! Checks for forbidden constructs: clocks and randomness in pure crates, `unsafe` without a
-//! `SAFETY` comment, and `anyhow` in libraries.
+//! `SAFETY` comment, `anyhow` in libraries, and HTTP clients without a policy.
 
 use super::sources::Source;
 
@@ -19,6 +19,11 @@ const IMPURE: [&str; 8] = [
 /// Crates that may use `anyhow`.
 const ANYHOW: [&str; 3] = ["crates/novacron/", "xtask/", "tests/"];
 
+/// The crate that builds HTTP clients, and the ways to get one from `reqwest` directly.
+const HTTP_CRATE: &str = "crates/http/";
+const HTTP_CLIENTS: [&str; 5] =
+    ["Client::builder", "ClientBuilder", "Client::new()", "Client::default", "reqwest::get"];
+
 pub fn violations(sources: &[Source]) -> Vec<String> {
     sources.iter().filter(|source| !source.test).flat_map(source_violations).collect()
 }
@@ -30,6 +35,7 @@ fn source_violations(source: &Source) -> Vec<String> {
     }
     let pure = PURE.iter().any(|dir| path.starts_with(dir));
     let anyhow = ANYHOW.iter().any(|dir| path.starts_with(dir));
+    let needs_policy = !path.starts_with(HTTP_CRATE) && source.text.contains("reqwest");
     let lines: Vec<&str> = source.product_lines().collect();
     let mut found = Vec::new();
     for (index, line) in lines.iter().enumerate() {
@@ -39,6 +45,9 @@ fn source_violations(source: &Source) -> Vec<String> {
         }
         if !anyhow && code.contains("anyhow::") {
             found.push(format!("{path}:{}: `anyhow` in a library", index + 1));
+        }
+        if needs_policy && HTTP_CLIENTS.iter().any(|word| code.contains(word)) {
+            found.push(format!("{path}:{}: build the client with `novacron_http`", index + 1));
         }
         if code.contains("unsafe {") && !has_safety_comment(&lines[..index]) {
             found.push(format!("{path}:{}: `unsafe` without a `// SAFETY:` reason", index + 1));
@@ -50,4 +59,21 @@ fn source_violations(source: &Source) -> Vec<String> {
 /// Whether one of the preceding lines has a `SAFETY` comment.
 fn has_safety_comment(above: &[&str]) -> bool {
     above.iter().rev().take(8).any(|line| line.contains("SAFETY:"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_http_crate_builds_a_client() {
+        let count = |path: &str, text: &str| {
+            let source = Source { path: path.into(), text: text.into(), product: 2, test: false };
+            violations(&[source]).len()
+        };
+        let builds = "use reqwest::Client;\nClient::builder()";
+        assert_eq!(count("crates/storage/src/fetch.rs", builds), 1);
+        assert_eq!(count("crates/http/src/policy.rs", builds), 0);
+        assert_eq!(count("crates/cli/src/client.rs", "Client::new()"), 0);
+    }
 }

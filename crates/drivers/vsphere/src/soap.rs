@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_driver::remote::Endpoint;
+use novacron_http::{Addresses, BodyError, Policy, Proxy, Redirects, Timeouts, Trust, root_cause};
 use novacron_model::{Code, Error, Result};
 use reqwest::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
-use reqwest::{Response, Url, redirect};
+use reqwest::{Response, Url};
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
@@ -76,15 +77,18 @@ impl Client {
         if !url.path().trim_end_matches('/').ends_with("/sdk") {
             url.set_path("/sdk");
         }
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| Error::internal(error.to_string()))?;
+        let policy = Policy {
+            trust: Trust::Custom(Box::new(tls)),
+            proxy: Proxy::None,
+            addresses: Addresses::Any,
+            redirects: Redirects::None,
+            timeouts: Timeouts {
+                connect: Some(CONNECT_TIMEOUT),
+                read: Some(READ_TIMEOUT),
+                ..Timeouts::default()
+            },
+        };
+        let http = policy.client().map_err(|error| Error::internal(error.to_string()))?;
         Ok(Self { http, url, endpoint, session: Mutex::default() })
     }
 
@@ -308,21 +312,17 @@ fn session_cookie(response: &Response) -> Option<String> {
     cookies.find(|cookie| cookie.starts_with("vmware_soap_session=")).map(str::to_owned)
 }
 
-async fn read_body(mut response: Response) -> Result<Vec<u8>> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(transport_error)? {
-        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+async fn read_body(response: Response) -> Result<Vec<u8>> {
+    let body = novacron_http::read_body(response, RESPONSE_BYTES_MAX as u64).await;
+    body.map_err(|error| match error {
+        BodyError::TooLarge => {
             let limit = RESPONSE_BYTES_MAX >> 20;
-            return Err(Error::unavailable(format!("a response is larger than {limit} MiB")));
+            Error::unavailable(format!("a response is larger than {limit} MiB"))
         }
-        body.extend_from_slice(&chunk);
-    }
-    Ok(body)
+        BodyError::Transport(error) => transport_error(error),
+    })
 }
 
 pub(crate) fn transport_error(error: reqwest::Error) -> Error {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    Error::unavailable(format!("the connection failed: {cause}"))
+    Error::unavailable(format!("the connection failed: {}", root_cause(error)))
 }

@@ -5,12 +5,16 @@
 use std::time::Duration;
 
 use futures::StreamExt;
+use novacron_http::{
+    Addresses, BodyError, Policy, Proxy, Redirect, Redirects, Timeouts, Trust, read_body,
+    root_cause,
+};
 use novacron_model::task::step as steps;
 use novacron_model::{Error, Result};
 use reqwest::header::{
     ACCEPT_ENCODING, CONTENT_RANGE, ETAG, HeaderMap, HeaderValue, IF_RANGE, LAST_MODIFIED, RANGE,
 };
-use reqwest::{Client, Response, StatusCode, Url, redirect};
+use reqwest::{Client, Response, StatusCode, Url};
 
 use super::sink::Sink;
 use super::{Progress, report};
@@ -31,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
-    let unreached = |error: reqwest::Error| match untrusted(&host, &cause(&error)) {
+    let unreached = |error: reqwest::Error| match untrusted(&host, &root_cause(error)) {
         Some(untrusted) => TextFetchError::Other(untrusted),
         None => TextFetchError::Unreachable(host.clone()),
     };
@@ -44,14 +48,12 @@ pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     if !status.is_success() {
         return Err(Error::unavailable(format!("{host} returned {status}")).into());
     }
-    let mut text = Vec::new();
-    let mut body = response.bytes_stream();
-    while let Some(chunk) = body.next().await {
-        text.extend_from_slice(&chunk.map_err(unreached)?);
-        if text.len() as u64 > limit {
-            return Err(Error::unavailable(format!("{host} sent more than {limit} bytes")).into());
+    let text = read_body(response, limit).await.map_err(|error| match error {
+        BodyError::TooLarge => {
+            Error::unavailable(format!("{host} sent more than {limit} bytes")).into()
         }
-    }
+        BodyError::Transport(error) => unreached(error),
+    })?;
     let no_text = |error| Error::unavailable(format!("{host} sent data that {error}"));
     Ok(novacron_model::text::decode(&text).map_err(no_text)?)
 }
@@ -185,28 +187,15 @@ impl Fetch {
     }
 
     fn classify_error(&self, error: reqwest::Error) -> FetchError {
-        let error = error.without_url();
-        let cause = cause(&error);
+        let is_final = error.is_redirect() || error.is_builder();
+        let cause = root_cause(error);
         if let Some(untrusted) = untrusted(self.host(), &cause) {
             return FetchError::Final(untrusted);
         }
         let message = format!("the image cannot be fetched from {}: {cause}", self.host());
         let wrapped = Error::unavailable(message);
-        if error.is_redirect() || error.is_builder() {
-            FetchError::Final(wrapped)
-        } else {
-            FetchError::Broken(wrapped)
-        }
+        if is_final { FetchError::Final(wrapped) } else { FetchError::Broken(wrapped) }
     }
-}
-
-/// The root cause of an error; reqwest's own message says very little.
-fn cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 /// Turns a rejected certificate into an error with a hint, because retrying does not help.
@@ -230,24 +219,31 @@ fn check_url(url: &str) -> Result<Url> {
     Ok(url)
 }
 
+fn check_redirect(redirect: &Redirect<'_>) -> Result<(), String> {
+    let from_https = redirect.previous.last().is_some_and(|url| url.scheme() == "https");
+    if redirect.previous.len() > REDIRECTS_MAX {
+        Err("too many redirects".to_owned())
+    } else if from_https && redirect.target.scheme() != "https" {
+        Err("a redirect from https to http".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
 fn client() -> Result<Client> {
-    let policy = redirect::Policy::custom(|attempt| {
-        let from_https = attempt.previous().last().is_some_and(|url| url.scheme() == "https");
-        if attempt.previous().len() > REDIRECTS_MAX {
-            attempt.error("too many redirects")
-        } else if from_https && attempt.url().scheme() != "https" {
-            attempt.error("a redirect from https to http")
-        } else {
-            attempt.follow()
-        }
-    });
-    let client = Client::builder()
-        .redirect(policy)
-        .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(READ_TIMEOUT)
-        .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")));
-    client.build().map_err(|error| {
-        Error::unavailable(format!("this node cannot fetch anything: {}", cause(&error)))
+    let policy = Policy {
+        trust: Trust::System,
+        proxy: Proxy::Environment,
+        addresses: Addresses::Any,
+        redirects: Redirects::Checked(Box::new(check_redirect)),
+        timeouts: Timeouts {
+            connect: Some(CONNECT_TIMEOUT),
+            read: Some(READ_TIMEOUT),
+            ..Timeouts::default()
+        },
+    };
+    policy.client().map_err(|error| {
+        Error::unavailable(format!("this node cannot fetch anything: {}", root_cause(error)))
             .hint("install the trusted CA certificates (sudo apt install ca-certificates)")
     })
 }

@@ -4,22 +4,29 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use novacron_http::{
+    Addresses, BodyError, Policy, Proxy, Redirects, Timeouts, Trust, read_body, root_cause,
+};
 use novacron_model::identity::provider::is_confidential;
 use novacron_model::{Error, Result};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url, header};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const RESPONSE_BYTES_MAX: usize = 2 << 20;
+const RESPONSE_BYTES_MAX: u64 = 2 << 20;
 
 static PERMITS: Semaphore = Semaphore::const_new(256);
-/// Trusts the host's CA certificates.
-static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
-    let client = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
-    client.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()
+static CLIENT: LazyLock<Result<Client, String>> = LazyLock::new(|| {
+    let policy = Policy {
+        trust: Trust::System,
+        proxy: Proxy::Environment,
+        addresses: Addresses::Any,
+        redirects: Redirects::None,
+        timeouts: Timeouts { total: Some(TIMEOUT), ..Timeouts::default() },
+    };
+    policy.client().map_err(root_cause)
 });
 
 /// Parses a URL that is safe for secrets and browser redirects.
@@ -29,7 +36,7 @@ pub fn url(text: &str) -> Result<Url> {
 }
 
 pub fn request(method: Method, to: &str) -> Result<RequestBuilder> {
-    let client = CLIENT.as_ref().map_err(unreachable)?;
+    let client = CLIENT.as_ref().map_err(unusable)?;
     Ok(client.request(method, url(to)?).header(header::ACCEPT, "application/json"))
 }
 
@@ -43,15 +50,13 @@ pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<
 pub async fn send(request: RequestBuilder) -> Result<(StatusCode, Value)> {
     let busy = |_| Error::unavailable("too many concurrent sign-ins").hint("try again");
     let _permit = PERMITS.try_acquire().map_err(busy)?;
-    let mut response = request.send().await.map_err(|error| unreachable(&error))?;
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(&error))? {
-        body.extend(chunk);
-        if body.len() > RESPONSE_BYTES_MAX {
-            return Err(unusable(format!("its response exceeds {RESPONSE_BYTES_MAX} bytes")));
-        }
-    }
-    Ok((response.status(), serde_json::from_slice(&body).unwrap_or_default()))
+    let response = request.send().await.map_err(unreachable)?;
+    let status = response.status();
+    let body = read_body(response, RESPONSE_BYTES_MAX).await.map_err(|error| match error {
+        BodyError::TooLarge => unusable(format!("its response exceeds {RESPONSE_BYTES_MAX} bytes")),
+        BodyError::Transport(error) => unreachable(error),
+    })?;
+    Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
 /// Decodes a response. Errors never quote the body, which may hold tokens.
@@ -68,7 +73,6 @@ pub fn unusable(why: impl std::fmt::Display) -> Error {
         .hint("try again, or ask an administrator to check `novacron provider list`")
 }
 
-fn unreachable(error: &reqwest::Error) -> Error {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
-    unusable(causes.last().unwrap_or(error))
+fn unreachable(error: reqwest::Error) -> Error {
+    unusable(root_cause(error))
 }

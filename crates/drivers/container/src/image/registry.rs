@@ -8,6 +8,7 @@ mod guard;
 use std::sync::Arc;
 
 use novacron_driver::RegistryCredentials;
+use novacron_http::{BodyError, read_body, root_cause};
 use novacron_model::compute::vm::container::ImageReference;
 use novacron_model::{Code, Error, Result};
 use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
@@ -104,7 +105,7 @@ impl Repository {
     pub async fn copy_blob(&mut self, blob: &Descriptor, to: &mut ArchiveWriter) -> Result<()> {
         let mut response = self.get(&format!("blobs/{}", blob.digest)).await?;
         let (mut hash, mut size) = (Sha256::new(), 0);
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(&error))? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(error))? {
             size += chunk.len() as u64;
             if size > blob.size {
                 break;
@@ -123,15 +124,11 @@ impl Repository {
         self.read(response).await
     }
 
-    async fn read(&self, mut response: Response) -> Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(&error))? {
-            bytes.extend_from_slice(&chunk);
-            if bytes.len() as u64 > DOCUMENT_MAX {
-                return Err(damaged("a manifest is too large"));
-            }
-        }
-        Ok(bytes)
+    async fn read(&self, response: Response) -> Result<Vec<u8>> {
+        read_body(response, DOCUMENT_MAX).await.map_err(|error| match error {
+            BodyError::TooLarge => damaged("a manifest is too large"),
+            BodyError::Transport(error) => self.failed(error),
+        })
     }
 
     /// Authenticates when the registry asks for it, which it does again when a token expires.
@@ -158,7 +155,7 @@ impl Repository {
             Authorization::Basic => self.with_credentials(request),
             Authorization::Bearer(token) => request.bearer_auth(token),
         };
-        request.header(ACCEPT, MANIFEST_TYPES).send().await.map_err(|error| self.failed(&error))
+        request.header(ACCEPT, MANIFEST_TYPES).send().await.map_err(|error| self.failed(error))
     }
 
     fn with_credentials(&self, request: RequestBuilder) -> RequestBuilder {
@@ -183,7 +180,7 @@ impl Repository {
             .extend_pairs(parameter(challenge, "service").map(|service| ("service", service)));
         let request = self.client.get(url).map_err(|it| refused(&format!("is refused: {it}")))?;
         let response = self.with_credentials(request).send().await;
-        let response = self.check(response.map_err(|error| self.failed(&error))?)?;
+        let response = self.check(response.map_err(|error| self.failed(error))?)?;
         let body: serde_json::Value =
             serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
         let token = body["token"].as_str().or_else(|| body["access_token"].as_str());
@@ -206,12 +203,8 @@ impl Repository {
         }
     }
 
-    fn failed(&self, error: &reqwest::Error) -> Error {
-        let mut cause: &dyn std::error::Error = error;
-        while let Some(source) = cause.source() {
-            cause = source;
-        }
-        self.cannot_pull(&cause)
+    fn failed(&self, error: reqwest::Error) -> Error {
+        self.cannot_pull(&root_cause(error))
     }
 
     fn cannot_pull(&self, cause: &dyn std::fmt::Display) -> Error {

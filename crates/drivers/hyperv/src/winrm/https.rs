@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_driver::remote::Endpoint;
+use novacron_http::{
+    Addresses, BodyError, Options, Policy, Proxy, Redirects, Timeouts, Trust, read_body, root_cause,
+};
 use novacron_model::{Code, Error, Result};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{StatusCode, Url};
@@ -14,7 +17,7 @@ use super::request::OPERATION_TIMEOUT_SECONDS;
 const DEFAULT_PORT: u16 = 5986;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(OPERATION_TIMEOUT_SECONDS + 15);
-const MAX_RESPONSE: usize = 1 << 20;
+const MAX_RESPONSE: u64 = 1 << 20;
 
 pub struct Https {
     client: reqwest::Client,
@@ -26,26 +29,28 @@ pub struct Https {
 impl Https {
     pub fn new(endpoint: Endpoint, tls: rustls::ClientConfig) -> Result<Self> {
         let url = listener_url(&endpoint.url)?;
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(REQUEST_TIMEOUT)
-            // Windows closes a connection after two idle minutes.
-            .pool_idle_timeout(Duration::from_mins(1))
-            .build()
+        let policy = Policy {
+            trust: Trust::Custom(Box::new(tls)),
+            proxy: Proxy::None,
+            addresses: Addresses::Any,
+            redirects: Redirects::None,
+            timeouts: Timeouts {
+                connect: Some(CONNECT_TIMEOUT),
+                read: None,
+                total: Some(REQUEST_TIMEOUT),
+                // Windows closes a connection after two idle minutes.
+                idle: Some(Duration::from_mins(1)),
+            },
+        };
+        let client = policy
+            .client_with(Options { user_agent: None, ..Options::default() })
             .map_err(|error| Error::internal(format!("cannot create an HTTPS client: {error}")))?;
         Ok(Self { client, url, user: endpoint.user, password: endpoint.password })
     }
 
-    fn request_error(&self, error: &reqwest::Error) -> Error {
-        let mut cause: &dyn std::error::Error = error;
-        while let Some(source) = cause.source() {
-            cause = source;
-        }
+    fn request_error(&self, error: reqwest::Error) -> Error {
         let code = if error.is_timeout() { Code::Timeout } else { Code::Unavailable };
-        Error::new(code, format!("cannot reach WinRM at {}: {cause}", self.url))
+        Error::new(code, format!("cannot reach WinRM at {}: {}", self.url, root_cause(error)))
     }
 }
 
@@ -62,16 +67,12 @@ impl Transport for Https {
             .basic_auth(&self.user, Some(&self.password))
             .header(CONTENT_TYPE, "application/soap+xml;charset=UTF-8")
             .body(envelope);
-        let mut response = request.send().await.map_err(|error| self.request_error(&error))?;
-        let (status, mut body) = (response.status(), Vec::new());
-        while let Some(chunk) =
-            response.chunk().await.map_err(|error| self.request_error(&error))?
-        {
-            body.extend_from_slice(&chunk);
-            if body.len() > MAX_RESPONSE {
-                return Err(Error::unavailable("the WinRM response is larger than 1 MiB"));
-            }
-        }
+        let response = request.send().await.map_err(|error| self.request_error(error))?;
+        let status = response.status();
+        let body = read_body(response, MAX_RESPONSE).await.map_err(|error| match error {
+            BodyError::TooLarge => Error::unavailable("the WinRM response is larger than 1 MiB"),
+            BodyError::Transport(error) => self.request_error(error),
+        })?;
         if status == StatusCode::UNAUTHORIZED {
             let message = format!("WinRM rejected the credentials of user \"{}\"", self.user);
             return Err(Error::new(Code::Unauthenticated, message).hint(
