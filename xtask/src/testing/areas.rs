@@ -112,7 +112,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "import",
         covers: "VMs of other hypervisors, and the definitions of public projects",
-        packages: &["novacron-import"],
+        packages: &["novacron-import", "novacron-xml"],
         before: &[phases::PUBLIC_DEFINITIONS],
         ..DEFAULTS
     },

@@ -3,7 +3,8 @@
 use crate::workspace::{Dependency, Package};
 
 /// The layer of each crate. `dev-dependencies` are exempt.
-const LAYERS: &[(&str, u8)] = &[
+const LAYERS: &[(&str, i8)] = &[
+    ("novacron-xml", -1),
     ("novacron-base", 0),
     ("novacron-http", 0),
     ("novacron-model", 0),
@@ -98,7 +99,7 @@ fn package_violations(package: &Package) -> Vec<String> {
         .collect()
 }
 
-fn layer(name: &str) -> Option<u8> {
+fn layer(name: &str) -> Option<i8> {
     LAYERS.iter().find(|(krate, _)| *krate == name).map(|(_, layer)| *layer)
 }
 

@@ -77,5 +77,5 @@ fn error_text(stderr: &[u8]) -> String {
     let parts = stderr.split("<S S=\"Error\">").skip(1);
     let text: String = parts.filter_map(|part| part.split("</S>").next()).collect();
     let text = text.replace("_x000D_", "").replace("_x000A_", " ");
-    quick_xml::escape::unescape(&text).map_or_else(|_| text.clone(), std::borrow::Cow::into_owned)
+    novacron_xml::unescape(&text).map_or_else(|_| text.clone(), std::borrow::Cow::into_owned)
 }

@@ -13,14 +13,13 @@ use reqwest::{Response, Url};
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
-use crate::xml::{self, Element, reference, tag};
+use crate::xml::{self, Element, RESPONSE_BYTES_MAX, reference, tag};
 
 /// The oldest API version that has every property in use: vSphere 6.5.
 const SOAP_ACTION: &str = "urn:vim25/6.5";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest silence within a response. It exceeds the wait of the change feed.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// Objects per page of a result.
 pub(crate) const PAGE: usize = 250;
 const PAGES_MAX: usize = 10_000;

@@ -3,14 +3,13 @@
 use std::fmt::Display;
 
 use novacron_model::{Error, Result};
-use quick_xml::Reader;
-use quick_xml::escape::{escape, resolve_predefined_entity};
-use quick_xml::events::{BytesRef, BytesStart, Event};
+use novacron_xml::{Attribute, Limits, Node, Problem, escape};
 
-const DEPTH_MAX: usize = 128;
-const ELEMENTS_MAX: usize = 4_000_000;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 128 << 20;
+const LIMITS: Limits = Limits { bytes: RESPONSE_BYTES_MAX, depth: 128, elements: 4_000_000 };
 
-/// An element without its namespace prefix.
+/// An element without its namespace prefix. A response may have millions, so it keeps only two
+/// attributes.
 #[derive(Debug, Default)]
 pub(crate) struct Element {
     pub name: String,
@@ -20,6 +19,29 @@ pub(crate) struct Element {
     pub target: String,
     pub text: String,
     pub children: Vec<Element>,
+}
+
+impl Node for Element {
+    fn new(name: String, attributes: Vec<Attribute>) -> Self {
+        let mut element = Self { name, ..Self::default() };
+        for attribute in attributes.iter().filter(|attribute| attribute.name == "type") {
+            let value = attribute.value.rsplit(':').next().unwrap_or_default().to_owned();
+            if attribute.has_prefix {
+                element.class = value;
+            } else {
+                element.target = value;
+            }
+        }
+        element
+    }
+
+    fn push_text(&mut self, text: &str) {
+        self.text.push_str(text);
+    }
+
+    fn push_child(&mut self, child: Self) {
+        self.children.push(child);
+    }
 }
 
 impl Element {
@@ -59,63 +81,14 @@ pub(crate) fn reference(name: &str, class: &str, id: &str) -> String {
     format!("<{name} type=\"{}\">{}</{name}>", escape(class), escape(id))
 }
 
-/// Entities other than the predefined ones are rejected, so nothing is expanded or fetched.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Element> {
-    let mut reader = Reader::from_reader(bytes);
-    let (mut open, mut count): (Vec<Element>, usize) = (Vec::new(), 0);
-    loop {
-        let finished = match reader.read_event().map_err(invalid)? {
-            Event::Start(start) => {
-                open.push(element(&start));
-                None
-            }
-            Event::Empty(start) => Some(element(&start)),
-            Event::End(_) => open.pop(),
-            Event::Text(text) => append(&mut open, &String::from_utf8_lossy(&text)),
-            Event::CData(text) => append(&mut open, &String::from_utf8_lossy(&text)),
-            Event::GeneralRef(entity) => append(&mut open, &resolve(&entity)?),
-            Event::Eof => return Err(invalid("it ends too early")),
-            _ => None,
-        };
-        if open.len() > DEPTH_MAX || count > ELEMENTS_MAX {
-            return Err(invalid("it is nested too deeply or has too many elements"));
+    novacron_xml::parse(bytes, LIMITS).map_err(|error| match error.problem {
+        Problem::TooDeep(_) | Problem::TooManyElements(_) => {
+            invalid("it is nested too deeply or has too many elements")
         }
-        let Some(finished) = finished else { continue };
-        let Some(parent) = open.last_mut() else { return Ok(finished) };
-        parent.children.push(finished);
-        count += 1;
-    }
-}
-
-/// Adds text to the innermost open element. No element is finished by that.
-fn append(open: &mut [Element], text: &str) -> Option<Element> {
-    open.last_mut()?.text.push_str(text);
-    None
-}
-
-fn element(start: &BytesStart<'_>) -> Element {
-    let name = String::from_utf8_lossy(start.local_name().as_ref()).into_owned();
-    let mut element = Element { name, ..Element::default() };
-    for attribute in start.attributes().with_checks(false).map_while(std::result::Result::ok) {
-        if attribute.key.local_name().as_ref() == b"type" {
-            let value = String::from_utf8_lossy(&attribute.value);
-            let value = value.rsplit(':').next().unwrap_or_default().to_owned();
-            if attribute.key.prefix().is_some() {
-                element.class = value;
-            } else {
-                element.target = value;
-            }
-        }
-    }
-    element
-}
-
-fn resolve(entity: &BytesRef<'_>) -> Result<String> {
-    if let Some(letter) = entity.resolve_char_ref().map_err(invalid)? {
-        return Ok(letter.to_string());
-    }
-    let known = resolve_predefined_entity(&String::from_utf8_lossy(entity)).map(str::to_owned);
-    known.ok_or_else(|| invalid("it uses an unknown entity"))
+        Problem::UnknownEntity(_) => invalid("it uses an unknown entity"),
+        other => invalid(other),
+    })
 }
 
 fn invalid(problem: impl Display) -> Error {

@@ -1,14 +1,13 @@
 //! Reads the SOAP envelopes of the remote shell's responses. Namespace prefixes differ between
-//! Windows versions and are ignored. Only the predefined entities are resolved.
+//! Windows versions and are ignored.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use novacron_model::{Error, Result};
-use quick_xml::escape::resolve_predefined_entity;
-use quick_xml::events::{BytesRef, BytesStart, Event};
-use quick_xml::{Reader, XmlVersion};
+use novacron_xml::{Element, Limits};
 
-const MAX_DEPTH: usize = 32;
+/// The size and the number of elements exceed what the transport's 1 MiB can hold.
+const LIMITS: Limits = Limits { bytes: 4 << 20, depth: 32, elements: 1 << 18 };
 
 /// The parts of a response that the client uses.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,14 +42,6 @@ impl Fault {
     }
 }
 
-#[derive(Default)]
-struct Element {
-    name: String,
-    /// The value of its `Name` or `State` attribute.
-    label: String,
-    text: String,
-}
-
 pub fn parse(envelope: &str) -> Result<Response> {
     read(envelope).map_err(|problem| {
         Error::unavailable(format!("the WinRM response is invalid: {}", crate::one_line(&problem)))
@@ -59,37 +50,29 @@ pub fn parse(envelope: &str) -> Result<Response> {
 }
 
 fn read(envelope: &str) -> Result<Response, String> {
-    let mut reader = Reader::from_str(envelope);
-    let (mut open, mut response) = (Vec::<Element>::new(), Response::default());
-    loop {
-        let (mut finished, mut text) = (None, String::new());
-        match reader.read_event().map_err(|error| error.to_string())? {
-            Event::Start(start) => open.push(element(&start)?),
-            Event::Empty(start) => finished = Some(element(&start)?),
-            Event::End(_) => finished = open.pop(),
-            Event::Text(part) => text = String::from_utf8_lossy(&part).into_owned(),
-            Event::CData(part) => text = String::from_utf8_lossy(&part).into_owned(),
-            Event::GeneralRef(reference) => text = resolve(&reference)?,
-            Event::Eof => return Err("it ends too early".to_owned()),
-            _ => {}
-        }
-        if open.len() > MAX_DEPTH {
-            return Err(format!("it has more than {MAX_DEPTH} levels"));
-        }
-        match (open.last_mut(), finished) {
-            (Some(parent), Some(child)) => response.add(&parent.name, &child)?,
-            (Some(parent), None) => parent.text.push_str(&text),
-            (None, Some(root)) if root.name == "Envelope" => return Ok(response),
-            (None, Some(_)) => return Err("it is not a SOAP envelope".to_owned()),
-            (None, None) => {}
-        }
+    let root: Element = novacron_xml::parse(envelope.as_bytes(), LIMITS)
+        .map_err(|error| error.problem.to_string())?;
+    if root.name != "Envelope" {
+        return Err("it is not a SOAP envelope".to_owned());
     }
+    let mut response = Response::default();
+    response.add_descendants(&root)?;
+    Ok(response)
 }
 
 impl Response {
+    /// Adds inner elements before outer ones, so that a fault gets its innermost message.
+    fn add_descendants(&mut self, parent: &Element) -> Result<(), String> {
+        for child in &parent.children {
+            self.add_descendants(child)?;
+            self.add(&parent.name, child)?;
+        }
+        Ok(())
+    }
+
     fn add(&mut self, parent: &str, element: &Element) -> Result<(), String> {
-        let text = element.text.trim();
-        match (parent, element.name.as_str(), element.label.as_str()) {
+        let text = element.text();
+        match (parent, element.name.as_str(), label(element)) {
             (_, "Selector", "ShellId") => self.shell_id = Some(text.to_owned()),
             ("CommandResponse", "CommandId", _) => self.command_id = Some(text.to_owned()),
             (_, "Stream", "stdout") => self.stdout.append(&mut decode(text)?),
@@ -121,22 +104,8 @@ fn decode(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|_| "a stream is not in Base64".to_owned())
 }
 
-fn element(start: &BytesStart<'_>) -> Result<Element, String> {
-    let name = String::from_utf8_lossy(start.local_name().as_ref()).into_owned();
-    let key = if name == "CommandState" { "State" } else { "Name" };
-    let mut label = String::new();
-    if let Some(attribute) = start.try_get_attribute(key).map_err(|error| error.to_string())? {
-        let value = attribute.normalized_value(XmlVersion::Implicit1_0);
-        label = value.map_err(|error| error.to_string())?.into_owned();
-    }
-    Ok(Element { name, label, text: String::new() })
-}
-
-fn resolve(reference: &BytesRef<'_>) -> Result<String, String> {
-    if let Some(letter) = reference.resolve_char_ref().map_err(|error| error.to_string())? {
-        return Ok(letter.to_string());
-    }
-    let name = String::from_utf8_lossy(reference);
-    let known = resolve_predefined_entity(&name).map(str::to_owned);
-    known.ok_or_else(|| format!("the entity &{name}; is not supported"))
+/// The value of an element's `Name` or `State` attribute.
+fn label(element: &Element) -> &str {
+    let key = if element.name == "CommandState" { "State" } else { "Name" };
+    element.attribute(key).unwrap_or_default()
 }
