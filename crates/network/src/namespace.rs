@@ -1,12 +1,13 @@
 //! Network namespaces: where the one of a network is found, and how to run code and programs in it.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use novacron_base::tool;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
@@ -80,20 +81,13 @@ impl Namespace {
     pub fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<String> {
         let failed = |reason: String| Error::unavailable(format!("{program} failed: {reason}"));
         let mut command = self.command(program);
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
-        let stdin = child.stdin.take();
-        let output = std::thread::scope(|scope| {
-            // A program that exits early reports the reason itself.
-            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input.as_bytes())));
-            child.wait_with_output()
-        });
+        command.args(arguments);
+        let output = tool::run_blocking(command, input.as_bytes());
         let output = output.map_err(|error| failed(error.to_string()))?;
         if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            return Ok(output.stdout_text());
         }
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let lines = errors.lines().map(str::trim).filter(|line| !line.is_empty());
+        let lines = output.stderr.lines().map(str::trim).filter(|line| !line.is_empty());
         Err(failed(lines.take(2).collect::<Vec<_>>().join("; ")))
     }
 

@@ -293,7 +293,7 @@ impl QemuImg {
         }
     }
 
-    fn spawn_error(&self, error: &std::io::Error) -> Error {
+    fn spawn_error(&self, error: &dyn std::error::Error) -> Error {
         let program = self.program.display();
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
             .hint("on Debian: sudo apt install qemu-utils")

@@ -11,10 +11,10 @@ mod spec;
 mod user;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_base::tool::{self, Kill};
 use novacron_driver_container::engine::{Engine, Execution, Launch, Limits, Status, explain_start};
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
@@ -86,7 +86,7 @@ impl Engine for Containerd {
         let mut command = tokio::process::Command::new(&self.ctr);
         command.arg("--address").arg(&self.client.socket).args(["--namespace", NAMESPACE]);
         command.args(["images", "import", "--snapshotter", SNAPSHOTTER]).arg(archive);
-        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+        let output = tool::run(command, Kill::OnDrop, None).await;
         let output = output.map_err(|error| {
             Error::unavailable(format!("cannot run ctr: {error}"))
                 .hint("it is installed with containerd; set [containers] ctr to its path")
@@ -94,8 +94,7 @@ impl Engine for Containerd {
         if output.status.success() {
             return Ok(());
         }
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let reason = errors.lines().last().unwrap_or_default();
+        let reason = output.stderr.lines().last().unwrap_or_default();
         Err(Error::unavailable(format!("containerd cannot load the image: {reason}")))
     }
 

@@ -17,6 +17,7 @@ use http::Method;
 use http_body_util::{BodyDataStream, BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
+use novacron_base::tool::{self, Kill};
 use novacron_driver_container::engine::{
     Engine, ExecProcess, ExecState, Execution, Launch, Limits, Status, explain_start,
 };
@@ -85,9 +86,9 @@ async fn set_hostname(pid: u32, name: &str) -> Result<()> {
     let script = r#"printf %s "$1" > /proc/sys/kernel/hostname"#;
     let mut command = tokio::process::Command::new("nsenter");
     command.arg(format!("--uts=/proc/{pid}/ns/uts")).args(["sh", "-c", script, "sh", name]);
-    let reason = match command.kill_on_drop(true).output().await {
+    let reason = match tool::run(command, Kill::OnDrop, None).await {
         Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Ok(output) => output.stderr.trim().to_owned(),
         Err(error) => format!("cannot run nsenter: {error}"),
     };
     Err(Error::unavailable(format!("cannot set the container's host name: {reason}")))

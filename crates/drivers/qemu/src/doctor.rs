@@ -6,13 +6,12 @@
 mod checks;
 mod test_vm;
 
-use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
+use novacron_base::tool::{self, Kill};
 use novacron_model::units::Bytes;
 use serde::Serialize;
 use tokio::process::Command;
@@ -103,9 +102,9 @@ async fn tpm(config: &Config, guests_start: bool) -> Finding {
 /// First line of a program's `--version`.
 async fn version(program: &Path) -> Option<String> {
     let mut command = Command::new(program);
-    command.arg(OsStr::new("--version")).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    command.arg("--version");
+    let output = tool::run(command, Kill::OnDrop, Some(VERSION_TIMEOUT)).await.ok()?;
+    let text = output.stdout_text();
     output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
 }
 

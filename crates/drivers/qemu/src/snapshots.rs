@@ -2,10 +2,9 @@
 //! `qemu-img` for a stopped one. They cover disks only, not memory. A snapshot's name is its tag.
 
 use std::fs::File;
-use std::process::Stdio;
 
 use async_trait::async_trait;
-use novacron_base::process::die_with_parent;
+use novacron_base::tool::{self, Kill};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
 use serde_json::{Value, json};
@@ -215,20 +214,18 @@ impl QemuHypervisor {
         let path = drive.source.file()?;
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
-        command.args(args).arg(options).stdin(Stdio::null()).kill_on_drop(true);
-        die_with_parent(&mut command);
-        let output = command.output().await.map_err(|error| {
+        command.args(args).arg(options);
+        let output = tool::run(command, Kill::OnDropOrParentExit, None).await.map_err(|error| {
             Error::unavailable(format!("qemu-img cannot be run: {error}"))
                 .hint("install qemu-utils")
         })?;
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        if io_error::is_no_space(&stderr) {
+        if io_error::is_no_space(&output.stderr) {
             return Err(io_error::full(path));
         }
-        let stderr = stderr.trim().trim_start_matches("qemu-img: ");
+        let stderr = output.stderr.trim().trim_start_matches("qemu-img: ");
         Err(Error::unavailable(format!("disk \"{}\": {stderr}", drive.serial)))
     }
 }

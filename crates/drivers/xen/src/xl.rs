@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use novacron_base::tool::{self, Kill};
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_network::namespace::find_program;
 use tokio::process::Command;
@@ -132,12 +133,14 @@ pub async fn write_store(key: &str, value: &str) -> Result<()> {
 async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
     let shown = format!("{program} {}", arguments.join(" "));
     let mut command = command(program)?;
-    let output = with_timeout(&shown, command.args(arguments).output()).await?;
+    command.args(arguments);
+    let output = tool::run(command, Kill::OnDrop, Some(TIMEOUT)).await;
+    let output = output.map_err(|error| run_error(&shown, error))?;
     if !output.status.success() {
-        let reason = failure_reason(&output.stderr);
+        let reason = failure_reason(output.stderr.as_bytes());
         return Err(Error::unavailable(format!("`{shown}` failed: {reason}")));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(output.stdout_text())
 }
 
 fn command(program: &str) -> Result<Command> {
@@ -152,10 +155,19 @@ fn command(program: &str) -> Result<Command> {
 
 async fn with_timeout<T>(shown: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T> {
     let Ok(result) = tokio::time::timeout(TIMEOUT, work).await else {
-        let message = format!("`{shown}` did not finish within {} s", TIMEOUT.as_secs());
-        return Err(Error::new(Code::Timeout, message));
+        return Err(run_error(shown, tool::Error::Timeout(TIMEOUT)));
     };
-    result.map_err(|error| Error::unavailable(format!("cannot run `{shown}`: {error}")))
+    result.map_err(|error| run_error(shown, error.into()))
+}
+
+fn run_error(shown: &str, error: tool::Error) -> Error {
+    match error {
+        tool::Error::Timeout(limit) => {
+            let message = format!("`{shown}` did not finish within {} s", limit.as_secs());
+            Error::new(Code::Timeout, message)
+        }
+        tool::Error::Io(error) => Error::unavailable(format!("cannot run `{shown}`: {error}")),
+    }
 }
 
 /// The first error that `xl` printed. Later ones describe its cleanup.

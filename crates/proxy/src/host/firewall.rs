@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use novacron_base::tool;
 
 use crate::config::{Blocked, Config, SocketId};
 
@@ -127,15 +129,13 @@ fn element(address: IpAddr, until: i64, now: i64) -> String {
 
 fn nft(script: &str) -> io::Result<()> {
     let mut command = Command::new("nft");
-    command.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| {
+    command.args(["-f", "-"]);
+    let output = tool::run_blocking(command, script.as_bytes()).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot run nft, from the package nftables: {error}"))
     })?;
-    let written = child.stdin.take().map_or(Ok(()), |mut input| input.write_all(script.as_bytes()));
-    let output = child.wait_with_output()?;
     if output.status.success() {
-        return written;
+        return output.input_error.map_or(Ok(()), Err);
     }
-    let errors = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("nft failed: {}", errors.lines().next().unwrap_or_default())))
+    let reason = output.stderr.lines().next().unwrap_or_default();
+    Err(io::Error::other(format!("nft failed: {reason}")))
 }

@@ -1,9 +1,8 @@
 //! Runs the command-line tools of LVM and Ceph, with a time limit.
 
-use std::process::Stdio;
 use std::time::Duration;
 
-use novacron_base::process::die_with_parent;
+use novacron_base::tool::{self, Kill};
 use novacron_model::{Code, Error, Result};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
@@ -21,35 +20,45 @@ pub(super) struct ToolOutput {
 
 /// Runs a command. It is killed after `limit`, and when its caller is dropped or the daemon exits.
 pub(super) async fn run(
-    mut command: Command,
+    command: Command,
     operation: &str,
     package: &str,
     limit: Duration,
 ) -> Result<ToolOutput> {
-    die_with_parent(command.kill_on_drop(true));
-    run_to_completion(command, operation, package, limit).await
+    capture(command, Kill::OnDropOrParentExit, operation, package, limit).await
 }
 
 /// Like [`run`], for a command that must not be killed. Only the wait for it ends after `limit`.
 pub(super) async fn run_to_completion(
-    mut command: Command,
+    command: Command,
     operation: &str,
     package: &str,
     limit: Duration,
 ) -> Result<ToolOutput> {
-    command.env("LC_ALL", "C").stdin(Stdio::null());
-    let Ok(output) = tokio::time::timeout(limit, command.output()).await else {
-        let message = format!("`{operation}` did not finish in {} s", limit.as_secs());
-        return Err(Error::unavailable(message));
-    };
-    let output = output.map_err(|error| {
-        Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
+    capture(command, Kill::Never, operation, package, limit).await
+}
+
+async fn capture(
+    mut command: Command,
+    kill: Kill,
+    operation: &str,
+    package: &str,
+    limit: Duration,
+) -> Result<ToolOutput> {
+    command.env("LC_ALL", "C");
+    let output = tool::run(command, kill, Some(limit)).await.map_err(|error| match error {
+        tool::Error::Timeout(_) => {
+            Error::unavailable(format!("`{operation}` did not finish in {} s", limit.as_secs()))
+        }
+        tool::Error::Io(error) => {
+            Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
+        }
     })?;
     Ok(ToolOutput {
         operation: operation.to_owned(),
         code: output.status.code(),
-        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stdout: output.stdout_text(),
+        stderr: output.stderr,
     })
 }
 

@@ -2,9 +2,8 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Stdio;
 
-use novacron_base::process::die_with_parent;
+use novacron_base::tool::{self, Kill};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
 use serde_json::Value;
@@ -71,16 +70,15 @@ impl QemuImg {
         let mut command = Command::new(&self.program);
         command.args(args).args(["--image-opts", "--"]);
         command.arg(layers::own_options((path, DiskFormat::Qcow2))).args(name);
-        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        die_with_parent(&mut command);
-        let output = command.output().await.map_err(|error| self.spawn_error(&error))?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
+        command.env("LC_ALL", "C");
+        let output = tool::run(command, Kill::OnDropOrParentExit, None).await;
+        let output = output.map_err(|error| self.spawn_error(&error))?;
         if output.status.success() {
             Ok(output.stdout)
-        } else if io_error::is_no_space(&stderr) {
+        } else if io_error::is_no_space(&output.stderr) {
             Err(io_error::full(path))
         } else {
-            let (path, reason) = (path.display(), stderr.trim());
+            let (path, reason) = (path.display(), output.stderr.trim());
             Err(Error::unavailable(format!("cannot access the dirty bitmaps of {path}: {reason}")))
         }
     }
