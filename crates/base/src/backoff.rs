@@ -17,9 +17,15 @@ impl Backoff {
 
     /// Counts an attempt, and returns the time to wait before the next one.
     pub fn next_delay(&mut self) -> Duration {
-        let delay = self.first.saturating_mul(2_u32.saturating_pow(self.attempts));
         self.attempts = self.attempts.saturating_add(1);
-        delay.min(self.limit)
+        self.delay_after(self.attempts)
+    }
+
+    /// The time to wait after this many attempts, for a caller that counts them itself. It is never
+    /// shorter than the first delay.
+    pub fn delay_after(&self, attempts: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
+        self.first.saturating_mul(factor).min(self.limit)
     }
 
     /// Whether an attempt has been counted since the start or the last reset.
@@ -45,5 +51,12 @@ mod tests {
         backoff.reset();
         assert!(!backoff.has_started());
         assert_eq!(backoff.next_delay().as_secs(), 1);
+    }
+
+    #[test]
+    fn a_delay_follows_from_the_number_of_attempts() {
+        let backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
+        let delays = [0, 1, 2, 6, 7, u32::MAX].map(|count| backoff.delay_after(count).as_secs());
+        assert_eq!(delays, [10, 10, 20, 320, 600, 600]);
     }
 }

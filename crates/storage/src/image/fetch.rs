@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use futures::StreamExt;
+use novacron_base::Backoff;
 use novacron_http::{
     Addresses, BodyError, Policy, Proxy, Redirect, Redirects, Timeouts, Trust, read_body,
     root_cause,
@@ -29,7 +30,7 @@ const STALLED_ATTEMPTS_MAX: u32 = 4;
 const TRIES_MAX: u32 = 100;
 /// The prefix of the rustls error message for a rejected certificate.
 const UNTRUSTED: &str = "invalid peer certificate";
-const PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
 /// Downloads a small text file of at most `limit` bytes.
 pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
@@ -94,7 +95,7 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
         if fetch.validator.is_none() {
             sink.restart().await?;
         }
-        tokio::time::sleep(PAUSE * 2_u32.pow(stalled.saturating_sub(1))).await;
+        tokio::time::sleep(BACKOFF.delay_after(stalled)).await;
     }
     Err(FetchError::Broken(Error::unavailable(format!(
         "the connection to {} breaks too often",

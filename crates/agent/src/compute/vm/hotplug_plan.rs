@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_model::compute::vm::{
     Disk, Hardware, Layout, LiveChange, NumaPolicy, RefusedChange, Runtime, StartedChange,
 };
@@ -23,7 +24,7 @@ use super::view::{ActorState, Disks, RejectedChanges, View};
 
 /// Retry delay, doubled with each refusal. A guest may release a disk long after the request.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-const RETRY_DELAY_MAX: Duration = Duration::from_mins(10);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_mins(10));
 
 /// The layout of a guest that starts now.
 pub fn boot_layout(vm: &Object<Vm>) -> Option<Layout> {
@@ -149,9 +150,8 @@ fn backoff(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Du
         return Some(Duration::MAX);
     }
     let RejectedChanges { count, last, .. } = view.local_state.refused.get(&device)?;
-    let backoff = RETRY_DELAY * 2_u32.saturating_pow(count.saturating_sub(1).min(6));
     let since = view.uptime.saturating_sub(*last);
-    Some(backoff.min(RETRY_DELAY_MAX).saturating_sub(since)).filter(|left| !left.is_zero())
+    Some(BACKOFF.delay_after(*count).saturating_sub(since)).filter(|left| !left.is_zero())
 }
 
 /// Records the result of a change.

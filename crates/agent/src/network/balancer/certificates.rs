@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use novacron_base::Backoff;
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::balancer::{
     ACME_KEY, Acme, AcmeKey, ISSUED, IssuedCertificate, PLACEMENT, PROPOSED_ACME_KEY,
@@ -25,7 +26,7 @@ use crate::report;
 
 /// The pause after a failed order. It doubles with each failure, because servers limit them.
 const BACKOFF_MIN: Duration = Duration::from_mins(1);
-const BACKOFF_MAX: Duration = Duration::from_hours(6);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_MIN, Duration::from_hours(6));
 const STEP_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The plain text of [`IssuedCertificate::keys`].
@@ -62,7 +63,8 @@ pub(super) struct Certificates {
     pub challenges: BTreeMap<String, String>,
     /// Why the last order failed.
     pub error: Option<String>,
-    backoff: Duration,
+    /// Consecutive orders that have failed.
+    failures: u32,
     retry_at: Option<Instant>,
 }
 
@@ -100,7 +102,8 @@ impl Certificates {
         if self.ordered != spec.acme {
             self.ordered.clone_from(&spec.acme);
             (self.stage, self.error, self.retry_at) = (Stage::Idle, None, None);
-            (self.challenges, self.backoff) = (BTreeMap::new(), Duration::ZERO);
+            self.challenges.clear();
+            self.failures = 0;
         }
         let is_current = |issued: &IssuedCertificate, acme: &Acme| {
             let renew_at = Validity::of(&issued.chain).map(Validity::renew_at);
@@ -194,8 +197,9 @@ impl Certificates {
         match next {
             Ok(stage) => self.stage = stage,
             Err(error) => {
-                self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-                let delay = self.backoff.max(error.retry_after.unwrap_or_default());
+                self.failures = self.failures.saturating_add(1);
+                let backoff = BACKOFF.delay_after(self.failures);
+                let delay = backoff.max(error.retry_after.unwrap_or_default());
                 self.retry_at = Some(Instant::now() + delay);
                 let message: String = error.message.chars().take(512).collect();
                 let next = context.node.now().plus(Seconds(delay.as_secs()));
@@ -222,7 +226,8 @@ impl Certificates {
         report::add_event(&mut txn, node, balancer, Level::Info, kind, text)?;
         commit(node, txn).await?;
         // A certificate that is due for renewal on arrival must not cause a loop of orders.
-        (self.backoff, self.retry_at) = (Duration::ZERO, Some(Instant::now() + BACKOFF_MIN));
+        self.failures = 0;
+        self.retry_at = Some(Instant::now() + BACKOFF_MIN);
         Ok(())
     }
 }
