@@ -12,15 +12,15 @@ use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
 use novacron_model::{Bytes, Error, Result};
 
+use crate::agents::ByteStream;
 use crate::cluster::{Cluster, Standalone};
 use crate::console::ConsoleFiles;
-use crate::gateway::ByteStream;
 use crate::history::History;
 use crate::keys::Keys;
 use crate::nodes::{NoPeers, Nodes, Upstream};
 use crate::rate_limit::RateLimits;
 
-/// Everything that [`crate::serve`] needs besides the store and the gateway.
+/// Everything that [`crate::serve`] needs besides the store and the agents.
 #[derive(Clone)]
 pub struct ApiConfig {
     /// TCP addresses; port 0 lets the system choose.

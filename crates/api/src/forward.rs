@@ -29,9 +29,9 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot, Store, object};
 
+use crate::agents::Duplex;
 use crate::auth::stream_expiry::{self, Ended};
 use crate::auth::{Caller, Peer};
-use crate::gateway::Duplex;
 use crate::operation::registry;
 use crate::problem::ApiError;
 use crate::resource::Target;

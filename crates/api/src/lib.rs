@@ -2,7 +2,7 @@
 //!
 //! This crate only translates: a request becomes a call to admission in `control` and a commit, and
 //! a stored object becomes JSON. Operations that need a node (consoles, files, uploads) go through
-//! a [`Gateway`]; live cluster state comes from a [`Cluster`].
+//! [`Agents`]; live cluster state comes from a [`Cluster`].
 //!
 //! Each operation is defined once, in `endpoints`. Its route, OpenAPI entry, GraphQL field and
 //! permission check are derived from that definition.
@@ -12,6 +12,7 @@
 //!                                                    └────────▶ watch ◀─────────────────────────────┘
 //! ```
 
+pub mod agents;
 mod alerting;
 pub mod audit;
 pub mod auth;
@@ -24,7 +25,6 @@ mod console;
 mod endpoints;
 mod entropy;
 mod forward;
-pub mod gateway;
 mod graphql;
 pub mod history;
 mod keys;
@@ -47,11 +47,11 @@ mod trace;
 mod verbs;
 pub mod watch;
 
+pub use agents::Agents;
 pub use cluster::{Cluster, Invite};
 pub use config::{ApiConfig, Readiness, TlsFiles};
 pub use console::ConsoleFiles;
 pub use entropy::sha256_hex;
-pub use gateway::Gateway;
 pub use history::{History, Streams};
 pub use keys::Keys;
 pub use nodes::{Nodes, Upstream, get_from_node};

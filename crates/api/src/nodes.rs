@@ -9,9 +9,9 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use novacron_model::{Error, Result};
 
+use crate::agents::Duplex;
 use crate::auth::Caller;
 use crate::forward::{CALLER, caller_header};
-use crate::gateway::Duplex;
 
 #[async_trait]
 pub trait Nodes: Send + Sync + 'static {

@@ -93,14 +93,14 @@ async fn vm_items(api: &Api, vms: &[Object<Vm>]) -> ApiResult<Vec<Item>> {
         let is_elsewhere = node.is_some_and(|node| !api.config.nodes.serves(node.as_str()));
         item(&vm.meta, size_of_vm(vm), &reading, may_run && is_elsewhere)
     };
-    vms.iter().zip(api.gateway.vm_readings(vms).await).map(vm_item).collect()
+    vms.iter().zip(api.agents.vm_readings(vms).await).map(vm_item).collect()
 }
 
 async fn node_items(api: &Api, nodes: &[Object<Node>]) -> ApiResult<Vec<Item>> {
     let node_item = |(node, reading): (&Object<Node>, Reading)| {
         item(&node.meta, size_of_node(node), &reading, !api.config.nodes.serves(node.name()))
     };
-    nodes.iter().zip(api.gateway.node_readings(nodes).await).map(node_item).collect()
+    nodes.iter().zip(api.agents.node_readings(nodes).await).map(node_item).collect()
 }
 
 fn item(

@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::set_header::SetResponseHeaderLayer;
 
+use crate::agents::{Agents, Duplex};
 use crate::audit::Denials;
 use crate::auth::lockout::Attempts;
 use crate::auth::passwords::Passwords;
@@ -31,7 +32,6 @@ use crate::auth::tickets::Tickets;
 use crate::auth::{Peer, guard};
 use crate::authz::gate;
 use crate::config::ApiConfig;
-use crate::gateway::{Duplex, Gateway};
 use crate::history::Streams;
 use crate::problem::ApiError;
 use crate::rate_limit::Limiter;
@@ -101,7 +101,7 @@ impl MemberApi {
 pub async fn serve(
     config: ApiConfig,
     store: Arc<dyn Store>,
-    gateway: Arc<dyn Gateway>,
+    agents: Arc<dyn Agents>,
 ) -> Result<ServerHandle> {
     metrics::install();
     let mut listeners = Vec::new();
@@ -119,7 +119,7 @@ pub async fn serve(
     let history = config.history.clone().unwrap_or_else(|| Arc::new(Streams(store.clone())));
     let api = Arc::new(Api {
         store,
-        gateway,
+        agents,
         tickets: Tickets::default(),
         passwords: Passwords::default(),
         attempts: Attempts::default(),

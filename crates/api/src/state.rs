@@ -5,12 +5,12 @@ use std::sync::Arc;
 use novacron_store::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::agents::Agents;
 use crate::audit::Denials;
 use crate::auth::lockout::Attempts;
 use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::config::ApiConfig;
-use crate::gateway::Gateway;
 use crate::history::History;
 use crate::rate_limit::Limiter;
 use crate::server::tls::Authority;
@@ -18,7 +18,7 @@ use crate::server::tls::Authority;
 /// The API behind every listener.
 pub struct Api {
     pub store: Arc<dyn Store>,
-    pub gateway: Arc<dyn Gateway>,
+    pub agents: Arc<dyn Agents>,
     pub config: ApiConfig,
     pub tickets: Tickets,
     pub passwords: Passwords,

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use novacron_agent::{ByteStream, Duplex, PeerClient};
-use novacron_api::{Nodes, gateway};
+use novacron_api::{Nodes, agents};
 use novacron_model::{Error, Member as MemberKind, Name, Object, Result};
 use novacron_pki::member_name;
 use novacron_raft::Peer;
@@ -115,7 +115,7 @@ impl Nodes for NodeRouter {
         self.local_nodes.contains(node)
     }
 
-    async fn connect(&self, node: &str) -> Result<Box<dyn gateway::Duplex>> {
+    async fn connect(&self, node: &str) -> Result<Box<dyn agents::Duplex>> {
         Ok(Box::new(self.peers.tunnel(node, Service::Api).await?))
     }
 }

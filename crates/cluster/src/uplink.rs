@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
-use novacron_api::{Upstream, gateway};
+use novacron_api::{Upstream, agents};
 use novacron_model::{Code, Error, Name, Result, Secret};
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, Service, full};
@@ -333,7 +333,7 @@ impl Secrets for Uplink {
 
 #[async_trait]
 impl Upstream for Uplink {
-    async fn connect(&self) -> Result<Box<dyn gateway::Duplex>> {
+    async fn connect(&self) -> Result<Box<dyn agents::Duplex>> {
         let known = self.lock().known.clone();
         let mut reason = Error::new(Code::Unavailable, "no replica is known");
         for peer in known {

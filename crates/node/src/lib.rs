@@ -1,12 +1,12 @@
 //! What a node runs besides its agent, its metrics and the leader's work.
 //!
-//! The API reaches the node through [`gateway`], [`history`], [`log_ring`], [`state_backup`] and
+//! The API reaches the node through [`agents`], [`history`], [`log_ring`], [`state_backup`] and
 //! [`status`]. [`alerts`], [`contact`], [`history`], [`state_backup`] and [`trace_export`] hold the
 //! work of node services. The `novacron` crate constructs them from its settings.
 
+pub mod agents;
 pub mod alerts;
 pub mod contact;
-pub mod gateway;
 pub mod history;
 pub mod log_ring;
 pub mod state_backup;

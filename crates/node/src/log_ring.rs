@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use novacron_api::gateway::ByteStream;
+use novacron_api::agents::ByteStream;
 use tokio::sync::watch;
 
 /// Capacity in lines and in bytes; whichever is reached first applies.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use novacron_api::gateway::ByteStream;
+use novacron_api::agents::ByteStream;
 use novacron_cluster::clock;
 use novacron_model::{Error, Event, Level, Node, Result};
 use novacron_raft::{BackupDir, backup};

@@ -12,11 +12,11 @@ use novacron_model::{Code, Error, Vm};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::guests::on_guest;
+use crate::agents::Duplex;
 use crate::auth::Caller;
 use crate::auth::stream_expiry::{self, Ended};
 use crate::entropy;
 use crate::forward::Owner;
-use crate::gateway::Duplex;
 use crate::operation::{Operation, Param, Schema};
 use crate::problem::{ApiError, ApiResult};
 use crate::rest::context::RequestContext;
@@ -80,14 +80,14 @@ async fn serial(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     let replay = call.params.number("replay").unwrap_or(REPLAY);
     let vm = call.find::<Vm>()?;
     let upgrade = websocket(upgrade)?;
-    let stream = call.api.gateway.serial(&vm, replay).await?;
+    let stream = call.api.agents.serial(&vm, replay).await?;
     Ok(open(upgrade, call, stream))
 }
 
 async fn screen(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     let vm = call.find::<Vm>()?;
     let upgrade = websocket(upgrade)?;
-    let stream = call.api.gateway.screen(&vm).await?;
+    let stream = call.api.agents.screen(&vm).await?;
     Ok(open(upgrade, call, stream))
 }
 

@@ -7,8 +7,8 @@ use novacron_model::{DiscoveredVm, Error, Hypervisor};
 use novacron_store::object;
 
 use super::exports::file;
+use crate::agents::Content;
 use crate::authz::requirements::Access::System;
-use crate::gateway::Content;
 use crate::operation::{BYTES, Operation, Param, Schema, TEXT};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;

@@ -91,7 +91,7 @@ async fn serve(
     let (signals, signal_receiver) = mpsc::channel(8);
     // Declared before `items` and so dropped after it: a disconnect is not an end of the input.
     let mut stdin = Some(stdin);
-    let mut items = api.gateway.exec_stream(vm, program, stdin_receiver, signal_receiver).await?;
+    let mut items = api.agents.exec_stream(vm, program, stdin_receiver, signal_receiver).await?;
     tokio::select! {
         () = send_output(&mut items, to_client) => Ok(()),
         result = receive_input(from_client, &mut stdin, &signals) => result,

@@ -1,13 +1,13 @@
-//! Volume and VM exports, streamed through the gateway as file downloads.
+//! Volume and VM exports, streamed through the agents as file downloads.
 
 use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::{Name, Vm, Volume};
 
 use super::guests::on_guest;
+use crate::agents::Content;
 use crate::authz::requirements::Access::InProject;
 use crate::forward::Owner;
-use crate::gateway::Content;
 use crate::openapi::LABEL;
 use crate::operation::params::{Params, bad};
 use crate::operation::{BYTES, Operation, Param, Schema};
@@ -63,14 +63,14 @@ async fn of_volume(call: RequestContext) -> ApiResult<Response> {
     let format = call.params.variant("format")?.unwrap_or_default();
     let snapshot = snapshot(&call.params)?;
     let volume = call.find::<Volume>()?;
-    let content = call.api.gateway.export_volume(&volume, snapshot, format).await?;
+    let content = call.api.agents.export_volume(&volume, snapshot, format).await?;
     Ok(file(&call, content, &named(&call.name, snapshot, format.as_str())))
 }
 
 async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let snapshot = snapshot(&call.params)?;
     let vm = call.find::<Vm>()?;
-    let content = call.api.gateway.export_vm(&vm, snapshot).await?;
+    let content = call.api.agents.export_vm(&vm, snapshot).await?;
     Ok(file(&call, content, &named(&call.name, snapshot, "tar")))
 }
 

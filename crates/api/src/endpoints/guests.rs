@@ -1,4 +1,4 @@
-//! Runs commands in a guest and transfers its files, through the gateway.
+//! Runs commands in a guest and transfers its files, through the agents.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Method, StatusCode, header};
@@ -80,14 +80,14 @@ async fn exec(call: RequestContext, request: ExecRequest) -> ApiResult<ExecResul
         return Err(bad("argv", "a program is needed"));
     }
     let vm = call.find::<Vm>()?;
-    Ok(call.api.gateway.exec(&vm, request).await?)
+    Ok(call.api.agents.exec(&vm, request).await?)
 }
 
 async fn pull(call: RequestContext) -> ApiResult<Response> {
     let path = guest_path(&call.params)?;
     let vm = call.find::<Vm>()?;
-    let mode = call.api.gateway.file_mode(&vm, path).await?;
-    let content = call.api.gateway.pull(&vm, path).await?;
+    let mode = call.api.agents.file_mode(&vm, path).await?;
+    let content = call.api.agents.pull(&vm, path).await?;
     let media = [(header::CONTENT_TYPE, BYTES)];
     Ok((media, mode_header(mode), response_body(&call, content)).into_response())
 }
@@ -96,21 +96,21 @@ async fn push(call: RequestContext, body: Body) -> ApiResult<Response> {
     let path = guest_path(&call.params)?;
     let requested = requested_mode(&call.headers)?;
     let vm = call.find::<Vm>()?;
-    let mode = call.api.gateway.push(&vm, path, requested, request_stream(body)).await?;
+    let mode = call.api.agents.push(&vm, path, requested, request_stream(body)).await?;
     Ok((StatusCode::NO_CONTENT, mode_header(mode), ()).into_response())
 }
 
 async fn list_directory(call: RequestContext) -> ApiResult<GuestListing> {
     let path = guest_path(&call.params)?;
     let vm = call.find::<Vm>()?;
-    Ok(call.api.gateway.list_directory(&vm, path, call.params.flag("entries")).await?)
+    Ok(call.api.agents.list_directory(&vm, path, call.params.flag("entries")).await?)
 }
 
 async fn make_directory(call: RequestContext) -> ApiResult<()> {
     let path = guest_path(&call.params)?;
     let mode = requested_mode(&call.headers)?.unwrap_or(FileMode::from_bits(0o755));
     let vm = call.find::<Vm>()?;
-    Ok(call.api.gateway.make_directory(&vm, path, mode).await?)
+    Ok(call.api.agents.make_directory(&vm, path, mode).await?)
 }
 
 fn requested_mode(headers: &HeaderMap) -> ApiResult<Option<FileMode>> {

@@ -1,4 +1,4 @@
-//! VM and node logs through the gateway: tail and follow.
+//! VM and node logs through the agents: tail and follow.
 
 use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
@@ -6,9 +6,9 @@ use novacron_model::request::LogSource;
 use novacron_model::{Node, Vm};
 
 use super::guests::on_guest;
+use crate::agents::ByteStream;
 use crate::authz::requirements::Access::System;
 use crate::forward::Owner;
-use crate::gateway::ByteStream;
 use crate::operation::params::Params;
 use crate::operation::{Operation, Param, Schema, TEXT};
 use crate::problem::ApiResult;
@@ -52,14 +52,14 @@ async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let source: LogSource = call.params.variant("source")?.unwrap_or_default();
     let (tail, follow) = extent(&call.params);
     let vm = call.find::<Vm>()?;
-    let log = call.api.gateway.log(&vm, source, tail, follow).await?;
+    let log = call.api.agents.log(&vm, source, tail, follow).await?;
     Ok(plain(&call, log))
 }
 
 async fn of_node(call: RequestContext) -> ApiResult<Response> {
     let (tail, follow) = extent(&call.params);
     let node = call.find::<Node>()?;
-    let log = call.api.gateway.node_log(&node, tail, follow).await?;
+    let log = call.api.agents.node_log(&node, tail, follow).await?;
     Ok(plain(&call, log))
 }
 

@@ -85,7 +85,7 @@ fn public_operations() -> [Operation; 4] {
 }
 
 async fn catalogue(call: RequestContext) -> ApiResult<Catalogue> {
-    Ok(call.api.gateway.catalogue().await?)
+    Ok(call.api.agents.catalogue().await?)
 }
 
 async fn system(call: RequestContext) -> ApiResult<System> {

@@ -41,7 +41,7 @@ fn query(call: &RequestContext) -> TrafficQuery {
 async fn show_local(call: RequestContext) -> ApiResult<Json<Traffic>> {
     call.accepts(JSON)?;
     let balancer = call.find::<LoadBalancer>()?;
-    Ok(Json(call.api.gateway.traffic(&balancer, query(&call)).await?))
+    Ok(Json(call.api.agents.traffic(&balancer, query(&call)).await?))
 }
 
 /// Reads the traffic from whichever node has the proxy.
@@ -50,7 +50,7 @@ async fn fetch(call: RequestContext) -> ApiResult<Traffic> {
     let query = query(&call);
     let nodes = &*call.api.config.nodes;
     let Some(node) = balancer.status.node().filter(|node| !nodes.serves(node.as_str())) else {
-        return Ok(call.api.gateway.traffic(&balancer, query).await?);
+        return Ok(call.api.agents.traffic(&balancer, query).await?);
     };
     let path = format!(
         "/v1/projects/{}/load-balancers/{}/traffic?log_after={}&log_limit={}",

@@ -81,7 +81,7 @@ async fn upload(
     let image = call.find::<Image>()?;
     if let Some(from) = call.headers.get(FROM) {
         let file = file(from, passed_fd.and_then(|Extension(passed_fd)| passed_fd.take()))?;
-        call.api.gateway.upload_file(&image, file).await?;
+        call.api.agents.upload_file(&image, file).await?;
         return accepted(&call, &image);
     }
     if let Some(offset) = number(&call, &OFFSET)? {
@@ -93,7 +93,7 @@ async fn upload(
     }
     let length = call.headers.get(header::CONTENT_LENGTH);
     let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
-    call.api.gateway.upload(&image, length, request_stream(body)).await?;
+    call.api.agents.upload(&image, length, request_stream(body)).await?;
     accepted(&call, &image)
 }
 
@@ -110,7 +110,7 @@ fn file(from: &HeaderValue, passed_fd: Option<File>) -> ApiResult<File> {
 
 /// Returns the upload's progress.
 async fn uploaded(call: RequestContext) -> ApiResult<Response> {
-    let uploaded = call.api.gateway.uploaded(&call.find::<Image>()?).await?;
+    let uploaded = call.api.agents.uploaded(&call.find::<Image>()?).await?;
     Ok(progress(uploaded))
 }
 
@@ -124,7 +124,7 @@ async fn part(
         let error = Error::invalid("Upload-Length", "a partial upload needs the total length");
         ApiError::malformed(error.hint("send Upload-Length with Upload-Offset"))
     })?;
-    let uploaded = call.api.gateway.upload_part(image, offset, total, request_stream(body)).await?;
+    let uploaded = call.api.agents.upload_part(image, offset, total, request_stream(body)).await?;
     if uploaded.complete { accepted(call, image) } else { Ok(progress(uploaded)) }
 }
 

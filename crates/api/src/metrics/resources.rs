@@ -97,7 +97,7 @@ fn vm_labels(project: &str, vm: &str) -> String {
 
 async fn nodes(api: &Api) -> Vec<Row> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
-    let readings = api.gateway.node_readings(&nodes).await;
+    let readings = api.agents.node_readings(&nodes).await;
     let row = |(node, reading): (&Object<Node>, Reading)| {
         let (cpus, memory_max) = size_of_node(node);
         let labels = format!("node=\"{}\"", node.meta.name);
@@ -110,7 +110,7 @@ async fn nodes(api: &Api) -> Vec<Row> {
 async fn vms(api: &Api) -> Vec<Row> {
     let mut vms = object::list::<Vm>(&api.store.snapshot(), None);
     vms.sort_by(|a, b| (&a.meta.project, &a.meta.name).cmp(&(&b.meta.project, &b.meta.name)));
-    let readings = api.gateway.vm_readings(&vms).await;
+    let readings = api.agents.vm_readings(&vms).await;
     let row = |(vm, reading): (&Object<Vm>, Reading)| {
         let (cpus, memory_max) = size_of_vm(vm);
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();

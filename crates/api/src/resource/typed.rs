@@ -195,7 +195,7 @@ async fn published(api: &Api, body: &Value) -> Option<Vec<CatalogueEntry>> {
     if !names.any(is_entry) {
         return None;
     }
-    api.gateway.catalogue().await.ok().map(|catalogue| catalogue.items)
+    api.agents.catalogue().await.ok().map(|catalogue| catalogue.items)
 }
 
 /// Creates an object by an admission, once per idempotency key.
@@ -267,8 +267,8 @@ pub(super) fn render<K: Resource>(
 pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
     let node = forward::progress_node(&api.store.snapshot(), &task.target);
     let of = |uid| match &node {
-        Some(node) => api.gateway.live_on(node, uid),
-        None => api.gateway.live(uid),
+        Some(node) => api.agents.live_on(node, uid),
+        None => api.agents.live(uid),
     };
     let own = of(task.target.uid).map(|live| task.place(live));
     // A task that waits for an image or disk shows that object's progress.

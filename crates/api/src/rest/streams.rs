@@ -10,8 +10,8 @@ use novacron_model::{Code, Error};
 use tokio::time::{Instant, timeout};
 
 use super::context::RequestContext;
+use crate::agents::ByteStream;
 use crate::auth::stream_expiry;
-use crate::gateway::ByteStream;
 
 /// How long a client may pause in the middle of a file.
 const IDLE_MAX: Duration = Duration::from_mins(1);

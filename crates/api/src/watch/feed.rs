@@ -110,7 +110,7 @@ impl Feed {
             objects,
             events,
             filter: wanted.events.unwrap_or_default().for_current_project(&state),
-            live: wanted.live.then(|| api.gateway.live_changes()),
+            live: wanted.live.then(|| api.agents.live_changes()),
             live_due: None,
             queue,
             known: BTreeMap::new(),

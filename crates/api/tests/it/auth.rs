@@ -286,7 +286,7 @@ async fn socket_works_in_a_long_data_directory() {
     let deep = long.path().join("d".repeat(75)).join("e".repeat(75));
     std::fs::create_dir_all(&deep).unwrap();
     let store = std::sync::Arc::new(novacron_store::MemStore::new());
-    let node = std::sync::Arc::new(crate::harness::FakeGateway::default());
+    let node = std::sync::Arc::new(crate::harness::FakeAgents::default());
     let config = novacron_api::ApiConfig::new(&deep, "n1", None);
     let handle = novacron_api::serve(config, store, node).await.unwrap();
     assert!(handle.socket.as_os_str().len() > 108);

@@ -35,7 +35,7 @@ impl Fixture {
     }
 
     fn uploaded(&self) -> Vec<u8> {
-        std::mem::take(&mut *self.server.gateway.uploaded.lock().unwrap())
+        std::mem::take(&mut *self.server.agents.uploaded.lock().unwrap())
     }
 
     fn open(&self) -> File {

@@ -130,9 +130,9 @@ async fn upload_reaches_the_node_and_returns_the_import_task() {
     let request = server.request(Method::PUT, &format!("{images}/mine/content"));
     let reply = ApiResponse::of(request.body(content.clone()).send().await.unwrap()).await;
     assert_eq!(reply.expect(StatusCode::ACCEPTED)["spec"]["action"], "import");
-    assert_eq!(*server.gateway.uploaded.lock().unwrap(), content);
+    assert_eq!(*server.agents.uploaded.lock().unwrap(), content);
     // The same upload in parts.
-    server.gateway.uploaded.lock().unwrap().clear();
+    server.agents.uploaded.lock().unwrap().clear();
     let path = format!("{images}/mine/content");
     let part = async |offset: usize, part: Vec<u8>| {
         let request = server.request(Method::PUT, &path).header("Upload-Offset", offset);
@@ -146,7 +146,7 @@ async fn upload_reaches_the_node_and_returns_the_import_task() {
     part(7, vec![1]).await.problem(409, "Upload-Offset");
     let reply = part(2 << 20, rest.to_vec()).await.expect(StatusCode::ACCEPTED);
     assert_eq!(reply["spec"]["action"], "import");
-    assert_eq!(*server.gateway.uploaded.lock().unwrap(), content);
+    assert_eq!(*server.agents.uploaded.lock().unwrap(), content);
     for (header, value, field) in
         [("Upload-Offset", "0", "Upload-Length"), ("Upload-Offset", "-1", "Upload-Offset")]
     {

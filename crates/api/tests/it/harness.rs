@@ -1,4 +1,4 @@
-//! A server under test and its clients. Only the gateway is a fake: its streams echo, and tests set
+//! A server under test and its clients. Only the agents are fakes: their streams echo, and tests set
 //! its progress.
 
 use std::collections::HashMap;
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use novacron_api::gateway::{ByteStream, Content, Duplex};
-use novacron_api::{ApiConfig, Gateway, RateLimits, ServerHandle};
+use novacron_api::agents::{ByteStream, Content, Duplex};
+use novacron_api::{Agents, ApiConfig, RateLimits, ServerHandle};
 use novacron_model::cluster::node::NodeSpec;
 use novacron_model::compute::guest_access::{
     ExecEvent, ExecItem, ExecStart, GuestFileKind, GuestListing, STDOUT,
@@ -34,7 +34,7 @@ use uuid::Uuid;
 pub struct Server {
     pub handle: Option<ServerHandle>,
     pub store: Arc<MemStore>,
-    pub gateway: Arc<FakeGateway>,
+    pub agents: Arc<FakeAgents>,
     pub data: tempfile::TempDir,
     pub address: SocketAddr,
     /// Secret of a token that is valid.
@@ -66,14 +66,14 @@ impl Server {
         config.readiness.set(true);
         config.rates = RateLimits { token: 0, user: 0, address: 0 };
         change(&mut config);
-        let gateway = Arc::new(FakeGateway::default());
-        let handle = novacron_api::serve(config, store.clone(), gateway.clone()).await.unwrap();
+        let agents = Arc::new(FakeAgents::default());
+        let handle = novacron_api::serve(config, store.clone(), agents.clone()).await.unwrap();
         let address = handle.addresses[0];
         let client = Client::new();
         let mut server = Self {
             handle: Some(handle),
             store,
-            gateway,
+            agents,
             data,
             address,
             token: String::new(),
@@ -321,8 +321,8 @@ pub async fn eventually<T>(mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     }
 }
 
-/// A fake gateway.
-pub struct FakeGateway {
+/// Fake agents.
+pub struct FakeAgents {
     pub live: Mutex<HashMap<Uuid, Live>>,
     pub progress_changes: watch::Sender<u64>,
     pub uploaded: Mutex<Vec<u8>>,
@@ -330,7 +330,7 @@ pub struct FakeGateway {
     pub readings: Mutex<HashMap<String, Reading>>,
 }
 
-impl Default for FakeGateway {
+impl Default for FakeAgents {
     fn default() -> Self {
         Self {
             live: Mutex::default(),
@@ -342,7 +342,7 @@ impl Default for FakeGateway {
 }
 
 #[async_trait]
-impl Gateway for FakeGateway {
+impl Agents for FakeAgents {
     async fn serial(&self, _vm: &Object<Vm>, _replay: u64) -> Result<Box<dyn Duplex>> {
         let (client_end, guest_end) = tokio::io::duplex(4096);
         tokio::spawn(async move {
@@ -530,7 +530,7 @@ impl Gateway for FakeGateway {
     }
 }
 
-impl FakeGateway {
+impl FakeAgents {
     fn reading(&self, name: &str) -> Reading {
         self.readings.lock().unwrap().get(name).cloned().unwrap_or_default()
     }

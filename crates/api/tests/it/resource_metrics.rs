@@ -68,7 +68,7 @@ async fn server(vms: &[&str], limit: usize) -> Server {
         let spec = json!({ "cpus": 2, "memory": 1 << 30 });
         let draft = json!({ "meta": { "name": name }, "spec": spec });
         server.post(VMS, draft).await.expect(StatusCode::CREATED);
-        server.gateway.readings.lock().unwrap().insert((*name).to_owned(), reading());
+        server.agents.readings.lock().unwrap().insert((*name).to_owned(), reading());
     }
     server
 }
@@ -107,7 +107,7 @@ async fn vm_metrics_start_with_the_vm_or_at_a_given_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_response_has_the_metrics_of_many_vms() {
     let server = server(&["db", "web"], 10).await;
-    server.gateway.readings.lock().unwrap().remove("db");
+    server.agents.readings.lock().unwrap().remove("db");
     let path = "/v1/projects/default/figures";
     let all = server.get(path).await.expect(StatusCode::OK);
     let stopped = json!({ "name": "db", "cpus": 2, "memory_max": 1 << 30, "trend": [] });
@@ -157,7 +157,7 @@ async fn metrics_are_bounded_and_count_omitted_vms() {
     assert_eq!(shown, [label("a"), label("b")]);
     assert!(text.contains("\nnovacron_vms_left_out 2\n"), "{text}");
     // A stopped VM leaves no series behind.
-    server.gateway.readings.lock().unwrap().remove("a");
+    server.agents.readings.lock().unwrap().remove("a");
     let text = metrics(&server).await;
     assert_eq!(series(&text, "novacron_vm_cpus").len(), 2);
     assert!(!text.contains("vm=\"a\"") && text.contains("\nnovacron_vms_left_out 1\n"), "{text}");

@@ -224,8 +224,8 @@ async fn one_stream_carries_kinds_events_and_progress() {
 
     let uid = vm["meta"]["uid"].as_str().unwrap().parse().unwrap();
     let live = Live::at(step::START, 3, 7);
-    server.gateway.live.lock().unwrap().insert(uid, live);
-    server.gateway.progress_changes.send_modify(|n| *n += 1);
+    server.agents.live.lock().unwrap().insert(uid, live);
+    server.agents.progress_changes.send_modify(|n| *n += 1);
     let event = stream.until("live").await;
     assert_eq!(
         event.data["live"],

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use novacron_api::{ApiConfig, Keys, ServerHandle, StandbyServer, TlsFiles};
 use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
-use novacron_node::gateway::LocalGateway;
+use novacron_node::agents::LocalAgents;
 use novacron_node::history;
 use tracing::info;
 
@@ -15,10 +15,10 @@ use super::{Node, Role};
 /// Serves the API to clients and to other members.
 pub async fn start(node: &Node) -> Result<ServerHandle> {
     let (store, catalogue) = (node.role.store(), node.config.images.catalogue());
-    let gateway = LocalGateway::new(&node.agents, store.clone(), catalogue, node.log.clone());
+    let agents = LocalAgents::new(&node.agents, store.clone(), catalogue, node.log.clone());
     let config = role_config(node);
     let readiness = config.readiness.clone();
-    let server = novacron_api::serve(config, store, gateway)
+    let server = novacron_api::serve(config, store, agents)
         .await
         .with_context(|| format!("cannot serve on {}", node.config.api.listen))?;
     node.role.peer_services().serve_api(server.member_api());

@@ -35,7 +35,7 @@ pub struct Content {
 }
 
 #[async_trait]
-pub trait Gateway: Send + Sync + 'static {
+pub trait Agents: Send + Sync + 'static {
     /// Opens the serial console, after replaying up to `replay` bytes of earlier output.
     async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>>;
 
@@ -51,7 +51,7 @@ pub trait Gateway: Send + Sync + 'static {
         follow: bool,
     ) -> Result<ByteStream>;
 
-    /// The log of a node's daemon since it started; see [`Gateway::log`].
+    /// The log of a node's daemon since it started; see [`Agents::log`].
     async fn node_log(&self, node: &Object<Node>, tail: u64, follow: bool) -> Result<ByteStream>;
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult>;
@@ -144,7 +144,7 @@ pub trait Gateway: Send + Sync + 'static {
     /// Progress of the running operation on the object with this uid.
     fn live(&self, target: Uuid) -> Option<Live>;
 
-    /// Like [`Gateway::live`], for an operation on `node`. Progress from a remote node is available
+    /// Like [`Agents::live`], for an operation on `node`. Progress from a remote node is available
     /// shortly after the first call.
     fn live_on(&self, _node: &Name, target: Uuid) -> Option<Live> {
         self.live(target)

@@ -1,4 +1,4 @@
-//! Implements the API's `Gateway` for this process: each call goes to the responsible agent.
+//! Implements the API's `Agents` for this process: each call goes to the responsible agent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_agent::AgentHandle;
-use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
+use novacron_api::agents::{Agents, ByteStream, Content, Duplex};
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::Reading;
 use novacron_model::network::balancer::LoadBalancer;
@@ -32,7 +32,7 @@ use crate::log_ring::LogRing;
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Agents of this process, by node.
-pub struct LocalGateway {
+pub struct LocalAgents {
     agents: BTreeMap<String, AgentHandle>,
     live: watch::Receiver<u64>,
     store: Arc<dyn Store>,
@@ -40,7 +40,7 @@ pub struct LocalGateway {
     log: LogRing,
 }
 
-impl LocalGateway {
+impl LocalAgents {
     pub fn new(
         agents: &[AgentHandle],
         store: Arc<dyn Store>,
@@ -127,7 +127,7 @@ fn merge_watches(sources: Vec<watch::Receiver<u64>>) -> watch::Receiver<u64> {
 }
 
 #[async_trait]
-impl Gateway for LocalGateway {
+impl Agents for LocalAgents {
     async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>> {
         Ok(Box::new(self.agent_for_vm(vm)?.serial(vm, replay).await?))
     }
