@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_http::{Addresses, Options, Policy, Proxy, Redirects, Timeouts, Trust};
+use novacron_http::{Addresses, Options, Policy, Proxy, Redirect, Redirects, Timeouts, Trust};
 use novacron_model::{Error, Result};
 use novacron_trace::recorder::{self, Finished};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -53,7 +53,11 @@ async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result
         trust: Trust::System,
         proxy: Proxy::Environment,
         addresses: Addresses::Any,
-        redirects: Redirects::Limited(REDIRECTS_MAX),
+        redirects: if settings.headers.is_empty() {
+            Redirects::Limited(REDIRECTS_MAX)
+        } else {
+            Redirects::Checked(Box::new(stay_on_host))
+        },
         timeouts: Timeouts { total: Some(REQUEST_TIMEOUT), ..Timeouts::default() },
     };
     let client = policy.client_with(Options { user_agent: None, ..Options::default() });
@@ -80,6 +84,17 @@ async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result
     batch.extend(recorder::take_unexported(BATCH_SPANS));
     // Spans that cannot be sent at shutdown are lost.
     let _ = tokio::time::timeout(FLUSH_TIMEOUT, exporter.send(&batch)).await;
+    Ok(())
+}
+
+/// The configured headers may hold a key, which no other host must receive.
+fn stay_on_host(redirect: &Redirect<'_>) -> Result<(), String> {
+    if redirect.previous.len() > REDIRECTS_MAX {
+        return Err("too many redirects".to_owned());
+    }
+    if redirect.previous.iter().any(|url| url.host() != redirect.target.host()) {
+        return Err("a redirect to another host; set the endpoint to its target".to_owned());
+    }
     Ok(())
 }
 
@@ -160,4 +175,20 @@ fn attribute(name: &str, text: &str) -> KeyValue {
     };
     let value = Some(AnyValue { value: Some(value) });
     KeyValue { key: name.to_owned(), value, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_do_not_follow_a_redirect_to_another_host() {
+        let previous = ["http://collector.test/v1/traces".parse().unwrap()];
+        let follows = |target: &str| {
+            stay_on_host(&Redirect { previous: &previous, target: &target.parse().unwrap() })
+                .is_ok()
+        };
+        assert!(follows("https://collector.test/otlp"));
+        assert!(!follows("https://other.test/v1/traces"));
+    }
 }
