@@ -119,19 +119,19 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_error_of_openraft_is_logged_once() {
+    fn a_repeated_error_of_openraft_is_logged_once_for_each_peer() {
         let ring = LogRing::new();
         let limited = tracing_subscriber::registry().with(RepeatLimit::default());
         with_default(limited.with(RingLayer { ring: ring.clone() }), || {
-            for _ in 0..3 {
-                tracing::error!(target: "openraft::core", "no vote");
+            for peer in [1, 2, 1] {
+                tracing::error!(target: "openraft::core", { target = peer }, "no vote");
                 tracing::error!(target: "openraft::core", "no heartbeat");
                 tracing::error!("no disk");
             }
         });
         let log = text(&ring, "a");
         let counts = ["no vote", "no heartbeat", "no disk"].map(|line| log.matches(line).count());
-        assert_eq!(counts, [1, 1, 3]);
+        assert_eq!(counts, [2, 1, 3]);
     }
 
     fn ring_subscriber(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
