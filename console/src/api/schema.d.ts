@@ -451,7 +451,7 @@ export interface paths {
         /**
          * Deprecated: use `/v1/node-metrics`.
          * @deprecated
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_nodes_figures"];
         put?: never;
@@ -1033,7 +1033,7 @@ export interface paths {
         };
         /**
          * Gets the current metrics of nodes, with a 15-minute trend.
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_nodes_metrics"];
         put?: never;
@@ -1134,7 +1134,7 @@ export interface paths {
         /**
          * Deprecated: use `/v1/nodes/{name}/metrics`.
          * @deprecated
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_node_figures"];
         put?: never;
@@ -1178,7 +1178,7 @@ export interface paths {
         };
         /**
          * Gets a node's metrics for the last hour.
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_node_metrics"];
         put?: never;
@@ -2158,7 +2158,7 @@ export interface paths {
         /**
          * Deprecated: use `/v1/projects/{project}/vm-metrics`.
          * @deprecated
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vms_figures"];
         put?: never;
@@ -3082,7 +3082,7 @@ export interface paths {
         };
         /**
          * Gets the current metrics of VMs, with a 15-minute trend.
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vms_metrics"];
         put?: never;
@@ -3302,7 +3302,7 @@ export interface paths {
         /**
          * Deprecated: use `/v1/projects/{project}/vms/{name}/metrics`.
          * @deprecated
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vm_figures"];
         put?: never;
@@ -3366,7 +3366,7 @@ export interface paths {
         };
         /**
          * Gets a VM's metrics for the last hour.
-         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         * @description The values come from the metrics store. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vm_metrics"];
         put?: never;
@@ -4585,7 +4585,7 @@ export interface components {
             group_interval?: components["schemas"]["Seconds"] | null;
             group_wait?: components["schemas"]["Seconds"] | null;
             matchers?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
             min_severity?: components["schemas"]["AlertSeverity"] | null;
             password?: components["schemas"]["Secret"] | null;
@@ -4664,7 +4664,7 @@ export interface components {
             for?: components["schemas"]["Seconds"] | null;
             keep_firing_for?: components["schemas"]["Seconds"] | null;
             labels?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
             scope?: components["schemas"]["AlertScope"] | null;
             severity?: components["schemas"]["AlertSeverity"] | null;
@@ -5199,7 +5199,7 @@ export interface components {
             scrub?: boolean | null;
             scrub_interval?: components["schemas"]["Seconds"] | null;
             selector?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
         };
         /** @enum {string} */
@@ -8582,7 +8582,7 @@ export interface components {
         /** @description A VM's node selector. */
         OnPatch: {
             labels?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
             preferred?: boolean | null;
             zone?: components["schemas"]["Name"] | null;
@@ -9367,11 +9367,11 @@ export interface components {
         QuotaSpecPatch: {
             burst?: components["schemas"]["Seconds"] | null;
             hard?: {
-                [key: string]: number;
+                [key: string]: number | null;
             } | null;
             requests?: (number | null) | null;
             soft?: {
-                [key: string]: number;
+                [key: string]: number | null;
             } | null;
         };
         QuotaStatus: {
@@ -10496,7 +10496,7 @@ export interface components {
             ends?: components["schemas"]["Time"];
             /** @description The labels that an alert must have; at least one. `*` in a value matches any text. */
             matchers?: {
-                [key: string]: string;
+                [key: string]: string | null;
             };
             scope?: components["schemas"]["AlertScope"] | null;
             starts?: components["schemas"]["Time"] | null;
@@ -10822,7 +10822,7 @@ export interface components {
         TemplateSpecPatch: {
             from?: components["schemas"]["TemplateSourcePatch"] | null;
             labels?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
             vm?: components["schemas"]["VmSpecPatch"] | null;
         };
@@ -11060,7 +11060,7 @@ export interface components {
             pins?: components["schemas"]["TieringPin"][] | null;
             projects?: string[] | null;
             selector?: {
-                [key: string]: string;
+                [key: string]: string | null;
             } | null;
             step?: components["schemas"]["Seconds"] | null;
             time_zone?: string | null;
@@ -12377,7 +12377,7 @@ export interface operations {
                 /** @description Percentage points by which to reduce the imbalance. */
                 gain?: number;
                 /** @description The measure of a node's load; `allocated` by default. */
-                load?: "allocated" | "measured" | "forecast";
+                load?: components["schemas"]["BalanceLoad"];
                 /** @description The most migrations; never more than 32. */
                 max_moves?: number;
             };
@@ -12972,6 +12972,10 @@ export interface operations {
                 level?: components["schemas"]["Level"];
                 /** @description Stream as server-sent events. */
                 watch?: boolean;
+                /** @description With `watch`: resume after this revision. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
             };
             header?: never;
             path?: never;
@@ -18649,6 +18653,10 @@ export interface operations {
                 level?: components["schemas"]["Level"];
                 /** @description Stream as server-sent events. */
                 watch?: boolean;
+                /** @description With `watch`: resume after this revision. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
             };
             header?: never;
             path: {
@@ -25183,6 +25191,7 @@ export interface operations {
             400: components["responses"]["Malformed"];
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
         };
@@ -26067,6 +26076,8 @@ export interface operations {
                 project?: components["schemas"]["ProjectName"];
                 /** @description Comma-separated plural names of kinds, and `events`. Default: all. */
                 kinds?: string;
+                /** @description Resume after this revision instead of listing first. */
+                from?: number;
             };
             header?: never;
             path?: never;

@@ -63,7 +63,7 @@ fn balance_operations() -> [Operation; 4] {
     let goal = [
         Param::integer("gain", 1..=100, "Percentage points by which to reduce the imbalance."),
         Param::typed::<BalanceLoad>("load", load),
-        Param::integer("max_moves", 1..=u32::MAX.into(), moves),
+        Param::integer("max_moves", 1..=u32::MAX.into(), moves).graphql_only(),
     ];
     let task = "The task that runs the migrations.";
     [
@@ -71,6 +71,7 @@ fn balance_operations() -> [Operation; 4] {
             .doc("nodes", "propose_balance", "Proposes migrations that even out node load.")
             .describe("The fewest migrations that achieve the requested gain. Nothing is changed.")
             .params(goal.clone())
+            .param(Param::integer("max_moves", 1..=1000, moves).rest_only())
             .problems(&[406, 422])
             .returns(200, "The proposal.", propose)
             .graphql_query("balance"),

@@ -14,14 +14,14 @@ pub(super) fn operations() -> Vec<Operation> {
     let path = "/v1/projects/{project}/load-balancers/{name}/traffic";
     let summary = "Gets a load balancer's counters, blocked sources and access log.";
     let after = "Only log entries with a higher sequence number.";
-    let limit =
-        "How many of the most recent log entries, up to all that are kept; none by default.";
+    let limit = "How many of the most recent log entries; none by default.";
     vec![
         Operation::get(path, InProject("load-balancer:read"))
             .doc("metrics", "get_load_balancer_traffic", summary)
             .describe("The proxy keeps these in memory, so they are reset when it restarts.")
             .param(Param::integer("log_after", 0..=u64::MAX, after))
-            .param(Param::integer("log_limit", 0..=u32::MAX.into(), limit))
+            .param(Param::integer("log_limit", 0..=LOG_ENTRIES_MAX, limit).rest_only())
+            .param(Param::integer("log_limit", 0..=u64::MAX, limit).graphql_only())
             .forwarded_to(Owner::LoadBalancer)
             .problems(&[404, 406, 409, 422])
             .returns(200, "The traffic.", fetch)

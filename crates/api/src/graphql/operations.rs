@@ -6,8 +6,8 @@ use async_graphql::dynamic::{
     Field, FieldFuture, FieldValue, InputValue, Object, ResolverContext, TypeRef,
 };
 use axum::http::HeaderMap;
-use novacron_model::Scope;
 use novacron_model::tenancy::project;
+use novacron_model::{Error, Scope};
 use serde_json::Value;
 
 use super::inputs::{argument, body, project_argument, required_argument, text};
@@ -18,6 +18,7 @@ use crate::operation::handler::Resolver;
 use crate::operation::param::ParamKind;
 use crate::operation::params::Params;
 use crate::operation::{Operation, Param, Root, Schema, registry};
+use crate::problem::ApiError;
 use crate::rest::context::RequestContext;
 
 /// Adds the fields that operations declare for `root`.
@@ -116,7 +117,9 @@ fn context(
             Value::Array(items) => items.into_iter().map(as_text).collect(),
             value => vec![as_text(value)],
         };
-        params.add(param, values).map_err(failed)?;
+        // The document is well-formed, so this is not the 400 of a query string.
+        let invalid = |refusal: ApiError| Error::invalid(camel(param.name), refusal.error.message);
+        params.add(param, values).map_err(|refusal| failed(invalid(refusal).into()))?;
     }
     Ok(RequestContext {
         api: api(ctx)?.clone(),
