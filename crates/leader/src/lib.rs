@@ -7,9 +7,10 @@
 //!                         └─▶ membership: reconciles Raft members and voters
 //! ```
 //!
-//! The daemon supervises the others as separate services on every replica. Each acts only while its
-//! replica is the leader: [`Autoscaler`], [`Models`], [`Tiering`], [`HistoryMirror`],
-//! [`run_alerting`] and the sources in [`series`].
+//! The daemon supervises the others as separate services on every replica. [`Autoscaler`],
+//! [`Models`], [`Tiering`] and [`HistoryMirror`] act only while their replica is the leader. So do
+//! [`run_alerting`] and the sources in [`series`], except that every replica reports a lost quorum
+//! and its own Raft series.
 //!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.

@@ -112,7 +112,7 @@ pub fn disk_counts(is_tuning: bool) -> Result<Vec<Vec<f64>>> {
     const HOURS: usize = 144;
     const HOUR_MICROS: u64 = 3_600_000_000;
     let Some(directory) = std::env::var_os("NOVACRON_DISK_COUNTS").map(PathBuf::from) else {
-        println!("skipped: set NOVACRON_DISK_COUNTS as docs/storage/tiering.md describes");
+        println!("skipped: set NOVACRON_DISK_COUNTS as docs/model-results.md describes");
         return Ok(Vec::new());
     };
     let mut load = vec![Vec::new(); HOURS];

@@ -41,7 +41,7 @@ pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -
     let path = directory.join("ceph.conf");
     let replace = || {
         fs::DirBuilder::new().mode(0o700).recursive(true).create(directory)?;
-        // It is written again before each use.
+        // It is written again each time the pool is opened.
         AtomicFile::new(&path).private().volatile().write(&text)
     };
     replace().map_err(io_error::at(&path, "write"))?;
