@@ -50,7 +50,9 @@ export type Spec<K extends CreatableKind> = WithOptionalDefaults<Drafts[K]['spec
 export type Patch<K extends PatchableKind> = Patches[K]
 
 /** A merge patch of a spec: `null` resets a field, and a list replaces the whole list. */
-export type SpecPatch<K extends PatchableKind> = WithOptionalDefaults<NonNullable<Patches[K]['spec']>>
+export type SpecPatch<K extends PatchableKind> = WithOptionalDefaults<
+  NonNullable<Patches[K]['spec']>
+>
 
 type OperationId<K extends KindName, Verb extends string> = `${SnakeCase<Verb>}_${SnakeCase<K>}`
 
