@@ -23,6 +23,7 @@ test('a past forecast is drawn with the actual values', async () => {
     .getByRole('img', {
       name: /^The forecast from 1m ago, and what then happened: Measured .*; Forecast /,
     })
+    .locator('canvas')
     .waitFor()
   await main()
     .getByText(/of the values were in the 90 % interval/)
