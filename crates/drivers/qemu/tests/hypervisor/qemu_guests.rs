@@ -319,7 +319,7 @@ pub async fn wait_for_boot(
         let log = driver.serial().unwrap().tail(uid, u64::MAX).await.unwrap();
         let log = String::from_utf8_lossy(&log);
         let has_booted = log.matches(banner).count() >= times;
-        let has_stalled = log.rsplit(banner).next()?.contains("Possible timer handling issue");
+        let has_stalled = log.rsplit(banner).next()?.contains("detected stall");
         (has_booted || has_stalled).then_some(has_booted)
     });
     if !has_booted.await {

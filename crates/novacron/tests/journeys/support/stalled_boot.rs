@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::daemon::{Daemon, TIMEOUT};
 
-/// What Linux adds to its report of an RCU stall in this case.
-const STALL: &str = "Possible timer handling issue";
+/// Part of each of Linux's reports of an RCU stall.
+const STALL: &str = "detected stall";
 /// What the test guests print once they have booted.
 const BANNERS: [&str; 2] = ["guest is up", "login:"];
 /// Linux reports no stall that is shorter.
@@ -26,18 +26,24 @@ impl<'a> BootWait<'a> {
         Self { vm, boot, started: Instant::now(), was_reset: false }
     }
 
-    /// Resets the guest and waits anew if the boot has stalled.
+    /// Resets the guest and waits anew if the boot has stalled. Prints the serial log when the time
+    /// is up.
     pub fn has_time_left(&mut self, node: &Daemon) -> bool {
-        if !self.was_reset && self.started.elapsed() > STALL_TIMEOUT {
-            let log = node.cli(&["logs", self.vm]).stdout;
-            if has_stalled(&String::from_utf8_lossy(&log), self.boot) {
-                eprintln!("the boot of {} has stalled; resetting it", self.vm);
-                node.run(&["vm", "reset", self.vm, "--yes"]);
-                self.was_reset = true;
-                self.started = Instant::now();
-            }
+        if self.started.elapsed() < STALL_TIMEOUT {
+            return true;
         }
-        self.started.elapsed() < TIMEOUT
+        let log = String::from_utf8_lossy(&node.cli(&["logs", self.vm]).stdout).into_owned();
+        if !self.was_reset && has_stalled(&log, self.boot) {
+            eprintln!("the boot of {} has stalled; resetting it", self.vm);
+            node.run(&["vm", "reset", self.vm, "--yes"]);
+            self.was_reset = true;
+            self.started = Instant::now();
+        }
+        let has_time_left = self.started.elapsed() < TIMEOUT;
+        if !has_time_left {
+            eprintln!("the serial log of {}:\n{log}", self.vm);
+        }
+        has_time_left
     }
 }
 
@@ -50,7 +56,7 @@ fn has_stalled(log: &str, boot: usize) -> bool {
 
 #[test]
 fn only_a_stall_of_the_awaited_boot_counts() {
-    let stall = format!("rcu: \t{STALL} on cpu=0 timer-softirq=38\n");
+    let stall = format!("rcu: INFO: rcu_preempt {STALL}s on CPUs/tasks:\n");
     let booted = "micro guest is up: web\n";
     assert!(has_stalled(&stall, 1));
     assert!(has_stalled(&format!("{booted}{stall}"), 2));
