@@ -1,11 +1,13 @@
 //! The connectivity check.
 
+use axum::Json;
 use novacron_model::Error;
 use novacron_model::network::check::{NetworkCheck, NetworkCheckRequest};
+use novacron_model::network::security_group::IpProtocol;
 
 use crate::authz::requirements::Access::InProject;
-use crate::operation::{Operation, Param};
-use crate::problem::{ApiError, ApiResult};
+use crate::operation::{JSON, Operation, Param};
+use crate::problem::ApiResult;
 use crate::resource::scope_uid;
 use crate::rest::context::RequestContext;
 
@@ -25,8 +27,16 @@ pub(super) fn operations() -> Vec<Operation> {
             .param(Param::integer("icmp_type", 0..=255, icmp_type))
             .problems(&[404, 406, 422])
             .returns(200, "The verdict.", check)
+            .served_by(check_query)
             .graphql_query("networkCheck"),
     ]
+}
+
+/// An unknown protocol is malformed (400) in a query string, and invalid (422) in GraphQL.
+async fn check_query(call: RequestContext) -> ApiResult<Json<NetworkCheck>> {
+    call.accepts(JSON)?;
+    call.params.variant::<IpProtocol>("protocol")?;
+    check(call).await.map(Json)
 }
 
 async fn check(call: RequestContext) -> ApiResult<NetworkCheck> {
@@ -36,7 +46,7 @@ async fn check(call: RequestContext) -> ApiResult<NetworkCheck> {
     let request = NetworkCheckRequest {
         from: text("from"),
         to: text("to"),
-        protocol: protocol.map_err(ApiError::malformed)?,
+        protocol: protocol?,
         port: params.number("port"),
         protocol_number: params.number("protocol_number"),
         icmp_type: params.number("icmp_type"),

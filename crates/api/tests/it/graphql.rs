@@ -262,3 +262,20 @@ async fn graphql_needs_a_websocket_for_get() {
     let request = server.request(Method::GET, "/graphql");
     ApiResponse::of(request.send().await.unwrap()).await.problem(426, "");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_argument_has_status_422_and_an_invalid_parameter_400() {
+    let server = Server::start().await;
+    let path = "/v1/projects/default/network-check?from=10.0.0.1&to=10.0.0.2";
+    for (parameter, argument, field) in [
+        ("protocol=sctp", "protocol: \"sctp\"", "protocol"),
+        ("icmp_type=300", "icmpType: 300", "icmpType"),
+    ] {
+        server.get(&format!("{path}&{parameter}")).await.expect(StatusCode::BAD_REQUEST);
+        let arguments = format!("from: \"10.0.0.1\", to: \"10.0.0.2\", {argument}");
+        let query = json!({ "query": format!("{{ networkCheck({arguments}) {{ __typename }} }}") });
+        let reply = server.post("/graphql", query).await.expect(StatusCode::OK);
+        let expected = json!({ "status": 422, "code": "invalid", "field": field });
+        assert_eq!(reply["errors"][0]["extensions"], expected);
+    }
+}
