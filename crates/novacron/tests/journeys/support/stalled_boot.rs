@@ -26,8 +26,8 @@ impl<'a> BootWait<'a> {
         Self { vm, boot, started: Instant::now(), was_reset: false }
     }
 
-    /// Resets the guest and waits anew if the boot has stalled. Prints the serial log when the time
-    /// is up.
+    /// Resets the guest and restarts the timeout if the boot has stalled. Prints the serial log
+    /// when the timeout expires.
     pub fn has_time_left(&mut self, node: &Daemon) -> bool {
         if self.started.elapsed() < STALL_TIMEOUT {
             return true;
