@@ -35,7 +35,7 @@ pub async fn create(
     claim: Option<Claim>,
 ) -> ApiResult<Written> {
     mask::refuse_sealed(&body)?;
-    let Draft::<BackupKey> { meta, spec } = body::strict(body)?;
+    let Draft::<BackupKey> { meta, spec } = body::strict(&body)?;
     let key = match &spec.key {
         Some(Secret::Plain(text)) => {
             text.parse::<Key>().map_err(|error| Error::invalid("spec.key", error.to_string()))?
@@ -61,7 +61,7 @@ pub async fn ensure_default(
     project: Option<&str>,
     backup: &Value,
 ) -> ApiResult<()> {
-    let draft: Draft<Backup> = body::strict(backup.clone())?;
+    let draft: Draft<Backup> = body::strict(backup)?;
     generate_default(api, caller, project, draft.spec.key.as_str()).await
 }
 
@@ -72,7 +72,7 @@ pub async fn ensure_default_for_policy(
     project: Option<&str>,
     policy: &Value,
 ) -> ApiResult<()> {
-    let mut draft: Draft<BackupPolicy> = body::strict(policy.clone())?;
+    let mut draft: Draft<BackupPolicy> = body::strict(policy)?;
     novacron_control::backup::policy::check_spec(&mut draft.spec)?;
     generate_default(api, caller, project, draft.spec.key.as_str()).await
 }

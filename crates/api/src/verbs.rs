@@ -19,7 +19,6 @@ use novacron_model::{
     Project, Task, User, Vm,
 };
 use novacron_store::object::{self, expect};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -43,7 +42,7 @@ pub async fn perform(
 ) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
     visibility::authorize_object(api, caller, row, verb.name, target)?;
-    let command = VerbCommand::read(row.kind, verb.name, body)?;
+    let command = VerbCommand::read(row.kind, verb.name, &body)?;
     if let VerbCommand::ResetPassword(reset) = &command {
         return links::invite(api, caller, target, reset).await;
     }
@@ -130,7 +129,7 @@ enum VerbCommand {
 }
 
 impl VerbCommand {
-    fn read(kind: &str, verb: &str, body: Value) -> ApiResult<Self> {
+    fn read(kind: &str, verb: &str, body: &Value) -> ApiResult<Self> {
         let plain =
             |verb: fn(&mut Request<'_>, &Object<Vm>) -> novacron_model::Result<Admitted>| {
                 Ok(Self::Vm(Box::new(verb)))
@@ -154,11 +153,15 @@ impl VerbCommand {
             (Vm::KIND, "detach") => Self::with(body, vm::detach),
             (Node::KIND, "stop-guests") => {
                 let body: StopRequest = body::strict(body)?;
-                Ok(Self::Node(Box::new(move |request, it| node::stop_guests(request, it, &body))))
+                Ok(Self::Node(Box::new(move |request, node| {
+                    node::stop_guests(request, node, &body)
+                })))
             }
             (Node::KIND, "drain") => {
                 let body: DrainRequest = body::strict(body)?;
-                Ok(Self::Node(Box::new(move |request, it| maintenance::drain(request, it, &body))))
+                Ok(Self::Node(Box::new(move |request, node| {
+                    maintenance::drain(request, node, &body)
+                })))
             }
             (Node::KIND, "restore") => Ok(Self::Node(Box::new(maintenance::restore))),
             (Node::KIND, "fence") => Ok(Self::Node(Box::new(fence::fence))),
@@ -193,8 +196,8 @@ impl VerbCommand {
         }
     }
 
-    fn with<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
-        body: Value,
+    fn with<T: DeserializeOwned + Send + Sync + 'static>(
+        body: &Value,
         verb: fn(&mut Request<'_>, &Object<Vm>, &T) -> novacron_model::Result<Admitted>,
     ) -> ApiResult<Self> {
         let body: T = body::strict(body)?;
@@ -288,7 +291,7 @@ mod tests {
         for row in route_table::rows() {
             for verb in row.verbs {
                 let body = serde_json::json!({ "volume": "a", "snapshot": "a", "name": "a" });
-                let command = VerbCommand::read(row.kind, verb.name, body);
+                let command = VerbCommand::read(row.kind, verb.name, &body);
                 let lost = command.is_err_and(|api_error| api_error.status.is_server_error());
                 assert!(!lost, "{} {}", row.kind, verb.name);
             }

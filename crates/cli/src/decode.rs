@@ -3,6 +3,7 @@
 //! A response stays JSON until a command reads it, so `-o json`, `-o yaml` and `edit` keep the
 //! fields that this version does not know, and work even if the response does not decode.
 
+use novacron_model::json;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -10,10 +11,12 @@ use crate::failure::{Failure, Result};
 
 /// Decodes a response. Unknown fields are ignored; an unknown enum value is an error.
 pub fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
-    T::deserialize(value).map_err(|error| {
-        Failure::failed(format!("cannot decode the server's response: {error}"))
-            .hint("the server may be newer than this client; compare them with `novacron version`")
-    })
+    json::read(value).map(|decoded| decoded.value).map_err(|error| undecodable(&error.message))
+}
+
+fn undecodable(reason: &str) -> Failure {
+    Failure::failed(format!("cannot decode the server's response: {reason}"))
+        .hint("the server may be newer than this client; compare them with `novacron version`")
 }
 
 /// Decodes one top-level field, for a command that must work even if the others do not decode. A

@@ -7,6 +7,9 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess};
 use serde_json::{Map, Value};
 
 use crate::text::excerpt;
+pub use reader::{DecodeError, Decoded, read};
+
+mod reader;
 
 /// Parses one document.
 pub fn parse(text: &str) -> Result<Value, serde_json::Error> {

@@ -1,9 +1,11 @@
 //! The registry of resource kinds. See `docs/development/adding-a-resource.md`.
 
+mod codec;
 mod descriptor;
 mod reference;
 mod verb;
 
+pub use codec::Codec;
 pub use descriptor::{
     AgentWork, Allows, Area, Descriptor, ProjectDeletion, Rbac, Redaction, TenantKind, Visibility,
     WriteCheck,
@@ -190,6 +192,9 @@ pub struct KindInfo {
     pub plural: &'static str,
     pub scope: Scope,
     pub descriptor: Descriptor,
+    /// The two codecs exist so that this crate compiles their code; see [`Codec`].
+    pub spec_codec: Codec,
+    pub status_codec: Codec,
 }
 
 impl KindInfo {
@@ -214,7 +219,14 @@ impl KindInfo {
                 ),
             "a project-scoped kind is visible only with a permission in its project"
         );
-        Self { name: K::KIND, plural: K::PLURAL, scope: K::SCOPE, descriptor }
+        Self {
+            name: K::KIND,
+            plural: K::PLURAL,
+            scope: K::SCOPE,
+            descriptor,
+            spec_codec: Codec::for_type::<K::Spec>(),
+            status_codec: Codec::for_type::<K::Status>(),
+        }
     }
 }
 

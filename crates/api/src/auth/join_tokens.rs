@@ -22,7 +22,7 @@ pub async fn create_token(
     draft: Value,
     idempotency: Option<Claim>,
 ) -> ApiResult<Written> {
-    let draft: Draft<JoinToken> = body::strict(draft)?;
+    let draft: Draft<JoinToken> = body::strict(&draft)?;
     let invite = api.config.cluster.invite(draft.spec.loopback).await?;
     let secret = entropy::random_secret()?;
     let join_string = JoinString::new(&invite.address, &invite.fingerprint, &secret)?;

@@ -24,7 +24,7 @@ pub async fn create(
     draft: Value,
     idempotency: Option<Claim>,
 ) -> ApiResult<Written> {
-    let mut draft: Draft<Token> = body::strict(draft)?;
+    let mut draft: Draft<Token> = body::strict(&draft)?;
     if draft.spec.purpose != TokenPurpose::Api {
         let error =
             Error::invalid("spec.purpose", "only tokens with purpose api can be created directly");

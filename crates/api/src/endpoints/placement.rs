@@ -134,7 +134,7 @@ async fn apply_arguments(call: RequestContext) -> ApiResult<Value> {
 }
 
 async fn apply_body(call: RequestContext, payload: Payload) -> ApiResult<Response> {
-    let task = apply(&call, &body::strict(payload.or_empty())?).await?;
+    let task = apply(&call, &body::strict(&payload.or_empty())?).await?;
     Ok(objects::object(StatusCode::ACCEPTED, &task))
 }
 

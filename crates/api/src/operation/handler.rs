@@ -53,7 +53,7 @@ where
 impl<F, I, R, O> JsonHandler<(I,)> for F
 where
     F: Fn(RequestContext, I) -> R + Send + Sync + 'static,
-    I: Serialize + DeserializeOwned + ToSchema + 'static,
+    I: DeserializeOwned + ToSchema + 'static,
     R: Future<Output = ApiResult<O>> + Send + 'static,
     O: Serialize + Send + 'static,
 {
@@ -68,7 +68,7 @@ where
         call: RequestContext,
         input: Value,
     ) -> ApiResult<impl Future<Output = ApiResult<O>> + Send + 'static> {
-        Ok(self(call, body::strict(input)?))
+        Ok(self(call, body::strict(&input)?))
     }
 }
 

@@ -1,19 +1,18 @@
 //! Strict decoding of JSON request bodies.
 
 use novacron_model::strict;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::problem::{ApiError, ApiResult};
 
 /// Decodes a request body.
-pub fn strict<T: Serialize + DeserializeOwned>(body: Value) -> ApiResult<T> {
+pub fn strict<T: DeserializeOwned>(body: &Value) -> ApiResult<T> {
     strict::decode(body).map_err(ApiError::malformed)
 }
 
 /// Decodes a patched object. The request was well-formed, so errors are semantic (422).
-pub fn strict_merged<T: Serialize + DeserializeOwned>(merged: Value) -> ApiResult<T> {
+pub fn strict_merged<T: DeserializeOwned>(merged: &Value) -> ApiResult<T> {
     strict::decode(merged).map_err(ApiError::from)
 }
 
@@ -41,14 +40,14 @@ mod tests {
 
     use super::*;
 
-    fn field_at_fault(body: Value) -> Option<String> {
+    fn field_at_fault(body: &Value) -> Option<String> {
         strict::<Draft<Vm>>(body).err().and_then(|api_error| api_error.error.field)
     }
 
     #[test]
     fn errors_name_the_field() {
         let meta = json!({ "name": "web" });
-        let with = |spec: Value| field_at_fault(json!({ "meta": meta, "spec": spec }));
+        let with = |spec: Value| field_at_fault(&json!({ "meta": meta, "spec": spec }));
         assert_eq!(with(json!({})), None);
         assert_eq!(with(json!({ "cpus": "two" })).as_deref(), Some("spec.cpus"));
         assert_eq!(with(json!({ "cpu": 2 })).as_deref(), Some("spec.cpu"));
@@ -65,6 +64,6 @@ mod tests {
         assert_eq!(with(json!({ "cloud_init": [] })).as_deref(), Some("spec.cloud_init"));
         assert_eq!(with(json!([])).as_deref(), Some("spec"));
         assert_eq!(with(json!({ "image": "../x" })).as_deref(), Some("spec.image"));
-        assert_eq!(field_at_fault(json!({ "meta": meta })).as_deref(), Some("spec"));
+        assert_eq!(field_at_fault(&json!({ "meta": meta })).as_deref(), Some("spec"));
     }
 }

@@ -3,7 +3,7 @@
 
 use novacron_control::cluster::data_key;
 use novacron_control::{Admitted, Request, admission};
-use novacron_model::{Object, Project, Secret};
+use novacron_model::{Error, Object, Project, Secret};
 use novacron_store::{CommitError, Txn, object};
 use uuid::Uuid;
 
@@ -25,15 +25,39 @@ pub async fn admitted<T: Send>(
     project: Option<&str>,
     mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send,
 ) -> ApiResult<(T, Option<Uuid>)> {
+    let mut last_value = None;
+    let mut keep_value = |request: &mut Request<'_>| {
+        let (admitted, value) = admit(request)?;
+        last_value = Some(value);
+        Ok(admitted)
+    };
+    let task = commit(api, caller, audited, project, &mut keep_value).await?;
+    Ok((last_value.ok_or_else(missing_result_error)?, task))
+}
+
+/// A trait object, so that `commit` and `run_admission` are compiled once for all callers.
+pub(super) type Admit<'a> = dyn FnMut(&mut Request<'_>) -> ApiResult<Admitted> + Send + 'a;
+
+/// The internal error for an admission that succeeded without producing its value.
+pub(super) fn missing_result_error() -> Error {
+    Error::internal("admission did not run")
+}
+
+async fn commit(
+    api: &Api,
+    caller: &Caller,
+    audited: AuditedAction<'_>,
+    project: Option<&str>,
+    admit: &mut Admit<'_>,
+) -> ApiResult<Option<Uuid>> {
     let mut attempt = 1;
     loop {
-        let (Admitted { txn, task }, value) =
-            run_admission(api, caller, audited, project, &mut admit)?;
+        let Admitted { txn, task } = run_admission(api, caller, audited, project, admit)?;
         if txn.is_empty() {
-            return Ok((value, task));
+            return Ok(task);
         }
         match api.store.commit(txn).await {
-            Ok(_) => return Ok((value, task)),
+            Ok(_) => return Ok(task),
             Err(CommitError::Precondition { .. }) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(admission::commit_error(&error).into()),
         }
@@ -41,13 +65,13 @@ pub async fn admitted<T: Send>(
 }
 
 /// Decides without committing.
-pub(super) fn run_admission<T>(
+pub(super) fn run_admission(
     api: &Api,
     caller: &Caller,
     audited: AuditedAction<'_>,
     project: Option<&str>,
-    admit: &mut (impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send),
-) -> ApiResult<(Admitted, T)> {
+    admit: &mut Admit<'_>,
+) -> ApiResult<Admitted> {
     let state = api.store.snapshot();
     let project: Option<Object<Project>> = match project {
         None => None,
@@ -70,7 +94,7 @@ pub(super) fn run_admission<T>(
         project: project.as_ref(),
         published: novacron_control::storage::catalogue::Published::default(),
     };
-    let (mut admitted, value) = admit(&mut request)?;
+    let mut admitted = admit(&mut request)?;
     // A worker has no replica and therefore neither quota counters nor all references.
     if api.config.upstream.is_none() {
         admission::finalize(&state, &mut admitted.txn, now)?;
@@ -81,7 +105,7 @@ pub(super) fn run_admission<T>(
     if let Some(context) = novacron_trace::current().filter(|_| api.config.upstream.is_none()) {
         novacron_store::trace::attach(&mut admitted.txn, &state, &context.to_string())?;
     }
-    Ok((admitted, value))
+    Ok(admitted)
 }
 
 /// An admission that changes nothing.

@@ -18,18 +18,19 @@ pub fn preview<K: Resource>(
     mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<Admitted> + Send,
 ) -> ApiResult<RenderedObject> {
     let audited = AuditedAction::on::<K>(verb, target.name);
-    let (_, rendered) =
-        commit::run_admission(api, caller, audited, target.project, &mut |request| {
-            let admitted = admit(request)?;
-            let scope = request.project.map(|project| project.meta.uid);
-            let object_key = key::object::<K>(scope, target.name);
-            let written = admitted.txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
-            let object: Object<K> = match written {
-                Some(put) => serde_json::from_str(put.value.get())
-                    .map_err(|error| novacron_model::Error::internal(error.to_string()))?,
-                None => novacron_store::object::expect(request.state, scope, target.name)?,
-            };
-            Ok((admitted, typed::render(api, request.state, object)?))
-        })?;
-    Ok(rendered)
+    let mut rendered = None;
+    commit::run_admission(api, caller, audited, target.project, &mut |request| {
+        let admitted = admit(request)?;
+        let scope = request.project.map(|project| project.meta.uid);
+        let object_key = key::object::<K>(scope, target.name);
+        let written = admitted.txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
+        let object: Object<K> = match written {
+            Some(put) => serde_json::from_str(put.value.get())
+                .map_err(|error| novacron_model::Error::internal(error.to_string()))?,
+            None => novacron_store::object::expect(request.state, scope, target.name)?,
+        };
+        rendered = Some(typed::render(api, request.state, object)?);
+        Ok(admitted)
+    })?;
+    Ok(rendered.ok_or_else(commit::missing_result_error)?)
 }

@@ -57,7 +57,7 @@ fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
             *slot = Value::Object(Map::new());
         }
     }
-    let EditableMeta { labels, annotations } = body::strict_merged(editable)?;
+    let EditableMeta { labels, annotations } = body::strict_merged(&editable)?;
     Ok(Meta { labels, annotations, ..old.clone() })
 }
 
@@ -74,7 +74,7 @@ fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> ApiResult<K::Spec>
     }
     let mut spec = to_value(old)?;
     merge(&mut spec, patch);
-    let wrapped: Wrapped<K> = body::strict_merged(json!({ "spec": spec }))?;
+    let wrapped: Wrapped<K> = body::strict_merged(&json!({ "spec": spec }))?;
     Ok(wrapped.spec)
 }
 

@@ -157,7 +157,7 @@ impl<K: Resource> Operations for Typed<K> {
         let admission =
             commit::run_admission(api, caller, audited, target.project, &mut |request| {
                 let old = expect::<K>(request, target.name)?;
-                Ok((K::delete(request, &old, options)?, ()))
+                Ok(K::delete(request, &old, options)?)
             });
         let refusal = admission.err().map(|refused| refused.error);
         let mut preview = K::preview_delete(&state, &object);
@@ -172,7 +172,7 @@ fn draft_name<K: Resource>(body: &mut Value) -> ApiResult<String> {
     if K::NAMES == NameRule::Uid && body["meta"].is_object() && body["meta"]["name"].is_null() {
         body["meta"]["name"] = entropy::fresh_uid().to_string().into();
     }
-    Ok(body::strict::<Draft<K>>(body.clone())?.meta.name)
+    Ok(body::strict::<Draft<K>>(body)?.meta.name)
 }
 
 fn admit_draft<K: Resource>(
@@ -183,7 +183,7 @@ fn admit_draft<K: Resource>(
     request.published.entries = entries.map(<[_]>::to_vec);
     let mut filled = body.clone();
     K::fill_draft(request, &mut filled)?;
-    Ok(K::create(request, body::strict(filled)?)?)
+    Ok(K::create(request, body::strict(&filled)?)?)
 }
 
 /// The catalogue, if the body names one of its entries. If it cannot be read, the importing node

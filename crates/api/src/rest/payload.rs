@@ -10,7 +10,6 @@ use axum::http::{HeaderMap, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use novacron_model::{Code, Error, json, text};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -38,8 +37,8 @@ impl Payload {
     }
 
     /// Decodes the body strictly.
-    pub fn into<T: Serialize + DeserializeOwned>(self) -> ApiResult<T> {
-        body::strict(self.required()?)
+    pub fn into<T: DeserializeOwned>(self) -> ApiResult<T> {
+        body::strict(&self.required()?)
     }
 
     /// The body, or an empty object where there is none.

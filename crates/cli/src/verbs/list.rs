@@ -47,7 +47,7 @@ pub async fn list_matching<K: Kind>(
     session: &Session,
     noun: &ResourceKind<K>,
     args: &ListArgs,
-    filter: Option<impl Fn(&Object<K>) -> bool>,
+    filter: Option<impl Fn(&Object<K>) -> bool + Sync>,
 ) -> Result<()> {
     let keep = |object: &Value| {
         let Some(filter) = &filter else { return true };
@@ -94,7 +94,16 @@ pub async fn objects(
     session: &Session,
     collection: &str,
     args: &ListArgs,
-    keep: impl Fn(&Value) -> bool,
+    keep: impl Fn(&Value) -> bool + Sync,
+) -> Result<Vec<Value>> {
+    fetch_pages(session, collection, args, &keep).await
+}
+
+async fn fetch_pages(
+    session: &Session,
+    collection: &str,
+    args: &ListArgs,
+    keep: &(dyn Fn(&Value) -> bool + Sync),
 ) -> Result<Vec<Value>> {
     let (mut objects, mut page_token) = (Vec::new(), None::<String>);
     let enough = args.limit.unwrap_or(usize::MAX);

@@ -229,7 +229,7 @@ mod tests {
 
     fn apply(spec: &mut Value, line: &str) -> LoadBalancerSpec {
         Flags::parse_from(line.split(' ')).spec.apply(spec).unwrap();
-        let spec: LoadBalancerSpec = novacron_model::strict::decode(spec.clone()).unwrap();
+        let spec: LoadBalancerSpec = novacron_model::strict::decode(spec).unwrap();
         spec.check().unwrap();
         spec
     }

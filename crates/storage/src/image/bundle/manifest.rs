@@ -116,7 +116,7 @@ impl Manifest {
     pub fn machine(&self, json: &[u8]) -> Result<ImageMachine> {
         let value = serde_json::from_slice(json)
             .map_err(|error| bad(&format!("{VM} is not valid JSON: {error}")).at(VM))?;
-        let machine: ImageMachine = strict::decode(value).map_err(|error| {
+        let machine: ImageMachine = strict::decode(&value).map_err(|error| {
             let at = error.field.map_or_else(|| VM.to_owned(), |field| format!("{VM}: {field}"));
             bad(&format!("{VM}: {}", error.message)).at(at)
         })?;
