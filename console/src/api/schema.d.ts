@@ -4468,9 +4468,15 @@ export interface components {
         };
         /** @description IPv4 addresses from `first` to `last`, inclusive. */
         AddressRange: {
-            /** @example 192.0.2.10 */
+            /**
+             * Format: ipv4
+             * @example 192.0.2.10
+             */
             first: string;
-            /** @example 192.0.2.50 */
+            /**
+             * Format: ipv4
+             * @example 192.0.2.50
+             */
             last: string;
         };
         /** @description Body of `adopt`. */
@@ -4831,7 +4837,10 @@ export interface components {
             action: string;
             /** @description `root`, `ana`, `token ci`, as in events. */
             actor: string;
-            /** @description Source address of the request. Absent for local requests over the daemon's unix socket. */
+            /**
+             * Format: ip
+             * @description Source address of the request. Absent for local requests over the daemon's unix socket.
+             */
             address?: string | null;
             /** @description Other objects that the request created, changed or deleted: `volume/web-root`. */
             also?: string[];
@@ -6711,7 +6720,10 @@ export interface components {
             /** Format: uuid */
             network_uid: string;
             targets: components["schemas"]["FloatingIpTarget"][];
-            /** @description The host address of the virtual address. */
+            /**
+             * Format: ipv4
+             * @description The host address of the virtual address.
+             */
             virtual_host_address?: string | null;
         };
         FloatingIpDraft: {
@@ -6755,7 +6767,10 @@ export interface components {
             spec?: components["schemas"]["FloatingIpSpecPatch"];
         };
         FloatingIpSpec: {
-            /** @description Defaults to a free address of the pool. */
+            /**
+             * Format: ipv4
+             * @description Defaults to a free address of the pool.
+             */
             address?: string | null;
             /** @description Single ports that are forwarded to VMs on the same network. */
             forwards?: components["schemas"]["FloatingIpForward"][];
@@ -6777,7 +6792,10 @@ export interface components {
             reason?: string | null;
         };
         FloatingIpTarget: {
-            /** @description The host address of the VM's port. */
+            /**
+             * Format: ipv4
+             * @description The host address of the VM's port.
+             */
             host_address: string;
             vm: components["schemas"]["Name"];
         };
@@ -7573,6 +7591,7 @@ export interface components {
             stepping: number;
         };
         LastSignIn: {
+            /** Format: ip */
             address?: string | null;
             at: components["schemas"]["Time"];
         };
@@ -7656,6 +7675,7 @@ export interface components {
             access_log?: boolean;
             acme?: components["schemas"]["BalancerAcme"] | null;
             /**
+             * Format: ip
              * @description The node's address to listen on; all its IPv4 addresses by default.
              * @example 192.0.2.10
              */
@@ -8346,11 +8366,15 @@ export interface components {
             /** @description For kind `managed`: the domains that guests search after `NAME.internal`. */
             search_domains?: string[];
             /**
+             * Format: cidr
              * @description For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. It
              *     can change only to a larger subnet with the same start.
              */
             subnet?: string | null;
-            /** @description For kind `managed`: an optional IPv6 /64. */
+            /**
+             * Format: cidr
+             * @description For kind `managed`: an optional IPv6 /64.
+             */
             subnet6?: string | null;
             /**
              * Format: int32
@@ -8413,6 +8437,7 @@ export interface components {
              */
             bandwidth_mbps?: number | null;
             /**
+             * Format: ipv4
              * @description The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
              *     network it restricts the guest to this source address.
              */
@@ -8913,7 +8938,10 @@ export interface components {
         };
         /** @description A host port forwarded to the guest. */
         PortForward: {
-            /** @example 127.0.0.1 */
+            /**
+             * Format: ip
+             * @example 127.0.0.1
+             */
             address?: string;
             /** Format: int32 */
             guest: number;
@@ -8940,9 +8968,14 @@ export interface components {
             bandwidth_mbps?: number | null;
             /** @description Ports of the VM's node that are forwarded to the guest. */
             forwards?: components["schemas"]["PortForward"][];
-            /** @description The address at which nodes reach the port; unique in the cluster. Only on managed networks. */
+            /**
+             * Format: ipv4
+             * @description The address at which nodes reach the port; unique in the cluster. Only on managed networks.
+             */
             host_address?: string | null;
+            /** Format: ipv4 */
             ipv4?: string | null;
+            /** Format: ipv6 */
             ipv6?: string | null;
             mac: string;
             network: components["schemas"]["Name"];
@@ -10344,7 +10377,10 @@ export interface components {
         };
         /** @description Allows new connections; their replies are always allowed. */
         SecurityRule: {
-            /** @description The addresses of the other side. Without `cidr` and `group`, the rule allows any address. */
+            /**
+             * Format: cidr
+             * @description The addresses of the other side. Without `cidr` and `group`, the rule allows any address.
+             */
             cidr?: string | null;
             direction?: components["schemas"]["TrafficDirection"];
             group?: components["schemas"]["Name"] | null;
@@ -11372,12 +11408,14 @@ export interface components {
         };
         /** @description An address that guests move among themselves, as with VRRP. Their NICs must allow it. */
         VirtualAddress: {
+            /** Format: ipv4 */
             address: string;
             /** @description A managed network. */
             network: components["schemas"]["Name"];
         };
         /** @description An address that guests move among themselves, as with VRRP. Their NICs must allow it. */
         VirtualAddressPatch: {
+            /** Format: ipv4 */
             address?: string;
             network?: components["schemas"]["Name"];
         };

@@ -1,13 +1,36 @@
-"""Stops the fuzzer from throttling itself with a quota: a 429 does not test an operation."""
+"""Teaches the fuzzer the API's text formats, and keeps its requests meaningful."""
 
 import schemathesis
+from hypothesis import strategies
 
 HIGH_RATE = 1_000_000
+
+ADDRESSES = strategies.ip_addresses().map(str)
+BLOCKS = strategies.sampled_from(["10.77.0.0/24", "192.0.2.7", "0.0.0.0/0", "fd00:77::/64"])
+SPANS = strategies.from_regex(r"[1-9][0-9]{0,3}[smhdw]", fullmatch=True)
+
+schemathesis.openapi.format("ip", ADDRESSES)
+schemathesis.openapi.format("cidr", BLOCKS)
+schemathesis.openapi.format("novacron-duration", SPANS)
 
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
+    raise_request_quota(case)
+    replace_relative_times(case)
+
+
+def raise_request_quota(case):
+    """The fuzzer must not throttle itself: a 429 does not test an operation."""
     spec = case.body.get("spec") if isinstance(case.body, dict) else None
     rate = spec.get("requests") if isinstance(spec, dict) else None
     if type(rate) is int and 0 < rate < HIGH_RATE:
         spec["requests"] = HIGH_RATE
+
+
+def replace_relative_times(case):
+    """The fuzzer treats a number as an invalid time; the server reads it as seconds before now."""
+    for name in ("since", "until"):
+        value = (case.query or {}).get(name)
+        if str(value).strip().removeprefix("-").isdigit():
+            case.query[name] = "not a time"

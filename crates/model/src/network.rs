@@ -131,16 +131,16 @@ pub struct NetworkSpec {
     pub filter: bool,
     /// Required with `filter`: the only address blocks that guests may use on the bridge.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<String>, max_items = 16)]
+    #[schema(value_type = Vec<String>, format = "cidr", max_items = 16)]
     pub guest_addresses: Vec<Cidr>,
     /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. It
     /// can change only to a larger subnet with the same start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = "cidr")]
     pub subnet: Option<Cidr>,
     /// For kind `managed`: an optional IPv6 /64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = "cidr")]
     pub subnet6: Option<Cidr>,
     /// For kind `managed`: the guests' MTU. Defaults to the largest that the nodes' links allow, up
     /// to 1450.
@@ -151,7 +151,7 @@ pub struct NetworkSpec {
     /// own, which knows the guests' names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "address::canonical_list")]
-    #[schema(value_type = Vec<String>, max_items = 3)]
+    #[schema(value_type = Vec<String>, format = "ip", max_items = 3)]
     pub dns_servers: Vec<IpAddr>,
     /// For kind `managed`: the domains that guests search after `NAME.internal`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -75,7 +75,7 @@ fn query_operation() -> Operation {
              3339, or a duration before now. The Prometheus HTTP API is served at `/api/v1`.",
         )
         .param(Param::text("query", "The PromQL expression.").required())
-        .param(Param::text("project", "Only the series of this project."))
+        .param(Param::project("Only the series of this project."))
         .param(Param::text("time", "The time of an instant query; now by default."))
         .param(Param::text("start", "The start of a range query."))
         .param(Param::text("end", "The end of a range query; now by default."))

@@ -23,7 +23,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/v1/anomalies", Authenticated)
             .doc("metrics", "get_anomalies", "Lists the anomalies of the last 30 days.")
             .describe("The result holds only the subjects and causes that the caller may read.")
-            .param(Param::text("project", "Only the anomalies of this project."))
+            .param(Param::project("Only the anomalies of this project."))
             .problems(&[404, 406])
             .returns(200, "The anomalies.", anomalies)
             .graphql_query("anomalies"),
@@ -40,14 +40,14 @@ pub(super) fn operations() -> Vec<Operation> {
             .graphql_query("forecast"),
         Operation::get("/v1/cluster/capacity-plan", System("node:read"))
             .doc("metrics", "get_capacity_plan", "Shows when pools, CPU and memory run out.")
-            .param(Param::text("window", growth))
+            .param(Param::duration("window", growth))
             .problems(&[406, 422, 504])
             .returns(200, "The outlook of each resource.", capacity)
             .graphql_query("capacityPlan"),
         Operation::get("/v1/projects/{project}/recommendations", InProject("vm:read"))
             .doc("vms", "get_recommendations", "Classifies and sizes the VMs of a project.")
             .describe("To apply a recommendation, patch the VM's `cpus` and `memory`.")
-            .param(Param::text("window", "The history to size for; `7d` by default."))
+            .param(Param::duration("window", "The history to size for; `7d` by default."))
             .problems(&[404, 406, 422, 504])
             .returns(200, "The recommendations.", recommendations)
             .graphql_query("recommendations"),

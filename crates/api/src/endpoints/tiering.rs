@@ -24,7 +24,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .graphql_query("tieringPlan"),
         Operation::get("/v1/projects/{project}/volumes/{name}/heat", InProject("volume:read"))
             .doc("volumes", "get_volume_heat", "Shows a volume's past and predicted I/O.")
-            .param(Param::text("step", step))
+            .param(Param::duration("step", step))
             .problems(&[404, 406, 422, 504])
             .returns(200, "The operations in up to 504 steps.", heat)
             .graphql_query("volumeHeat"),

@@ -68,7 +68,9 @@ fn name_argument(operation: &Operation) -> Option<&'static str> {
 fn declare(param: &Param) -> InputValue {
     let name = camel(param.name);
     let kind = match &param.kind {
-        ParamKind::Text | ParamKind::Time | ParamKind::Choice(_) => TypeRef::STRING,
+        ParamKind::Text | ParamKind::Duration | ParamKind::Time | ParamKind::Choice(_) => {
+            TypeRef::STRING
+        }
         ParamKind::Flag => TypeRef::BOOLEAN,
         ParamKind::Integer(_) => TypeRef::INT,
         ParamKind::Typed(schema) => schema.name().unwrap_or(TypeRef::STRING),

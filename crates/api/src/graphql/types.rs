@@ -17,6 +17,10 @@ use crate::route_table;
 pub(super) const LONG: &str = "Long";
 pub(super) const JSON: &str = "JSON";
 
+/// Fields that were released as `Long`, although their maximum fits an `Int`.
+const RELEASED_AS_LONG: [(&str, &str); 2] =
+    [("BalancerHealthCheck", "port"), ("BalancerRedirect", "status")];
+
 pub(super) type Components = Arc<Map<String, Value>>;
 
 /// The OpenAPI components from which GraphQL types are generated.
@@ -40,7 +44,10 @@ pub(super) enum Shape {
 impl Types {
     pub fn new() -> Self {
         let rows = route_table::rows();
-        let components = schemas::components(&rows);
+        let mut components = schemas::components(&rows);
+        for (name, field) in RELEASED_AS_LONG {
+            components[name]["properties"][field]["maximum"] = Value::Null;
+        }
         let input_types = schemas::reachable_from_requests(&components);
         Self { components: Arc::new(components), input_types }
     }

@@ -31,10 +31,6 @@ pub(crate) fn components(rows: &[Row]) -> Components {
     all.insert("Secret".to_owned(), secret());
     name_drafts(&mut all);
     name_amounts(&mut all);
-    if let Some(port) = all.get_mut("PortForward") {
-        port["properties"]["address"]["anyOf"] =
-            json!([{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }]);
-    }
     for schema in all.values_mut() {
         bound_integers(schema);
     }

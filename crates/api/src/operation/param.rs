@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::Schema;
+use crate::openapi::LABEL;
 use crate::resource::list;
 
 #[derive(Clone)]
@@ -24,6 +25,8 @@ pub struct Param {
 #[derive(Clone)]
 pub(crate) enum ParamKind {
     Text,
+    /// Text such as `90s` or `7d`.
+    Duration,
     Time,
     Flag,
     Integer(RangeInclusive<u64>),
@@ -64,6 +67,10 @@ impl Param {
         Self::new(name, ParamKind::Text, description)
     }
 
+    pub fn duration(name: &'static str, description: &'static str) -> Self {
+        Self::new(name, ParamKind::Duration, description)
+    }
+
     pub fn time(name: &'static str, description: &'static str) -> Self {
         Self::new(name, ParamKind::Time, description)
     }
@@ -98,6 +105,11 @@ impl Param {
 
     pub fn comma_separated(name: &'static str, description: &'static str) -> Self {
         Self::new(name, ParamKind::CommaSeparated, description)
+    }
+
+    /// The `project` filter parameter.
+    pub fn project(description: &'static str) -> Self {
+        Self::text("project", description).pattern(format!("^({LABEL}:)?{LABEL}$"))
     }
 
     /// The parameters of paged lists.
@@ -159,6 +171,7 @@ impl Param {
         }
         let mut schema = match &self.kind {
             ParamKind::Text | ParamKind::CommaSeparated => text,
+            ParamKind::Duration => json!({ "type": "string", "format": "novacron-duration" }),
             ParamKind::Time => json!({ "type": "string", "format": "date-time" }),
             ParamKind::Flag => json!({ "type": "boolean" }),
             ParamKind::Integer(range) => {

@@ -342,7 +342,7 @@ pub struct NodeReport {
     pub devices: Vec<HostDevice>,
     /// The node's own IPv4 addresses, which cannot be floating IPs. Sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>, format = Ipv4)]
     pub addresses: Vec<Ipv4Addr>,
     /// Absent for simulated nodes, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]

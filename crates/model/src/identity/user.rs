@@ -100,7 +100,7 @@ pub struct UserStatus {
 pub struct LastSignIn {
     pub at: Time,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = "ip")]
     pub address: Option<IpAddr>,
 }
 

@@ -32,7 +32,7 @@ pub struct AuditEntry {
     pub user: Option<UserRef>,
     /// Source address of the request. Absent for local requests over the daemon's unix socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = "ip")]
     pub address: Option<IpAddr>,
     /// The node that received the request.
     pub node: String,

@@ -67,6 +67,9 @@ impl SuppliedSeries {
 pub struct ForecastRequest {
     /// The project of `vm` (`default` by default), or the one that `query` is limited to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(
+        pattern = "^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?:)?[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"
+    )]
     pub project: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm: Option<Name>,

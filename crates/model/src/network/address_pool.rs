@@ -104,9 +104,9 @@ pub struct AddressPoolStatus {
 /// IPv4 addresses from `first` to `last`, inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddressRange {
-    #[schema(value_type = String, example = "192.0.2.10")]
+    #[schema(value_type = String, format = Ipv4, example = "192.0.2.10")]
     pub first: Ipv4Addr,
-    #[schema(value_type = String, example = "192.0.2.50")]
+    #[schema(value_type = String, format = Ipv4, example = "192.0.2.50")]
     pub last: Ipv4Addr,
 }
 

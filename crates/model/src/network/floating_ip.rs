@@ -61,7 +61,7 @@ pub struct FloatingIpSpec {
     pub pool: Option<Name>,
     /// Defaults to a free address of the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv4)]
     pub address: Option<Ipv4Addr>,
     /// The VM that receives all traffic except that of `forwards`, on its first managed network.
     /// Its outbound connections use the address too.
@@ -111,7 +111,7 @@ impl FloatingIpSpec {
 pub struct VirtualAddress {
     /// A managed network.
     pub network: Name,
-    #[schema(value_type = String)]
+    #[schema(value_type = String, format = Ipv4)]
     pub address: Ipv4Addr,
 }
 
@@ -196,7 +196,7 @@ pub struct FloatingIpBinding {
     pub targets: Vec<FloatingIpTarget>,
     /// The host address of the virtual address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv4)]
     pub virtual_host_address: Option<Ipv4Addr>,
 }
 
@@ -210,7 +210,7 @@ impl FloatingIpBinding {
 pub struct FloatingIpTarget {
     pub vm: Name,
     /// The host address of the VM's port.
-    #[schema(value_type = String)]
+    #[schema(value_type = String, format = Ipv4)]
     pub host_address: Ipv4Addr,
 }
 

@@ -27,7 +27,7 @@ pub struct HostPortPolicy {
     pub tenant_ports: Option<Vec<PortRange>>,
     /// The addresses that tenants may use, if the node's settings name them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<String>>)]
+    #[schema(value_type = Option<Vec<String>>, format = "cidr")]
     pub tenant_addresses: Option<Vec<Cidr>>,
     /// The node was upgraded from a release in which tenants could use every port.
     pub is_upgraded: bool,

@@ -57,20 +57,20 @@ pub struct PortSpec {
     pub nic: u32,
     pub mac: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv4)]
     pub ipv4: Option<Ipv4Addr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv6)]
     pub ipv6: Option<Ipv6Addr>,
     /// The address at which nodes reach the port; unique in the cluster. Only on managed networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv4)]
     pub host_address: Option<Ipv4Addr>,
     #[serde(default)]
     pub security_groups: Vec<Name>,
     /// Further source addresses that the guest may use.
     #[serde(default)]
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>, format = "cidr")]
     pub allowed_addresses: Vec<Cidr>,
     /// The limit for each direction, in Mbit/s.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -99,7 +99,7 @@ pub struct SecurityRule {
     pub icmp_code: Option<u8>,
     /// The addresses of the other side. Without `cidr` and `group`, the rule allows any address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = "cidr")]
     pub cidr: Option<Cidr>,
     /// The other side is a port of this group on the same network, or on one with the same router.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -55,7 +55,7 @@ pub struct Nic {
     /// The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
     /// network it restricts the guest to this source address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, format = Ipv4)]
     pub ip: Option<Ipv4Addr>,
     /// Without any, all traffic passes. Only on managed and filtered networks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -63,7 +63,7 @@ pub struct Nic {
     pub security_groups: Vec<Name>,
     /// Further source addresses that the guest may use, as a router or for VRRP.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<String>, max_items = 16)]
+    #[schema(value_type = Vec<String>, format = "cidr", max_items = 16)]
     pub allowed_addresses: Vec<Cidr>,
     /// The limit for each direction, in Mbit/s. Only on managed and filtered networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ pub struct Nic {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PortForward {
     #[serde(default = "loopback", deserialize_with = "crate::network::address::canonical")]
-    #[schema(value_type = String, example = "127.0.0.1")]
+    #[schema(value_type = String, format = "ip", example = "127.0.0.1")]
     pub address: IpAddr,
     #[schema(minimum = 1, maximum = 65535)]
     pub host: u16,

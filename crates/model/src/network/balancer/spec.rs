@@ -35,7 +35,7 @@ pub struct LoadBalancerSpec {
     /// The node's address to listen on; all its IPv4 addresses by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::network::address::canonical_option")]
-    #[schema(value_type = Option<String>, example = "192.0.2.10")]
+    #[schema(value_type = Option<String>, format = "ip", example = "192.0.2.10")]
     pub address: Option<IpAddr>,
     /// A floating IP to listen on instead. Unless `node` is set, the proxy and the address move to
     /// another node when theirs is lost or drained.
@@ -289,6 +289,7 @@ pub struct HealthCheck {
     pub host: Option<String>,
     /// Defaults to the backend's port.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 65_535)]
     pub port: Option<u16>,
     pub interval: Seconds,
     pub timeout: Seconds,
@@ -354,6 +355,7 @@ pub struct Redirect {
     pub location: String,
     /// 301, 302, 303, 307 or 308.
     #[serde(default = "found")]
+    #[schema(minimum = 301, maximum = 308)]
     pub status: u16,
 }
 

@@ -72,7 +72,7 @@ pub enum TargetMode {
 #[schema(as = BalancerEndpoint)]
 pub struct Endpoint {
     /// One address; with `mac`, the addresses that the guest claims to have.
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>, format = "ip")]
     pub addresses: Vec<IpAddr>,
     pub port: u16,
     pub check_port: u16,
