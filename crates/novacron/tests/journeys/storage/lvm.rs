@@ -37,6 +37,8 @@ fn ran_on_test_host(name: &str) -> bool {
     std::fs::write(&disk, vec![7; 128 << 20]).unwrap();
     File::options().write(true).open(&disk).unwrap().set_len(1 << 30).unwrap();
     let mut config = TestHostConfig::new(guest("hostkernel"), RootFs::Outer);
+    // With nested KVM and the clock below, the real-mode guest stalls, so it is emulated too.
+    config.modules.retain(|module| module != "kvm_amd");
     config.modules.extend(["virtio_blk", "crc32c_generic", "dm_thin_pool"].map(String::from));
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
     // The host's clock counts instructions. Otherwise, on a busy machine, the periodic work of the
