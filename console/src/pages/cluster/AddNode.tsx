@@ -9,7 +9,7 @@ import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { count, dateTime } from '../../components/format'
-import { joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
+import { joinCommand, joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
 
 const ROLES: Choice<MemberRole>[] = [
   { value: 'auto', label: 'Automatic: votes when quorum needs it' },
@@ -72,14 +72,17 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 }
 
 function JoinLine({ token, onClose }: { token: NewJoinToken; onClose: () => void }) {
-  const line = `sudo novacron cluster join ${token.secret}`
-  const { expires } = token.spec
+  const { expires, loopback = false } = token.spec
+  const line = joinCommand(token.secret, loopback)
   const uses = token.spec.uses ?? 1
+  const where = loopback
+    ? 'on this machine, with its own --name, --data-dir, --listen and --cluster-listen for each node'
+    : `on ${uses > 1 ? 'each' : 'the'} new machine`
   return (
     <Dialog title="Add a node" onClose={onClose}>
       <p className="mb-3">
-        Run this command on {uses > 1 ? 'each' : 'the'} new machine. The token is shown only once
-        and is valid for {count(uses, 'node')}
+        Run this command {where}. The token is shown only once and is valid for{' '}
+        {count(uses, 'node')}
         {expires && ` until ${dateTime(expires)}`}.
       </p>
       <code className="mb-3 block rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">

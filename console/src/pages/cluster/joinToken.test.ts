@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { joinTokenSpec, parseNodeCount } from './joinToken'
+import { joinCommand, joinTokenSpec, parseNodeCount } from './joinToken'
 
 test('the number of nodes is a whole number from 1 to 1000', () => {
   expect(['1', ' 12 ', '1000'].map(parseNodeCount)).toEqual([1, 12, 1000])
@@ -14,4 +14,9 @@ test('uses is sent only for more than one node', () => {
     loopback: false,
     uses: 2,
   })
+})
+
+test('a loopback token is for another daemon on this machine', () => {
+  expect(joinCommand('TOKEN', false)).toBe('sudo novacron cluster join TOKEN')
+  expect(joinCommand('TOKEN', true)).toBe('novacron server --join TOKEN')
 })

@@ -13,3 +13,8 @@ export function parseNodeCount(text: string): number | undefined {
 export function joinTokenSpec(role: MemberRole, loopback: boolean, uses: number): JoinTokenSpec {
   return { role, loopback, ...(uses > 1 && { uses }) }
 }
+
+/** `cluster join` changes the installed service, of which a machine has only one. */
+export function joinCommand(secret: string, loopback: boolean): string {
+  return loopback ? `novacron server --join ${secret}` : `sudo novacron cluster join ${secret}`
+}

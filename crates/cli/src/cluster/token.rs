@@ -108,7 +108,20 @@ fn guidance(spec: &JoinTokenSpec) -> String {
         None | Some(1) => "one node".to_owned(),
         Some(uses) => format!("{uses} nodes"),
     };
-    format!(
-        "valid for {nodes}{until}; on each new node, run `sudo novacron cluster join TOKEN` with:"
-    )
+    // `cluster join` changes the installed service, of which a machine has only one.
+    let command =
+        if spec.loopback { "novacron server --join" } else { "sudo novacron cluster join" };
+    format!("valid for {nodes}{until}; on each new node, run `{command} TOKEN` with:")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loopback_token_is_for_another_daemon_on_this_machine() {
+        let guidance = |loopback| guidance(&JoinTokenSpec { loopback, ..JoinTokenSpec::default() });
+        assert!(guidance(false).contains("`sudo novacron cluster join TOKEN`"));
+        assert!(guidance(true).contains("`novacron server --join TOKEN`"));
+    }
 }
