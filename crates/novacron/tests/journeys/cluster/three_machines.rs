@@ -20,36 +20,57 @@ const TOKEN: &str = "novacron-join-";
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const VMS: [&str; 2] = ["web-1", "web-2"];
 
-/// A machine and the `novacron` arguments to run on it.
+/// A machine and the command line to run on it.
 type GuideCommand<'a> = (&'a str, &'a str);
 
 /// The commands in each code block of the section.
 fn blocks(guide: &str) -> Vec<Vec<GuideCommand<'_>>> {
     let section = guide.split("\n## ").find(|section| section.starts_with(SECTION)).unwrap();
     let blocks = section.split("```").skip(1).step_by(2);
-    blocks
-        .map(|block| block.lines().filter_map(|it| it.split_once("$ novacron ")).collect())
-        .collect()
+    blocks.map(|block| block.lines().filter_map(|line| line.split_once("$ ")).collect()).collect()
+}
+
+/// Starts a one-node cluster on each machine, as the package does.
+fn install(cluster: &mut TestCluster) {
+    for machine in MACHINES {
+        cluster.lab().add(machine).unwrap();
+        cluster.lab().start(machine).unwrap();
+        cluster.lab().ready(machine).unwrap();
+    }
 }
 
 /// Runs the commands, replacing the guide's example tokens with the real ones.
 fn run_commands(cluster: &mut TestCluster, lines: &[GuideCommand<'_>]) {
     let mut token = String::new();
     for (machine, line) in lines {
-        let arg = |arg: &str| if arg.starts_with(TOKEN) { token.clone() } else { arg.to_owned() };
-        let args: Vec<String> = line.split(' ').map(arg).collect();
-        if args[0] == "server" {
-            cluster.lab().add(machine).unwrap();
-            cluster.lab().start_with(machine, &args[1..]).unwrap();
-            cluster.lab().ready(machine).unwrap();
-            continue;
-        }
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        let message = cluster.node(machine).run(&args);
-        if message.starts_with(TOKEN) {
-            message.trim().clone_into(&mut token);
+        let words = line.split(' ').map(|word| if word.starts_with(TOKEN) { &token } else { word });
+        match &words.collect::<Vec<_>>()[..] {
+            ["sudo", command @ ..] => run_with_daemon_stopped(cluster, machine, command),
+            ["novacron", args @ ..] => {
+                let message = cluster.node(machine).run(args);
+                if message.starts_with(TOKEN) {
+                    message.trim().clone_into(&mut token);
+                }
+            }
+            _ => panic!("{GUIDE}: cannot run `{line}`"),
         }
     }
+}
+
+/// `cluster join` stops and starts the service, but a lab has no systemd.
+fn run_with_daemon_stopped(cluster: &mut TestCluster, machine: &str, command: &[&str]) {
+    let settings = cluster.dir.path().join(format!("{machine}.toml"));
+    let lab = cluster.lab();
+    let node = lab.status().unwrap().into_iter().find(|node| node.name == machine).unwrap();
+    let (host, _) = node.address.split_once(':').unwrap();
+    let text = format!("name = '{machine}'\ncluster.listen = '{host}:7601'\n");
+    std::fs::write(&settings, text).unwrap();
+    lab.kill(machine).unwrap();
+    let mut inside = lab.exec(machine).unwrap();
+    let output = inside.args(command).arg("--config").arg(settings).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    lab.start(machine).unwrap();
+    lab.ready(machine).unwrap();
 }
 
 fn node_of(vm: &Value) -> String {
@@ -62,7 +83,8 @@ fn assign_roles(a: &Daemon) -> (String, &'static str, &'static str, String) {
         let leader = leader(&a.json(&["cluster", "status"])).to_owned();
         let vm_nodes = VMS.map(|vm| node_of(&a.vm(vm)));
         assert_ne!(vm_nodes[0], vm_nodes[1], "each machine is a zone");
-        let free = MACHINES.into_iter().find(|machine| !vm_nodes.iter().any(|it| it == machine));
+        let free =
+            MACHINES.into_iter().find(|machine| !vm_nodes.iter().any(|node| node == machine));
         let free = free.unwrap().to_owned();
         match vm_nodes.iter().position(|node| *node == leader) {
             Some(index) => return (leader, VMS[index], VMS[1 - index], free),
@@ -103,6 +125,7 @@ fn a_busy_vm_migrates_during_a_leader_partition_without_loss_or_duplication() {
     let guide = std::fs::read_to_string(checkout().join(GUIDE)).unwrap();
     let commands = blocks(&guide);
     let [form, usage] = &commands[..] else { panic!("{GUIDE}: {SECTION} must have two blocks") };
+    install(&mut cluster);
     run_commands(&mut cluster, form);
     cluster.wait_for_voters();
     cluster.node("a").import_micro();
@@ -155,8 +178,9 @@ fn a_busy_vm_migrates_during_a_leader_partition_without_loss_or_duplication() {
         let node = cluster.node(machine);
         let (status, projects) = read(&node, "/v1/projects?consistent=true&limit=1000");
         assert_eq!(status, 200, "{projects}");
-        let (projects, name) = (projects.to_string(), |it: &String| format!("\"name\":\"{it}\""));
-        let lost: Vec<_> = acknowledged.iter().filter(|it| !projects.contains(&name(it))).collect();
+        let projects = projects.to_string();
+        let is_lost = |name: &&String| !projects.contains(&format!("\"name\":\"{name}\""));
+        let lost: Vec<_> = acknowledged.iter().filter(is_lost).collect();
         assert!(lost.is_empty(), "{machine} lacks {lost:?}");
     }
 }
