@@ -66,4 +66,11 @@ mod tests {
         assert_eq!(with(json!({ "image": "../x" })).as_deref(), Some("spec.image"));
         assert_eq!(field_at_fault(&json!({ "meta": meta })).as_deref(), Some("spec"));
     }
+
+    #[test]
+    fn a_large_whole_float_keeps_its_value() {
+        let mut value = serde_json::from_str("[3938720821728262.0, 8999999999999999.0]").unwrap();
+        whole_numbers(&mut value);
+        assert_eq!(value, json!([3_938_720_821_728_262_u64, 8_999_999_999_999_999_u64]));
+    }
 }
