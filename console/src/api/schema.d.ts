@@ -7806,7 +7806,8 @@ export interface components {
             volume_group?: string;
         };
         /**
-         * @description A unicast MAC address.
+         * Format: mac
+         * @description A unicast MAC address that is not all zeros.
          * @example 00:50:56:ac:cf:51
          */
         MacAddress: string;

@@ -7,10 +7,12 @@ HIGH_RATE = 1_000_000
 
 ADDRESSES = strategies.ip_addresses().map(str)
 BLOCKS = strategies.sampled_from(["10.77.0.0/24", "192.0.2.7", "0.0.0.0/0", "fd00:77::/64"])
+MACS = strategies.from_regex(r"[0-9a-f][26ae](:[0-9a-f]{2}){5}", fullmatch=True)
 SPANS = strategies.from_regex(r"[1-9][0-9]{0,3}[smhdw]", fullmatch=True)
 
 schemathesis.openapi.format("ip", ADDRESSES)
 schemathesis.openapi.format("cidr", BLOCKS)
+schemathesis.openapi.format("mac", MACS)
 schemathesis.openapi.format("novacron-duration", SPANS)
 
 

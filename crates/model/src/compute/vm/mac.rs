@@ -10,11 +10,12 @@ use crate::error::{Code, Error, Result};
 use crate::network::addressing::format_mac;
 use crate::text::excerpt;
 
-/// A unicast MAC address.
+/// A unicast MAC address that is not all zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ToSchema)]
 #[schema(
     value_type = String,
-    pattern = "^[0-9a-fA-F]{2}([:-][0-9a-fA-F]{2}){5}$",
+    format = "mac",
+    pattern = "^[0-9a-fA-F][02468aceACE]([:-][0-9a-fA-F]{2}){5}$",
     example = "00:50:56:ac:cf:51"
 )]
 pub struct MacAddress([u8; 6]);
@@ -40,7 +41,8 @@ impl FromStr for MacAddress {
         };
         let octets: Option<Vec<u8>> = text.split([':', '-']).map(octet).collect();
         let octets = octets.and_then(|octets| <[u8; 6]>::try_from(octets).ok());
-        octets.filter(|it| it[0].is_multiple_of(2) && *it != [0; 6]).map(Self).ok_or_else(|| {
+        let is_unicast = |octets: &[u8; 6]| octets[0].is_multiple_of(2) && *octets != [0; 6];
+        octets.filter(is_unicast).map(Self).ok_or_else(|| {
             Error::new(Code::Invalid, format!("\"{}\" is not a unicast MAC address", excerpt(text)))
         })
     }
