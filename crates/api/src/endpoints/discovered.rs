@@ -27,7 +27,7 @@ pub(super) fn operations() -> Vec<Operation> {
             )
             .param(Param::integer("disk", 0..=DISK_MAX, disk))
             .audited("discovered-vm.export")
-            .problems(&[404, 409, 422])
+            .problems(&[404, 409, 422, 501])
             .response(200, "A `.vmx` file, or with `disk` the raw disk.")
             .with_content(TEXT, Schema::Unspecified)
             .with_content(BYTES, Schema::Unspecified)

@@ -3,7 +3,7 @@
 
 use axum::http::Method;
 use novacron_model::request::DeletePreview;
-use novacron_model::{JoinToken, Kind, Scope, Task, key};
+use novacron_model::{Kind, Scope, Task, key};
 
 use super::objects::{self, verb_response};
 use crate::authz::requirements::{Access, of_kind};
@@ -89,14 +89,10 @@ fn create(row: Row) -> Operation {
     let name = object_name(row.kind);
     let mut create = operation(&row, Method::POST, "", "create")
         .doc(row.plural, id("create", row.kind), &format!("Creates {}.", with_article(&row)))
-        .problems(&[404, 409, 422, 507]);
+        .problems(&[404, 409, 422, 501, 507]);
     if row.can_preview_create() {
         let object = Schema::derived(&name);
         create = create.param(dry_run()).json_response(200, "With `dry_run`: the object.", object);
-    }
-    if row.kind == JoinToken::KIND {
-        // It fails on a server that other nodes cannot join.
-        create = create.problems(&[501]);
     }
     let key = "Repeating a request with the same key within 24 hours returns the first response.";
     let created = "Created. `Novacron-Task` names the creation task, if there is one.";
@@ -121,7 +117,7 @@ fn patch(row: Row) -> Operation {
         .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
         .params([if_match(), dry_run()])
         .body(true, vec![("application/merge-patch+json", body.clone()), (JSON, body)])
-        .problems(&[404, 409, 412, 422, 507])
+        .problems(&[404, 409, 412, 422, 501, 507])
         .json_response(200, updated, Schema::derived(&name))
         .with_header(ETAG)
         .with_header(TASK)
@@ -149,7 +145,7 @@ fn delete(row: Row) -> Operation {
         .param(Param::flag("force", "Force off and delete a running VM."))
         .param(Param::flag("unprotect", "Also delete a protected object."))
         .param(Param::flag("dry_run", preview))
-        .problems(&[404, 409, 412, 507])
+        .problems(&[404, 409, 412, 501, 507])
         .json_response(200, "With `dry_run`: the preview.", Schema::of::<DeletePreview>())
         .json_response(202, "Deletion has started; the task tracks it.", Schema::object::<Task>())
         .response(204, "Deleted.")

@@ -128,8 +128,16 @@ impl Server {
         path: &str,
         body: &Value,
     ) -> ApiResponse {
-        let request = self.anonymous(method, path).bearer_auth(token);
-        ApiResponse::of(request.json(body).send().await.unwrap()).await
+        self.send(self.anonymous(method, path).bearer_auth(token).json(body)).await
+    }
+
+    async fn send(&self, request: RequestBuilder) -> ApiResponse {
+        let request = request.build().unwrap();
+        let method = request.method().clone();
+        let path = request.url().path().to_owned();
+        let response = ApiResponse::of(self.client.execute(request).await.unwrap()).await;
+        crate::documented::assert_status(&method, &path, response.status);
+        response
     }
 
     /// Registers a node.
@@ -160,11 +168,11 @@ impl Server {
     }
 
     pub async fn get(&self, path: &str) -> ApiResponse {
-        ApiResponse::of(self.request(Method::GET, path).send().await.unwrap()).await
+        self.send(self.request(Method::GET, path)).await
     }
 
     pub async fn post(&self, path: &str, body: Value) -> ApiResponse {
-        ApiResponse::of(self.request(Method::POST, path).json(&body).send().await.unwrap()).await
+        self.send(self.request(Method::POST, path).json(&body)).await
     }
 
     /// Creates an image that waits for its upload on this node. Without a location, which no
@@ -181,11 +189,11 @@ impl Server {
     }
 
     pub async fn patch(&self, path: &str, body: Value) -> ApiResponse {
-        ApiResponse::of(self.request(Method::PATCH, path).json(&body).send().await.unwrap()).await
+        self.send(self.request(Method::PATCH, path).json(&body)).await
     }
 
     pub async fn delete(&self, path: &str) -> ApiResponse {
-        ApiResponse::of(self.request(Method::DELETE, path).send().await.unwrap()).await
+        self.send(self.request(Method::DELETE, path)).await
     }
 
     /// Creates a network, which needs nothing else.

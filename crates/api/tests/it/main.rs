@@ -7,6 +7,7 @@ mod auth;
 mod backups;
 mod bodies;
 mod cluster;
+mod documented;
 mod exports;
 mod fd_passing;
 mod graphql;
