@@ -120,7 +120,10 @@ test('a policy is created, run, shown on its timeline and edited', async () => {
 })
 
 test('the key is exported as a file, and backups are copied to a second repository', async () => {
-  await navigate(page, 'Backups', 'Backup keys')
+  await navigate(page, 'Overview')
+  await page.getByText('has never been exported').waitFor()
+  await saveScreenshot(page, 'overview')
+  await page.getByRole('link', { name: 'Backup key default' }).click()
   await row('default').getByText(/never/).waitFor()
   await saveScreenshot(page, 'keys')
   const [download] = await Promise.all([page.waitForEvent('download'), click('Export')])

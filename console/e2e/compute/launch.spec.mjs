@@ -113,3 +113,15 @@ test('an image is imported from the catalogue', async () => {
     .getByRole('img', { name: 'Matches the publisher’s checksum' })
     .waitFor()
 })
+
+test('the summary names the network that the VM gets', async () => {
+  await server.cli('network', 'create', 'office')
+  await server.cli('project', 'set', 'default', '--default-network', 'office')
+  await page.goto(`${server.base}/p/default/launch`)
+  await page.getByText('Empty', { exact: true }).click()
+  await page.getByLabel(/\bname\b/i).fill('desk')
+  await page.getByLabel('Summary').getByText('office', { exact: true }).waitFor()
+  await page.getByRole('button', { name: 'Launch desk' }).click()
+  await page.waitForURL('**/vms/desk')
+  assert.equal((await vm('desk')).spec.nics[0].network, 'office')
+})

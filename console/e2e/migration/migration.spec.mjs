@@ -137,6 +137,7 @@ test('a node is drained after a preview, and its VMs return after maintenance', 
     .getByText(/^VM "stays" stays: .*it is not in zone "east"/)
     .waitFor()
   await saveScreenshot(page, 'drained')
+  assert.equal(await page.getByText('The node is empty').count(), 0, 'one VM stays')
   await page.getByRole('button', { name: /^Tasks/ }).click()
   assert.notEqual(await nodeOf('goes'), 'n1')
 
@@ -159,6 +160,8 @@ test('drain and migration work by keyboard', async () => {
   await pressUntilFocused(page, 'Tab', 'Drain')
   await page.keyboard.press('Enter')
   await nodeIs('maintenance')
+  await page.getByText('The node is empty: no VM is left on it.').waitFor()
+  await saveScreenshot(page, 'empty')
   await pressUntilFocused(page, 'Tab', 'End maintenance')
   await page.keyboard.press('Enter')
   await nodeIs('ready')

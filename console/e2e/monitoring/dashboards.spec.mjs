@@ -146,6 +146,32 @@ test('a rule raises an alert that a route sends and a silence hides', async (con
   await saveScreenshot(page, 'alerts')
 })
 
+test('the overview lists a route that cannot deliver', async (context) => {
+  const hook = http.createServer((_, response) => response.writeHead(500).end())
+  await new Promise((resolve) => hook.listen(0, '127.0.0.1', resolve))
+  context.after(() => hook.close())
+  await navigate(page, 'Alerts', 'Alert routes')
+  await button('Create a route').click()
+  await page.getByLabel('Name', { exact: true }).fill('broken')
+  await page.getByLabel('URL').fill(`http://127.0.0.1:${hook.address().port}/hook`)
+  await submit('Create')
+  await button('Test broken').click()
+  await navigate(page, 'Overview')
+  await page.getByText(/^the last notification was not delivered: .*500/).waitFor()
+  await saveScreenshot(page, 'overview-route')
+  await page.getByRole('link', { name: 'Alert route broken' }).click()
+  await page.waitForURL('**/alert-routes')
+})
+
+test('the overview names what it could not check', async () => {
+  server.expectedErrors.push(/403/)
+  const keys = '**/backup-keys?*'
+  await page.route(keys, (route) => route.fulfill({ status: 403, json: { detail: 'denied' } }))
+  await page.goto(`${server.base}/p/default`)
+  await page.getByText('Could not check: backup keys.').waitFor()
+  await page.unroute(keys)
+})
+
 test('a task’s page shows its trace', async () => {
   const task = (await server.list('task')).find((each) => each.spec.action === 'migrate')
   await page.goto(`${server.base}/p/default/tasks/${task.meta.name}`)

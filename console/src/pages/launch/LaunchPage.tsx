@@ -152,7 +152,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
         <AdvancedOptions {...part} iso={iso} />
       </div>
       <aside className="panel sticky top-4 space-y-4 p-4" aria-label="Summary">
-        <Summary form={filled} image={image} hasDisk={hasDisk} />
+        <Summary form={filled} image={image} hasDisk={hasDisk} project={project} />
         <CapacityCheck form={filled} />
         {problem && <ProblemBox error={problem} compact />}
         {shown && Object.keys(errors).length > 0 && (

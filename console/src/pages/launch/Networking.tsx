@@ -5,16 +5,14 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { isFiltered, PortFields } from '../../components/vm/PortFields'
 import { portForm } from '../../components/vm/portForm'
 import type { PartProps } from './LaunchPage'
+import { useDefaultNetwork } from './useDefaultNetwork'
 
 const isLaterNic = (field: string): boolean => /^spec\.nics\[[1-9]/.test(field)
 
 export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const preferred = useList('project', '').data?.items.find((item) => item.meta.name === project)
-    ?.spec.default_network
-  const named = (name?: string | null) => networks.find((item) => item.meta.name === name)
-  const fallback = named(preferred)?.meta.name ?? 'user'
-  const chosen = named(form.network || fallback)
+  const fallback = useDefaultNetwork(project)
+  const chosen = networks.find((item) => item.meta.name === (form.network || fallback))
   const bridge = chosen?.spec.bridge ?? undefined
   const isPortField = (field: string) =>
     Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))

@@ -6,16 +6,20 @@ import { DetailList } from '../../components/Page'
 import { parseQuantity } from '../../components/quantity'
 import { FIRMWARES } from '../../components/vm/options'
 import type { LaunchForm } from './draft'
+import { useDefaultNetwork } from './useDefaultNetwork'
 
 export function Summary({
   form,
   image,
   hasDisk,
+  project,
 }: {
   form: LaunchForm
   image: Image | undefined
   hasDisk: boolean
+  project: string
 }) {
+  const defaultNetwork = useDefaultNetwork(project)
   const size = (text: string) => {
     const count = parseQuantity(text, 'storage')
     return count ? bytes(count) : '–'
@@ -62,7 +66,7 @@ export function Summary({
           ['Access', form.empty || iso ? 'serial console and screen' : access || noAccess],
           [
             'Network',
-            [form.network || 'user', form.moreNetworks.trim(), form.ports.trim()]
+            [form.network || defaultNetwork, form.moreNetworks.trim(), form.ports.trim()]
               .filter(Boolean)
               .join(', '),
           ],

@@ -13,19 +13,19 @@ export function Maintenance({ node }: { node: Node }) {
         <p>Maintenance has ended. VMs are migrating back.</p>
       ) : (
         <>
-          <p>
-            In maintenance since {dateTime(maintenance.since)}. VMs migrate away, and no new ones
-            are placed here.
-          </p>
-          <Left node={node} />
+          <p>In maintenance since {dateTime(maintenance.since)}. No new VMs are placed here.</p>
+          <RemainingVms node={node} />
         </>
       )}
     </div>
   )
 }
 
-function Left({ node }: { node: Node }) {
+function RemainingVms({ node }: { node: Node }) {
   const { data } = usePlacementDryRun(node, 'drained')
+  // The dry run leaves out VMs that are being deleted, whose guests may still run.
+  if (data?.vms.length === 0 && node.status.allocated.vms === 0)
+    return <p className="mt-2 font-medium">The node is empty: no VM is left on it.</p>
   if (!data || data.vms.length === 0) return null
   return (
     <div className="mt-2">

@@ -1,6 +1,5 @@
 // The overview: problems, capacity and recent activity.
 import { Link } from '@tanstack/react-router'
-import { Check } from 'lucide-react'
 import { useNodeMetrics } from '../../api/metrics'
 import { useEvents, useList, useSystemRole } from '../../api/queries'
 import type { Node, Pool, Vm } from '../../api/types'
@@ -15,7 +14,7 @@ import { acceleratorOf } from '../../components/node/capacity'
 import { Empty, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
-import { needsAttention, type AttentionItem } from './attention'
+import { NeedsAttention } from './NeedsAttention'
 import { OverviewCharts } from './OverviewCharts'
 
 export function OverviewPage() {
@@ -25,31 +24,12 @@ export function OverviewPage() {
   const pools = useList('pool', '')
   const nodes = useList('node', '')
   const system = useSystemRole()
-  const alerts = useList('alert', project)
-  const items = needsAttention({
-    project,
-    vms: vms.data?.items ?? [],
-    tasks: tasks.data?.items ?? [],
-    pools: pools.data?.items ?? [],
-    nodes: nodes.data?.items ?? [],
-    alerts: alerts.data?.items,
-    now: useNow(),
-  })
   const known = vms.data && tasks.data && pools.data && nodes.data
   return (
     <Page title="Overview">
       <div className="grid gap-4 lg:grid-cols-2">
         <Panel title="Needs attention" className="lg:col-span-2">
-          <Loaded
-            query={{
-              data: known && items,
-              error: vms.error ?? tasks.error ?? pools.error ?? nodes.error,
-              refetch: () => vms.refetch(),
-            }}
-            rows={2}
-          >
-            {(list) => <AttentionList items={list} />}
-          </Loaded>
+          <NeedsAttention project={project} />
         </Panel>
         {system && (
           <Panel title="Allocation">
@@ -118,35 +98,6 @@ export function OverviewPage() {
         </Panel>
       </div>
     </Page>
-  )
-}
-
-const MAX_ITEMS = 8
-
-function AttentionList({ items }: { items: AttentionItem[] }) {
-  if (items.length === 0)
-    return (
-      <p className="flex items-center gap-2 text-ok">
-        <Check size={16} aria-hidden="true" /> No problems.
-      </p>
-    )
-  return (
-    <ul className="space-y-1.5">
-      {items.slice(0, MAX_ITEMS).map((item) => (
-        <li key={item.id} className="flex flex-wrap gap-x-3">
-          <span className="w-24 shrink-0">
-            <StateMark state={item.state} />
-          </span>
-          <Link to={item.to} className="link shrink-0">
-            {item.what}
-          </Link>
-          <span className="min-w-0 flex-1 basis-60 text-dim">{item.text}</span>
-        </li>
-      ))}
-      {items.length > MAX_ITEMS && (
-        <li className="text-dim">and {items.length - MAX_ITEMS} more</li>
-      )}
-    </ul>
   )
 }
 

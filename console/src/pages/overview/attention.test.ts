@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Node, Pool, Task, Vm } from '../../api/types'
+import type { AlertRoute, BackupKey, Node, Pool, Repository, Task, Vm } from '../../api/types'
 import { needsAttention } from './attention'
 
 const now = Date.parse('2026-01-02T00:00:00Z')
@@ -17,6 +17,9 @@ function items(parts: {
   tasks?: unknown[]
   pools?: unknown[]
   nodes?: unknown[]
+  routes?: unknown[]
+  repositories?: unknown[]
+  backupKeys?: unknown[]
 }): string[] {
   const input = {
     project: 'default',
@@ -25,6 +28,9 @@ function items(parts: {
     tasks: (parts.tasks ?? []) as Task[],
     pools: (parts.pools ?? []) as Pool[],
     nodes: (parts.nodes ?? []) as Node[],
+    routes: parts.routes as AlertRoute[] | undefined,
+    repositories: parts.repositories as Repository[] | undefined,
+    backupKeys: parts.backupKeys as BackupKey[] | undefined,
   }
   return needsAttention(input).map((item) => item.what)
 }
@@ -60,6 +66,22 @@ test('an unresponsive node needs attention', () => {
     'Node b',
     'Node c',
   ])
+})
+
+test('a failing route, a failed repository and a key without a copy need attention', () => {
+  const object = (name: string, status: object) => ({ meta: meta(name), status })
+  const sent = '2026-01-01T12:00:00Z'
+  expect(
+    items({
+      routes: [
+        object('unused', {}),
+        object('works', { delivery: { sent } }),
+        object('broken', { delivery: { sent, error: 'connection refused' } }),
+      ],
+      repositories: [object('near', { state: 'ready' }), object('far', { state: 'failed' })],
+      backupKeys: [object('saved', { exported: sent }), object('unsaved', {})],
+    }),
+  ).toEqual(['Alert route broken', 'Repository far', 'Backup key unsaved'])
 })
 
 test('a nearly full pool needs attention', () => {

@@ -1,5 +1,14 @@
-// Finds problems that need attention: alerts, failed or pending VMs, failed tasks, full pools, unresponsive nodes.
-import type { Alert, Node, Pool, Task, Vm } from '../../api/types'
+// Finds the problems that the overview lists under "Needs attention".
+import type {
+  Alert,
+  AlertRoute,
+  BackupKey,
+  Node,
+  Pool,
+  Repository,
+  Task,
+  Vm,
+} from '../../api/types'
 import { alertState, withoutCopies } from '../../components/alertState'
 import { refHref } from '../../components/href'
 
@@ -18,6 +27,9 @@ interface AttentionInput {
   pools: Pool[]
   nodes: Node[]
   alerts?: Alert[]
+  routes?: AlertRoute[]
+  repositories?: Repository[]
+  backupKeys?: BackupKey[]
   now: number
 }
 
@@ -32,6 +44,9 @@ export function needsAttention(input: AttentionInput): AttentionItem[] {
     ...vmItems(input),
     ...nodeItems(input.nodes),
     ...poolItems(input.pools),
+    ...routeItems(input),
+    ...repositoryItems(input),
+    ...backupKeyItems(input),
     ...taskItems(input),
   ]
 }
@@ -49,6 +64,44 @@ function alertItems({ alerts = [], project }: AttentionInput): AttentionItem[] {
     text: alert.status.evaluation?.summary ?? '',
     to: `/p/${project}/alerts`,
   }))
+}
+
+function routeItems({ routes = [], project }: AttentionInput): AttentionItem[] {
+  return routes.flatMap(({ meta, status }) => {
+    const error = status.delivery?.error
+    if (!error) return []
+    return {
+      id: meta.uid,
+      state: 'failed',
+      what: `Alert route ${meta.name}`,
+      text: `the last notification was not delivered: ${error}`,
+      to: `/p/${project}/alert-routes`,
+    }
+  })
+}
+
+function repositoryItems({ repositories = [], project }: AttentionInput): AttentionItem[] {
+  return repositories
+    .filter(({ status }) => status.state === 'failed')
+    .map(({ meta, status }) => ({
+      id: meta.uid,
+      state: 'failed',
+      what: `Repository ${meta.name}`,
+      text: status.reason ?? 'cannot be used',
+      to: `/p/${project}/repositories`,
+    }))
+}
+
+function backupKeyItems({ backupKeys = [], project }: AttentionInput): AttentionItem[] {
+  return backupKeys
+    .filter(({ status }) => !status.exported)
+    .map(({ meta }) => ({
+      id: meta.uid,
+      state: 'warning',
+      what: `Backup key ${meta.name}`,
+      text: 'has never been exported, so its backups would be lost with the cluster',
+      to: `/p/${project}/backup-keys`,
+    }))
 }
 
 function vmItems({ vms, project, now }: AttentionInput): AttentionItem[] {
