@@ -1,12 +1,21 @@
 // Lint rules: type-aware, React's own, and accessibility.
+import js from '@eslint/js'
 import a11y from 'eslint-plugin-jsx-a11y'
 import hooks from 'eslint-plugin-react-hooks'
+import globals from 'globals'
 import ts from 'typescript-eslint'
 
 export default ts.config(
-  { ignores: ['dist', 'node_modules', 'e2e', 'bench', 'public', 'src/api/schema.d.ts', '*.js'] },
-  ...ts.configs.strictTypeChecked,
+  { ignores: ['dist', 'node_modules', 'src/api/schema.d.ts'] },
   {
+    // Browser tests run in Node.js, and pass functions to the page.
+    files: ['**/*.{js,mjs}'],
+    extends: [js.configs.recommended],
+    languageOptions: { globals: { ...globals.node, ...globals.browser } },
+  },
+  {
+    files: ['**/*.{ts,tsx}'],
+    extends: ts.configs.strictTypeChecked,
     languageOptions: {
       parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname },
     },

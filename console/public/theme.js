@@ -5,6 +5,6 @@ try {
   var dark =
     choice === 'dark' || (choice !== 'light' && matchMedia('(prefers-color-scheme: dark)').matches)
   document.documentElement.dataset.theme = dark ? 'dark' : 'light'
-} catch (error) {
+} catch {
   document.documentElement.dataset.theme = 'light'
 }
