@@ -106,18 +106,23 @@ test('a query becomes a panel of a saved dashboard', async () => {
   await page.getByText('This dashboard has no panels.').waitFor()
 })
 
+/** Starts `hook` for the duration of the test, and fills in a new route that points to it. */
+async function fillRouteForm(context, name, hook) {
+  await new Promise((resolve) => hook.listen(0, '127.0.0.1', resolve))
+  context.after(() => hook.close())
+  await navigate(page, 'Alerts', 'Alert routes')
+  await button('Create a route').click()
+  await page.getByLabel('Name', { exact: true }).fill(name)
+  await page.getByLabel('URL').fill(`http://127.0.0.1:${hook.address().port}/hook`)
+}
+
 test('a rule raises an alert that a route sends and a silence hides', async (context) => {
   const bodies = []
   const hook = http.createServer(async (request, response) => {
     bodies.push(Buffer.concat(await request.toArray()).toString())
     response.end()
   })
-  await new Promise((resolve) => hook.listen(0, '127.0.0.1', resolve))
-  context.after(() => hook.close())
-  await navigate(page, 'Alerts', 'Alert routes')
-  await button('Create a route').click()
-  await page.getByLabel('Name', { exact: true }).fill('ops')
-  await page.getByLabel('URL').fill(`http://127.0.0.1:${hook.address().port}/hook`)
+  await fillRouteForm(context, 'ops', hook)
   await page.getByLabel('Wait for more').fill('0s')
   await saveScreenshot(page, 'route-form')
   await submit('Create')
@@ -148,12 +153,7 @@ test('a rule raises an alert that a route sends and a silence hides', async (con
 
 test('the overview lists a route that cannot deliver', async (context) => {
   const hook = http.createServer((_, response) => response.writeHead(500).end())
-  await new Promise((resolve) => hook.listen(0, '127.0.0.1', resolve))
-  context.after(() => hook.close())
-  await navigate(page, 'Alerts', 'Alert routes')
-  await button('Create a route').click()
-  await page.getByLabel('Name', { exact: true }).fill('broken')
-  await page.getByLabel('URL').fill(`http://127.0.0.1:${hook.address().port}/hook`)
+  await fillRouteForm(context, 'broken', hook)
   await submit('Create')
   await button('Test broken').click()
   await navigate(page, 'Overview')
