@@ -3,6 +3,7 @@
 mod balance;
 mod key;
 pub mod node;
+mod settings;
 pub mod state;
 mod status;
 mod token;
@@ -40,6 +41,10 @@ pub enum ClusterCommand {
     Status,
     /// List cluster members
     Members(ListArgs),
+    /// Show the settings of the whole cluster
+    Settings,
+    /// Change settings of the whole cluster
+    Set(settings::SetArgs),
     /// Join this freshly installed host to a cluster
     Join(JoinArgs),
     /// Manage join tokens for adding nodes
@@ -125,6 +130,8 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Status => status::show(session).await,
         ClusterCommand::Members(args) => list::list(session, &NOUN, &args).await,
+        ClusterCommand::Settings => settings::show(session).await,
+        ClusterCommand::Set(args) => settings::set(session, &args).await,
         ClusterCommand::Token(command) => token::run(session, command).await,
         ClusterCommand::Key(command) => key::run(session, command).await,
         ClusterCommand::Promote(Names { names }) => change_voters(session, &names, "promote").await,

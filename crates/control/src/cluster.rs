@@ -8,5 +8,6 @@ pub mod join_token;
 pub mod maintenance;
 pub mod member;
 pub mod node;
+pub mod settings;
 pub mod user_objects;
 pub mod worker;

@@ -4,6 +4,7 @@
 use novacron_model::{Level, Node, Result, Seconds, Time};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
+use crate::cluster::settings;
 use crate::compute::capacity;
 use crate::compute::scheduler::NodeCache;
 use crate::events::{self, CONTROL, EventDraft};
@@ -79,6 +80,9 @@ pub fn related(state: &Snapshot, object_key: &Key) -> Vec<Key> {
     let name = object_key.as_str();
     let mut related = state.indexed(index::WAITS_ON, name, "");
     related.extend(storage::dependents_of_copies(state, &related));
+    if name == settings::KEY {
+        related.extend(settings::affected_keys(state));
+    }
     if let Some(find_related) = hooks_of_key(name).and_then(|hooks| hooks.related) {
         related.extend(find_related(state, name));
     }

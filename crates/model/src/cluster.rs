@@ -6,6 +6,7 @@ pub mod keyring;
 pub mod lease;
 pub mod member;
 pub mod node;
+pub mod settings;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,9 +1,12 @@
-//! The cluster's members, version and data key.
+//! The cluster's members, version, settings and data key.
 
+use axum::http::Method;
 use novacron_control::Request;
 use novacron_control::cluster::member::version;
+use novacron_control::cluster::settings;
 use novacron_model::cluster::ClusterVersion;
 use novacron_model::cluster::keyring::KeyStatus;
+use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch};
 use novacron_model::{ClusterView, Scope};
 
 use crate::audit::AuditedAction;
@@ -35,6 +38,16 @@ pub(super) fn operations() -> Vec<Operation> {
             .problems(&[409])
             .returns(200, "The version is active.", activate)
             .graphql_mutation("activateCluster"),
+        Operation::get("/v1/cluster/settings", System("cluster:read"))
+            .doc("members", "get_cluster_settings", "Shows the settings of the whole cluster.")
+            .problems(&[406])
+            .returns(200, "The settings.", show_settings)
+            .graphql_query("clusterSettings"),
+        Operation::new(Method::PATCH, "/v1/cluster/settings", System("cluster:update"))
+            .doc("members", "patch_cluster_settings", "Changes settings of the whole cluster.")
+            .problems(&[409, 422])
+            .returns(200, "The new settings.", patch_settings)
+            .graphql_mutation("patchClusterSettings"),
         Operation::get("/v1/cluster/key", System("cluster:read"))
             .doc("system", "get_data_key", key)
             .problems(&[406])
@@ -58,6 +71,20 @@ async fn activate(call: RequestContext) -> ApiResult<ClusterVersion> {
     let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
     let audited =
         AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
+    Ok(commit::admitted(&call.api, &call.caller, audited, None, admit).await?.0)
+}
+
+async fn show_settings(call: RequestContext) -> ApiResult<ClusterSettings> {
+    Ok(settings::read(&call.api.store.snapshot()))
+}
+
+async fn patch_settings(
+    call: RequestContext,
+    patch: ClusterSettingsPatch,
+) -> ApiResult<ClusterSettings> {
+    let admit = |request: &mut Request<'_>| Ok(settings::update(request, patch)?);
+    let audited =
+        AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "update", name: "" };
     Ok(commit::admitted(&call.api, &call.caller, audited, None, admit).await?.0)
 }
 

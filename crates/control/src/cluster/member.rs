@@ -142,6 +142,7 @@ fn create_first_member(
     if object::list::<Member>(state, None).is_empty() {
         numbers::mark_assigned(&mut txn, state, number)?;
         version::set_active(&mut txn, KNOWN)?;
+        super::settings::initialize(&mut txn, state)?;
     } else {
         numbers::skip_ahead(&mut txn, state)?;
     }

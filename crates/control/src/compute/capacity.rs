@@ -1,9 +1,7 @@
 //! Node capacity and allocation, kept in store counters whose limits are checked at commit.
 //!
-//! A VM keeps its allocation from placement until deletion, even while stopped, so a stopped VM can
-//! always be started again. Its [`VmAllocation`] includes its allocation in the node's NUMA
-//! [`cells`]. Code that places a VM reserves a share and records it in the placement; the release
-//! later uses that record.
+//! A [`VmAllocation`] includes the VM's allocation in the node's NUMA [`cells`]. Code that places a
+//! VM reserves a share and records it in the placement; the release later uses that record.
 
 use std::collections::BTreeMap;
 
@@ -67,12 +65,19 @@ pub(crate) struct VmAllocation {
     pub cells: Vec<CellShare>,
     pub huge_pages: bool,
     pub devices: Vec<AssignedDevice>,
+    /// The VM is stopped and has no CPUs or memory.
+    pub released: bool,
 }
 
 impl VmAllocation {
+    pub fn released() -> Self {
+        Self { released: true, ..Self::default() }
+    }
+
     pub fn of(placement: &Placement) -> Self {
-        let Placement { cpu, memory, cells, huge_pages, devices, .. } = placement;
+        let Placement { cpu, memory, cells, huge_pages, devices, released, .. } = placement;
         Self {
+            released: *released,
             cpu: *cpu,
             memory: *memory,
             cells: cells.clone(),
@@ -85,6 +90,7 @@ impl VmAllocation {
     pub fn reserved(migration: &Migration) -> Self {
         let Migration { cpu, memory, cells, huge_pages, devices, .. } = migration;
         Self {
+            released: migration.still && *memory == Bytes(0),
             cpu: *cpu,
             memory: *memory,
             cells: cells.clone(),
@@ -101,6 +107,7 @@ impl VmAllocation {
             cells: placement.cells,
             huge_pages: placement.huge_pages,
             devices: placement.devices,
+            released: placement.released,
         } = self;
     }
 }
@@ -136,7 +143,8 @@ pub(crate) fn reallocate(
         None => cells::refit(&capacities, request, &placement.cells, live)?,
     };
     let huge_pages = gets_huge_pages(state, node, request, placement, live);
-    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages, devices })
+    let Capacity { cpu, memory } = size;
+    Ok(VmAllocation { cpu, memory, cells, huge_pages, devices, released: false })
 }
 
 /// Whether a VM that stays on its node gets huge pages. A running guest keeps its page size.
@@ -186,7 +194,7 @@ pub(crate) fn corrected_allocation(
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let uncounted = has_cells && placement.cells.is_empty();
     let repaged = gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;
-    if !(shrinks || costs_more || uncounted || repaged) {
+    if placement.released || !(shrinks || costs_more || uncounted || repaged) {
         return None;
     }
     let share = reallocate(state, node, request, placement, live).ok()?;

@@ -34,9 +34,10 @@ mod simulation;
 mod tournament;
 
 use novacron_model::{Name, Object, Result, Time, Vm};
-use novacron_store::{Snapshot, Txn};
+use novacron_store::{Snapshot, Txn, version};
 
 use crate::admission::ProjectRef;
+use crate::cluster::settings;
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState};
 
@@ -50,6 +51,7 @@ pub(crate) use node_cache::NodeCache;
 pub(crate) use place::{Assignment, place, placement_rows, sync_index_rows};
 
 use place::mark_pending;
+use rejection::Rejection;
 use request::PlacementRequest;
 
 /// Retry interval for pending VMs, in case no change triggers a retry. Retries fall on whole
@@ -72,8 +74,12 @@ pub(crate) fn plan(
         Err(reason) => reason,
     };
     let txn = mark_pending(state, vm_key, &project, vm, reason)?;
-    let wake = Some(Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS)));
-    Ok(Plan { wake, ..Plan::commit(txn) })
+    Ok(Plan { wake: Some(next_retry(now)), ..Plan::commit(txn) })
+}
+
+/// When to try again to find room for a VM.
+pub(crate) fn next_retry(now: Time) -> Time {
+    Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))
 }
 
 /// Places a VM on the best node and reserves its resources in `cache`. The inner `Err` says why no
@@ -93,11 +99,27 @@ pub(crate) fn assign(
     let Some(assignment) =
         cache.best(&request).and_then(|candidate| candidate.assignment(&request))
     else {
-        return Ok(Err(cache.no_fit_reason(&request)));
+        return Ok(Err(pending_reason(state, cache, &request)));
     };
     let txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
     cache.reserve(assignment.node.name(), vm, &request);
     Ok(Ok(txn))
+}
+
+/// Why no node fits. A node can be full although nothing runs on it, which needs an explanation.
+fn pending_reason(state: &Snapshot, cache: &NodeCache, request: &PlacementRequest<'_>) -> String {
+    let reason = cache.no_fit_reason(request);
+    let is_full = |(_, rejection)| matches!(rejection, Rejection::Memory(_) | Rejection::Cpus(_));
+    if settings::read(state).reserve_stopped_vms
+        && version::active(state.state()) >= version::CLUSTER_SETTINGS
+        && cache.rejections(request).any(is_full)
+    {
+        return format!(
+            "{reason}; stopped VMs keep their CPUs and memory until an operator runs \
+             `novacron cluster set --reserve-stopped-vms false`"
+        );
+    }
+    reason
 }
 
 /// Chooses the target of a migration: the named node, or else the best one. `Err` says why the VM

@@ -44,10 +44,12 @@ mod migrate;
 pub(crate) mod ports;
 mod power;
 pub mod remote;
+pub(crate) mod reservation;
 mod schedule;
 mod storage_migration;
 mod sync_spec;
 mod update;
+mod version_gate;
 mod xen;
 
 pub use attach::{attach, detach};
@@ -125,6 +127,10 @@ pub(crate) fn plan(
     if vm.spec.driver.is_remote() {
         return schedule::plan(state, vm_key, &vm, now);
     }
+    let reserved = reservation::plan(state, &vm, now)?;
+    if reserved.txn.is_some() {
+        return Ok(reserved);
+    }
     if let Some(txn) = crate::network::port::plan(state, &vm)? {
         return Ok(Plan::commit(txn));
     }
@@ -147,7 +153,8 @@ pub(crate) fn plan(
         return Ok(Plan::commit(txn));
     }
     if node(&vm).is_some() {
-        return schedule::plan(state, vm_key, &vm, now);
+        let plan = schedule::plan(state, vm_key, &vm, now)?;
+        return Ok(Plan { wake: plan.wake.into_iter().chain(reserved.wake).min(), ..plan });
     }
     if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
         return Ok(Plan::commit(txn));

@@ -1,6 +1,7 @@
 //! Hooks of VMs and placement groups.
 
 use novacron_model::compute::host_device::DeviceRequest;
+use novacron_model::compute::vm::Placement;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
@@ -62,9 +63,12 @@ impl Controlled for Group {
 fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     related.extend(crate::network::balancer::in_project_of(state, key));
-    if state.get(key).is_some() {
+    let exists = state.get(key).is_some();
+    if exists {
         related.extend(waiting_peers(state, key));
-    } else {
+    }
+    let placement = object::section::<Placement>(state, key, vm::PLACEMENT).ok().flatten();
+    if !exists || placement.is_some_and(|placement| placement.released) {
         related.extend(state.indexed(index::PENDING, OPEN, "").into_iter().take(WAKE_LIMIT));
         related.extend(state.indexed(index::LOST, OPEN, ""));
     }

@@ -26,6 +26,7 @@ use novacron_model::{
 use novacron_store::{Snapshot as StoreSnapshot, object};
 
 use crate::admission::ProjectRef;
+use crate::compute::vm::reservation;
 use crate::events::display_ref;
 use crate::kind::hooks;
 use crate::storage::pending_image::{self, SourceState};
@@ -250,6 +251,8 @@ fn evaluate_vm(
         Action::Restart => Verdict::Wait,
         Action::Reset => done_if(done.reset >= spec.order),
         Action::Restore if done.restore < spec.order => Verdict::Wait,
+        // The next command may need the VM's CPUs and memory.
+        Action::Stop if reservation::is_due_for_release(state, vm) => Verdict::Wait,
         Action::Stop => done_if(observed && has_exited(runtime)),
         Action::Pause => pause_verdict(vm, runtime, observed),
         _ => match vm.spec.run {

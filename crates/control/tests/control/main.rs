@@ -43,6 +43,7 @@ mod providers;
 mod quotas;
 mod references;
 mod rename;
+mod reservations;
 mod scaling_groups;
 mod scaling_policies;
 mod schedules;

@@ -220,6 +220,9 @@ pub struct VmSpec {
     /// Pin each virtual CPU to a dedicated physical CPU that no other VM uses.
     #[serde(default)]
     pub pinned: bool,
+    /// Keep the CPUs and memory reserved while the VM is stopped, so that it can always start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserve_when_stopped: bool,
     /// The performance profile; `balanced` for a new VM. A VM without one is not tuned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<Name>,
@@ -306,6 +309,7 @@ impl Default for VmSpec {
             max_memory: None,
             numa: NumaPolicy::default(),
             pinned: false,
+            reserve_when_stopped: false,
             profile: None,
             tuning: None,
             image: None,
@@ -539,6 +543,9 @@ pub struct Placement {
     /// The memory is reserved from the node's huge pages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub huge_pages: bool,
+    /// The VM is stopped and has no CPUs or memory reserved. It gets them again when it starts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub released: bool,
     /// The host devices that are reserved for this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<AssignedDevice>,

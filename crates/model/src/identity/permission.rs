@@ -9,7 +9,13 @@ pub const ROLES: [&str; 4] = ["admin", "operator", "member", "viewer"];
 const NON_RESOURCES: &[(&str, Rbac)] = &[
     ("event", Rbac { extra: &["read"], ..Rbac::of(Area::Workloads) }),
     ("history", Rbac { extra: &["read"], ..Rbac::of(Area::Tenancy) }),
-    ("cluster", Rbac { extra: &["read", "balance", "activate"], ..Rbac::of(Area::Infrastructure) }),
+    (
+        "cluster",
+        Rbac {
+            extra: &["read", "update", "balance", "activate"],
+            ..Rbac::of(Area::Infrastructure)
+        },
+    ),
     (
         "system",
         Rbac {

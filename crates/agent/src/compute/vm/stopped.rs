@@ -161,6 +161,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         enter(&mut runtime, VmState::Stopped, Some(reason), now);
         return Decision { runtime, then: Step::Wait(None) };
     }
+    let is_released = view.vm.status.placement.as_ref().is_some_and(|placed| placed.released);
     match view.disks() {
         Disks::Waiting(reason) | Disks::Archived(reason) => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
@@ -170,6 +171,11 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             enter(&mut runtime, VmState::Failed, Some(reason.clone()), now);
             runtime.observed_generation = view.vm.meta.generation;
             runtime.done.restart = view.vm.status.orders.restart;
+            Decision { runtime, then: Step::Wait(None) }
+        }
+        Disks::Ready if is_released => {
+            let reason = format!("waiting for free CPUs and memory on node \"{}\"", view.node);
+            enter(&mut runtime, VmState::Stopped, Some(reason), now);
             Decision { runtime, then: Step::Wait(None) }
         }
         Disks::Ready if view.lease.needed && view.lease.held.is_none() => {

@@ -49,6 +49,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),
     Column::detail("Node selector", node_selector),
+    Column::detail("Reservation", placement::reservation),
     Column::detail("NUMA", |vm| for_local_machine(vm, placement::cells(vm))),
     Column::detail("Profile", |vm| text(&vm.spec.profile)),
     Column::detail("In effect", crate::compute::profile::in_effect),

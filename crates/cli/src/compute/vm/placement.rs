@@ -30,6 +30,9 @@ pub struct PlacementArgs {
     /// Pin each vCPU to a dedicated physical CPU
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub pinned: Option<bool>,
+    /// Keep the CPUs and memory reserved while the VM is stopped, so that it can always start
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub reserve_when_stopped: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum, serde::Serialize)]
@@ -61,6 +64,7 @@ impl PlacementArgs {
         }
         put(spec, "numa", self.numa.as_ref().map(api_name));
         put(spec, "pinned", self.pinned);
+        put(spec, "reserve_when_stopped", self.reserve_when_stopped);
         if self.is_empty() {
             return;
         }
@@ -71,6 +75,15 @@ impl PlacementArgs {
             current.map(|(key, _)| (key.clone(), Value::Null)).collect();
         labels.extend(self.node_labels.iter().map(|(key, value)| (key.clone(), json!(value))));
         spec["on"] = json!({"zone": self.zone, "labels": labels, "preferred": self.prefer});
+    }
+}
+
+/// Whether the VM holds its CPUs and memory while it is stopped; empty if that is not notable.
+pub fn reservation(vm: &Object<Vm>) -> String {
+    match &vm.status.placement {
+        Some(placement) if placement.released => "none while it is stopped".to_owned(),
+        _ if vm.spec.reserve_when_stopped => "kept while it is stopped".to_owned(),
+        _ => String::new(),
     }
 }
 
@@ -113,6 +126,7 @@ mod tests {
             prefer: true,
             numa: Some(Numa::Strict),
             pinned: Some(true),
+            reserve_when_stopped: None,
         };
         args.put(&mut spec, None);
         let on = json!({"zone": "east", "labels": {"disk": "nvme", "gpu": ""}, "preferred": true});

@@ -123,7 +123,8 @@ impl CandidateNode {
 
     /// Tentatively reserves a VM's resources.
     pub fn reserve(&mut self, request: &PlacementRequest<'_>) {
-        let size = self.size(request);
+        let size =
+            if request.constraints.released { Capacity::default() } else { self.size(request) };
         if self.grants_huge_pages(request) {
             self.allocated.huge_pages.0 += size.memory.0;
         }
@@ -159,10 +160,15 @@ impl CandidateNode {
 
     /// The allocation that the VM would get on this node.
     pub fn assignment(&self, request: &PlacementRequest<'_>) -> Option<Assignment> {
-        let (size, cells) = (self.size(request), numa::shares(self, request).ok()?);
-        let huge_pages = self.grants_huge_pages(request);
         let devices = devices::assigned(self, request).ok()?;
-        let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages, devices };
+        let share = if request.constraints.released {
+            VmAllocation { devices, ..VmAllocation::released() }
+        } else {
+            let Capacity { cpu, memory } = self.size(request);
+            let cells = numa::shares(self, request).ok()?;
+            let huge_pages = self.grants_huge_pages(request);
+            VmAllocation { cpu, memory, cells, huge_pages, devices, released: false }
+        };
         Some(Assignment { node: self.node.clone(), share })
     }
 
@@ -207,9 +213,28 @@ impl CandidateNode {
         }
     }
 
+    /// Whether the VM could run here now, next to the other VMs.
+    pub fn has_room(&self, request: &PlacementRequest<'_>) -> bool {
+        let available = self.available(request);
+        let size = self.size(request);
+        available.memory >= size.memory && available.cpu >= size.cpu
+    }
+
+    /// The largest size with which the VM may be placed here.
+    pub fn limit(&self, request: &PlacementRequest<'_>) -> Capacity {
+        if request.constraints.released { self.capacity } else { self.available(request) }
+    }
+
     /// The allocated fractions of the node's CPU and memory with the VM added, in thousandths.
     pub fn utilization(&self, request: &PlacementRequest<'_>) -> (u32, u32) {
-        let (others, size) = (self.allocated_to_others(request), self.size(request));
+        let size = self.size(request);
+        let mut others = self.allocated_to_others(request);
+        if request.constraints.released {
+            // Stopped VMs start one day. Their sizes are not counted, so assume this one's.
+            let vms = self.other_vm_count(request);
+            others.cpu.0 = others.cpu.0.max(vms.saturating_mul(size.cpu.0));
+            others.memory.0 = others.memory.0.max(vms.saturating_mul(size.memory.0));
+        }
         let fraction = |used: u64, capacity: u64| {
             let fraction = used.saturating_mul(1000) / capacity.max(1);
             u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)

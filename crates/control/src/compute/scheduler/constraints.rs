@@ -14,6 +14,7 @@ use crate::admission::ProjectRef;
 use crate::compute::capacity::devices::DeviceNeed;
 use crate::compute::group::{self, GroupMembers};
 use crate::compute::migration;
+use crate::compute::vm::reservation;
 use crate::events::display_ref;
 use crate::index;
 use crate::storage::{storage_placement, unused_volume, volume_copy};
@@ -44,6 +45,8 @@ pub(crate) struct PlacementConstraints {
     pub(super) devices: Vec<DeviceNeed>,
     /// The project's placement policy.
     pub(super) policy: PlacementPolicy,
+    /// The VM is stopped and reserves no CPUs or memory. Its node only has to be large enough.
+    pub(super) released: bool,
     /// Excluded nodes, each with the reason.
     pub excluded_nodes: Vec<(Name, String)>,
 }
@@ -124,6 +127,7 @@ pub(crate) fn placement_constraints(
         devices: crate::compute::vm::devices::needs(state, &vm.spec)?,
         groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,
+        released: !reservation::is_required(state, vm),
         excluded_nodes: nodes_pending_cleanup(vm),
         ..PlacementConstraints::default()
     };

@@ -17,7 +17,9 @@ use crate::admission::ProjectRef;
 /// Returns the filter results and scores of every node, even if the VM is already placed.
 pub fn explain(state: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
     let project = ProjectRef::of(state, vm)?;
-    let constraints = placement_constraints(state, &project, vm)?;
+    let mut constraints = placement_constraints(state, &project, vm)?;
+    // For a stopped VM that has a node, the question is where it could start.
+    constraints.released &= crate::compute::vm::node(vm).is_none();
     let mut cache = NodeCache::of(state);
     let request = PlacementRequest::of(&cache, vm, &constraints);
     let choice = cache.best(&request).map(|candidate| candidate.name.clone());

@@ -8,6 +8,8 @@
 //! Data cached from earlier states saves work and never changes a result. Tentative placements are
 //! discarded with the next state, which contains them if they were committed.
 
+use std::cmp::Reverse;
+
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::group::GroupTopology;
 use novacron_model::{Object, Vm};
@@ -78,6 +80,13 @@ impl NodeCache {
     pub fn best(&mut self, request: &PlacementRequest<'_>) -> Option<&CandidateNode> {
         let nodes = &self.nodes;
         let fits = |candidate: &&CandidateNode| filter::check(candidate, request).is_ok();
+        if request.constraints.released {
+            // The scores of overbooked nodes are equal, so the number of VMs breaks the tie.
+            return nodes.iter().rev().filter(fits).max_by_key(|candidate| {
+                let points = score::sum(candidate, request);
+                (candidate.has_room(request), points, Reverse(candidate.other_vm_count(request)))
+            });
+        }
         if let Some(ranked) = self.rankings.of(nodes, request) {
             return ranked.map(|position| &nodes[position]).find(fits);
         }

@@ -78,6 +78,7 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
     // Only the server marks a volume as the VM's own.
     spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
     driver::check_spec(spec)?;
+    super::version_gate::check(request.state, spec)?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;
     container::check(request, spec, secrets.password.as_ref())?;
     check::round_memory(spec);

@@ -127,6 +127,7 @@ fn check_spec(
     spec: &VmSpec,
     disks: &disks::Disks,
 ) -> Result<()> {
+    super::version_gate::check(state, spec)?;
     check::size(state, spec)?;
     hardware::check(spec)?;
     schedule::check(spec)?;

@@ -13,7 +13,9 @@ use novacron_model::compute::vm::{CellShare, Cpu, NumaPolicy, Placement, Run, Vm
 use novacron_model::request::MigrateRequest;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::{Action, MigrationReport};
-use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
+use novacron_model::{
+    Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Time, Vm, key,
+};
 use novacron_store::version::FIRMWARE_STATE;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
@@ -375,22 +377,59 @@ fn move_stopped(
     assignment: &Assignment,
     constraints: &PlacementConstraints,
 ) -> Result<Admitted> {
-    let (state, now) = (request.state, request.now);
+    let state = request.state;
+    let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch) + 1;
+    let (mut txn, migrated) = reassign(state, project, vm, assignment, constraints, request.now)?;
+    let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, epoch)?;
+    task::note_migration(&mut txn, state, project, task, &migrated)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Places a VM that has no guest on the best other node, if one fits and no data has to be copied.
+pub(super) fn place_on_other_node(
+    state: &StateSnapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let Some(from) = node(vm) else { return Ok(None) };
+    let mut no_backup = Txn::new();
+    let can_move = vm.spec.driver.supports(Capability::Migration)
+        && backup::require_no_running_backup(state, &mut no_backup, vm).is_ok()
+        && backup::restore::check_disks_complete(state, project, vm).is_ok()
+        && check_can_move_offline(state, vm).is_ok();
+    if !can_move {
+        return Ok(None);
+    }
+    let mut constraints = scheduler::placement_constraints(state, project, vm)?;
+    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, false, None)?);
+    let Ok(assignment) = scheduler::choose(state, vm, &constraints, None) else { return Ok(None) };
+    let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
+    txn.merge(no_backup);
+    Ok(Some(txn))
+}
+
+/// Gives a VM that has no guest another node, and has the previous one clean up.
+fn reassign(
+    state: &StateSnapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    assignment: &Assignment,
+    constraints: &PlacementConstraints,
+    now: Time,
+) -> Result<(Txn, MigrationReport)> {
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let from = node(vm).cloned().ok_or_else(|| refused(vm, "has no node"))?;
-    let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch) + 1;
     let mut txn = scheduler::place(state, &vm_key, project, vm, assignment, constraints, now)?;
     txn.appends.clear();
-    let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     // The guest may be about to restart.
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     migration::request_cleanup(&mut txn, state, &vm_key, &from, Vec::new())?;
     let to = Name::new(assignment.node.name())?;
     let migrated = MigrationReport { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;
-    let task = task::start(request, &mut txn, Action::Migrate, &new, epoch)?;
-    task::note_migration(&mut txn, state, project, task, &migrated)?;
-    Ok(Admitted::task(txn, task))
+    Ok((txn, migrated))
 }
 
 pub(super) fn refused(vm: &Object<Vm>, reason: &str) -> Error {

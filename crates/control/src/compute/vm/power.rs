@@ -9,7 +9,7 @@ use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, check_not_deleting_or_migrating, is_live, is_stopped, put_spec};
+use super::{ORDERS, check_not_deleting_or_migrating, is_live, is_stopped, put_spec, reservation};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::events::display_ref;
 use crate::storage::volume_copy;
@@ -191,6 +191,9 @@ fn write_spec_and_orders(
     new: Object<Vm>,
     orders: &RequestCounters,
 ) -> Result<Object<Vm>> {
+    if new.spec.run != Run::Stopped && !is_live(old) && !new.spec.driver.is_remote() {
+        reservation::acquire(request.state, txn, &request.project_ref()?, &new, request.now)?;
+    }
     let new = put_spec(txn, request.state, old, new, None)?;
     if *orders != old.status.orders {
         let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());

@@ -4,18 +4,15 @@
 use novacron_model::compute::host_device::requested;
 use novacron_model::compute::vm::{Run, StopOptions, VmSpec};
 use novacron_model::tenancy::quota::QuotaResource;
-use novacron_model::{Error, Node, Object, Result, Vm, key};
+use novacron_model::{Error, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
 use super::{
-    ORDERS, PLACEMENT, check, check_not_deleting_or_migrating, ha, hardware, is_live, is_stopped,
+    ORDERS, check, check_not_deleting_or_migrating, ha, hardware, is_live, is_stopped, reservation,
     schedule,
 };
-use crate::admission::{
-    Admitted, ProjectRef, Request, immutable_field, require_unchanged, require_unchanged_record,
-};
+use crate::admission::{Admitted, ProjectRef, Request, immutable_field};
 use crate::compute::capacity::cells::ResourceRequest;
-use crate::compute::{capacity, scheduler};
 use crate::tenancy::quota;
 
 pub(super) fn update(
@@ -40,6 +37,7 @@ fn update_spec(
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
+    super::version_gate::check(request.state, &new.spec)?;
     new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
@@ -56,13 +54,7 @@ fn update_spec(
     if let Some(cloud_init) = &mut new.spec.cloud_init {
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
-    if ResourceRequest::of(&old.spec) != ResourceRequest::of(&new.spec)
-        || old.spec.devices != new.spec.devices
-    {
-        check::size(request.state, &new.spec)?;
-        check_quota_shrink(request, old, &new.spec)?;
-        resize(request, &mut txn, &project, old, &new)?;
-    }
+    update_reservation(request, &mut txn, &project, old, &new.spec)?;
     if fill_limits {
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
@@ -76,6 +68,34 @@ fn update_spec(
     }
     request.put_changed(&mut txn, old, &new, rows)?;
     Ok(Admitted::done(txn))
+}
+
+/// Resizes the VM's reservation, or takes it again if the new spec needs it.
+fn update_reservation(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    old: &Object<Vm>,
+    spec: &VmSpec,
+) -> Result<()> {
+    let is_resized = ResourceRequest::of(&old.spec) != ResourceRequest::of(spec)
+        || old.spec.devices != spec.devices;
+    if is_resized {
+        check::size(request.state, spec)?;
+        check_quota_shrink(request, old, spec)?;
+        check_affinity(old, spec)?;
+    }
+    let starts = old.spec.run == Run::Stopped && spec.run != Run::Stopped;
+    let needs_reservation = starts || spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
+    if needs_reservation && (reservation::is_released(old) || !is_resized) {
+        let new = Object { spec: spec.clone(), ..old.clone() };
+        return reservation::acquire(request.state, txn, project, &new, request.now);
+    }
+    if is_resized {
+        reservation::resize_from(request.state, txn, project, old, spec)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
@@ -124,57 +144,6 @@ pub(super) fn check_quota_shrink(
         }
     }
     Ok(())
-}
-
-/// Grows a placed VM's allocation immediately. It shrinks only when the guest no longer uses it.
-fn resize(
-    request: &Request<'_>,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    old: &Object<Vm>,
-    new: &Object<Vm>,
-) -> Result<()> {
-    let Some(placement) = &old.status.placement else { return Ok(()) };
-    let Some(name) = &placement.node else { return Ok(()) };
-    let node = object::expect::<Node>(request.state, None, name.as_str())?;
-    let Some(total) = capacity::of(&node) else {
-        return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
-    };
-    check_affinity(old, &new.spec)?;
-    // A running guest keeps its resources until it stops.
-    let resources = hardware::required_resources(old, &new.spec);
-    let size = capacity::charged_size(&node, &resources);
-    let allocated = capacity::allocated(request.state, name.as_str());
-    if size.memory > placement.memory
-        && allocated.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > total.memory.0
-    {
-        return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
-    }
-    if size.cpu > placement.cpu
-        && allocated.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > total.cpu.0
-    {
-        return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
-    }
-    let share = capacity::reallocate(request.state, &node, &resources, placement, is_live(old));
-    let mut share = share.map_err(|misfit| {
-        let error = capacity::numa_misfit_error(name.as_str(), misfit);
-        let hint = "a running VM can grow only within its NUMA cells; stop it first";
-        if is_live(old) { error.hint(hint) } else { error }
-    })?;
-    share.devices = super::devices::reserve(request.state, &node, placement, &new.spec)?;
-    if !capacity::fits_page_size(request.state, &node, placement, &share) {
-        return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
-    }
-    require_unchanged(txn, None, &node);
-    let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-    require_unchanged_record(txn, request.state, &key::section(&vm_key, PLACEMENT));
-    // A guest that starts concurrently may use more.
-    require_unchanged_record(txn, request.state, &key::section(&vm_key, "runtime"));
-    txn.counters.extend(capacity::resize(&node, placement, &share));
-    let mut placement = placement.clone();
-    share.write(&mut placement);
-    let rows = scheduler::placement_rows(request.state, &vm_key);
-    object::put_section(txn, request.state, &vm_key, PLACEMENT, &placement, rows)
 }
 
 /// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.

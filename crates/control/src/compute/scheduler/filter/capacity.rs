@@ -7,7 +7,7 @@ pub(super) fn memory<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     let requested = request.size.memory;
-    if candidate.available(request).memory < requested {
+    if candidate.limit(request).memory < requested {
         Err(Rejection::Memory(requested))
     } else {
         Ok(())
@@ -19,7 +19,7 @@ pub(super) fn cpus<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     let requested = request.size.cpus;
-    if candidate.available(request).cpu < candidate.size(request).cpu {
+    if candidate.limit(request).cpu < candidate.size(request).cpu {
         Err(Rejection::Cpus(requested))
     } else {
         Ok(())

@@ -10,8 +10,7 @@ pub(super) fn check<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let (available, requested) = (candidate.available(request), candidate.size(request));
-    if available.memory < requested.memory || available.cpu < requested.cpu {
+    if !candidate.has_room(request) {
         return Ok(());
     }
     shares(candidate, request).map(drop).map_err(Rejection::Cells)
@@ -22,6 +21,9 @@ pub(in crate::compute::scheduler) fn shares(
     candidate: &CandidateNode,
     request: &PlacementRequest<'_>,
 ) -> Result<Vec<CellShare>, NumaMisfit> {
+    if request.constraints.released {
+        return Ok(Vec::new());
+    }
     let is_current = request.current.as_ref().is_some_and(|(name, _)| **name == candidate.name);
     let devices = super::devices::assigned(candidate, request).unwrap_or_default();
     let fit = |capacities: &[CellCapacity]| {

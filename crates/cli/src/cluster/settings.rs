@@ -1,0 +1,38 @@
+//! `cluster settings` and `cluster set`: the settings of the whole cluster.
+
+use clap::Args;
+use novacron_model::cluster::settings::ClusterSettings;
+use serde_json::{Value, json};
+
+use crate::client::ApiRequest;
+use crate::decode::decode;
+use crate::failure::Result;
+use crate::session::Session;
+
+const PATH: &str = "/v1/cluster/settings";
+
+#[derive(Debug, Clone, Args)]
+#[group(required = true, multiple = true)]
+pub struct SetArgs {
+    /// Keep the CPUs and memory of every stopped VM reserved on its node
+    #[arg(long, value_name = "true|false")]
+    reserve_stopped_vms: Option<bool>,
+}
+
+pub async fn show(session: &Session) -> Result<()> {
+    report(session, &session.client.get(PATH).await?)
+}
+
+pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
+    let patch = json!({"reserve_stopped_vms": args.reserve_stopped_vms});
+    report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
+}
+
+fn report(session: &Session, response: &Value) -> Result<()> {
+    let sentence = if decode::<ClusterSettings>(response)?.reserve_stopped_vms {
+        "stopped VMs keep their CPUs and memory"
+    } else {
+        "stopped VMs release their CPUs and memory, unless they have --reserve-when-stopped"
+    };
+    session.report(sentence, response)
+}

@@ -1,0 +1,195 @@
+//! A placed VM's reservation of CPUs and memory: it is resized with the spec, released when the VM
+//! has stopped, and taken again when it starts.
+//!
+//! A VM that has released its reservation keeps its node and its host devices. Its node starts no
+//! guest for it, so a request that sets `spec.run` without taking the reservation only waits for
+//! the planner to take it.
+
+use novacron_model::compute::driver::Capability;
+use novacron_model::compute::vm::{Placement, Run, VmSpec, VmState};
+use novacron_model::{Code, Error, Node, Object, Result, Time, Vm, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::{PLACEMENT, devices, hardware, is_live, migrate};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
+use crate::cluster::settings;
+use crate::compute::capacity::{self, VmAllocation};
+use crate::compute::scheduler;
+use crate::plan::Plan;
+
+/// Whether the VM must hold its CPUs and memory.
+pub(crate) fn is_required(state: &Snapshot, vm: &Object<Vm>) -> bool {
+    let is_stopped_by_drain = vm.status.away.as_ref().is_some_and(|away| away.stopped);
+    vm.spec.run != Run::Stopped
+        || vm.spec.reserve_when_stopped
+        || is_live(vm)
+        || is_stopped_by_drain
+        || settings::read(state).reserve_stopped_vms
+}
+
+pub(super) fn is_released(vm: &Object<Vm>) -> bool {
+    vm.status.placement.as_ref().is_some_and(|placement| placement.released)
+}
+
+/// Whether the VM has a reservation that it does not need, and its node has confirmed the stop.
+pub(crate) fn is_due_for_release(state: &Snapshot, vm: &Object<Vm>) -> bool {
+    let has_stopped = vm.status.runtime.as_ref().is_some_and(|runtime| {
+        matches!(runtime.state, VmState::Stopped | VmState::Failed)
+            && !runtime.has_guest()
+            && runtime.observed_generation >= vm.meta.generation
+    });
+    has_stopped
+        && super::node(vm).is_some()
+        && vm.status.migration.is_none()
+        && !is_released(vm)
+        && !is_required(state, vm)
+}
+
+/// Releases or takes the reservation, if either is due. If the VM fits nowhere, the plan has only
+/// the time of the next attempt.
+pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Plan> {
+    let is_missing = is_released(vm) && vm.status.migration.is_none() && is_required(state, vm);
+    if !is_missing && !is_due_for_release(state, vm) {
+        return Ok(Plan::default());
+    }
+    let project = ProjectRef::of(state, vm)?;
+    let mut txn = Txn { frees: !is_missing, ..Txn::new() };
+    require_unchanged(&mut txn, Some(project.uid), vm);
+    require_unchanged_record(&mut txn, state, settings::KEY);
+    let changed = if is_missing {
+        acquire(state, &mut txn, &project, vm, now)
+    } else {
+        resize(state, &mut txn, &project, vm)
+    };
+    Ok(changed.map_or_else(|_| Plan::wake(scheduler::next_retry(now)), |()| Plan::commit(txn)))
+}
+
+/// Takes the reservation for a VM whose new spec needs one: on its own node or, for a start, on any
+/// node that can reach its disks. `vm` has the new spec and the stored status.
+pub(super) fn acquire(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    now: Time,
+) -> Result<()> {
+    if !is_required(state, vm) {
+        return Ok(());
+    }
+    // The planner may be releasing it, or placing the VM without one.
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
+    if !is_released(vm) {
+        return Ok(());
+    }
+    match resize(state, txn, project, vm) {
+        Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
+            let moved = migrate::place_on_other_node(state, project, vm, now)?;
+            txn.merge(moved.ok_or_else(|| cannot_start(vm, &error))?);
+            Ok(())
+        }
+        reserved => reserved,
+    }
+}
+
+fn cannot_start(vm: &Object<Vm>, cause: &Error) -> Error {
+    let name = vm.name();
+    let hint = if vm.spec.driver.supports(Capability::Migration) {
+        format!(
+            "stop another VM, or make this one smaller; `novacron explain {name}` says why no \
+             other node takes it"
+        )
+    } else {
+        "stop another VM on that node, or make this one smaller".to_owned()
+    };
+    Error::new(Code::Exhausted, format!("VM \"{name}\" cannot start: {}", cause.message)).hint(hint)
+}
+
+/// Sets the allocation of a placed VM to what its spec needs on its node. A running guest's
+/// allocation only grows. `vm` has the new spec and the stored status. A failure leaves `txn`
+/// unchanged.
+pub(super) fn resize(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    resize_from(state, txn, project, vm, &vm.spec)
+}
+
+/// Like [`resize`], for the stored VM and its new spec.
+pub(super) fn resize_from(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    old: &Object<Vm>,
+    spec: &VmSpec,
+) -> Result<()> {
+    let Some(placement) = &old.status.placement else { return Ok(()) };
+    let Some(name) = &placement.node else { return Ok(()) };
+    let node = object::expect::<Node>(state, None, name.as_str())?;
+    let new = Object { spec: spec.clone(), ..old.clone() };
+    let is_reserved =
+        is_required(state, &new) || !(is_released(old) || is_due_for_release(state, old));
+    let mut share = if is_reserved {
+        allocation_on(state, &node, old, spec, placement)?
+    } else {
+        VmAllocation::released()
+    };
+    // A release must succeed even if a device has vanished.
+    share.devices = if is_reserved || old.spec.devices != spec.devices {
+        devices::reserve(state, &node, placement, spec)?
+    } else {
+        placement.devices.clone()
+    };
+    require_unchanged(txn, None, &node);
+    let vm_key = key::object::<Vm>(Some(project.uid), old.name());
+    require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
+    // A guest that starts concurrently may use more.
+    require_unchanged_record(txn, state, &key::section(&vm_key, "runtime"));
+    txn.counters.extend(capacity::resize(&node, placement, &share));
+    let mut placement = placement.clone();
+    share.write(&mut placement);
+    let rows = scheduler::placement_rows(state, &vm_key);
+    object::put_section(txn, state, &vm_key, PLACEMENT, &placement, rows)
+}
+
+/// The CPUs and memory for a VM with this spec on its current node.
+fn allocation_on(
+    state: &Snapshot,
+    node: &Object<Node>,
+    vm: &Object<Vm>,
+    spec: &VmSpec,
+    placement: &Placement,
+) -> Result<VmAllocation> {
+    let name = node.name();
+    let Some(total) = capacity::of(node) else {
+        return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
+    };
+    let no_memory = || capacity::exhausted(&format!("memory/{name}")).at("spec.memory");
+    // A running guest keeps its resources until it stops.
+    let resources = hardware::required_resources(vm, spec);
+    let size = capacity::charged_size(node, &resources);
+    let allocated = capacity::allocated(state, name);
+    if size.memory > placement.memory
+        && allocated.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > total.memory.0
+    {
+        return Err(no_memory());
+    }
+    if size.cpu > placement.cpu
+        && allocated.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > total.cpu.0
+    {
+        return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
+    }
+    let share = capacity::reallocate(state, node, &resources, placement, is_live(vm));
+    let share = share.map_err(|misfit| {
+        let error = capacity::numa_misfit_error(name, misfit);
+        let hint = "a running VM can grow only within its NUMA cells; stop it first";
+        if is_live(vm) { error.hint(hint) } else { error }
+    })?;
+    if capacity::fits_page_size(state, node, placement, &share) {
+        Ok(share)
+    } else {
+        Err(no_memory())
+    }
+}

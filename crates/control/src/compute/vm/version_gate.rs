@@ -1,0 +1,14 @@
+//! Refuses the settings of a VM that the nodes of an older cluster version would ignore.
+
+use novacron_model::Result;
+use novacron_model::compute::vm::VmSpec;
+use novacron_store::Snapshot;
+use novacron_store::version::VM_ADMINISTRATION;
+
+use crate::cluster::member::version;
+
+pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
+    let settings = [("spec.reserve_when_stopped", spec.reserve_when_stopped)];
+    let Some((field, _)) = settings.into_iter().find(|(_, is_set)| *is_set) else { return Ok(()) };
+    version::require(state, VM_ADMINISTRATION, "this setting").map_err(|error| error.at(field))
+}
