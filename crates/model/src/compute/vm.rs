@@ -247,10 +247,19 @@ pub struct VmSpec {
     /// High availability: what happens when the VM's node is lost.
     #[serde(default)]
     pub ha: Ha,
-    /// Failover priority: VMs of a lost node start in ascending order of this number.
+    /// The start order, lowest first: of a project's VMs when their host boots, and of all VMs of a
+    /// lost node. A host shuts its guests down in reverse.
     #[serde(default)]
     #[schema(minimum = -1000, maximum = 1000)]
     pub restart_order: i32,
+    /// When the host boots, VMs with a higher `restart_order` start this long after this one. At
+    /// most an hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_delay: Option<Seconds>,
+    /// When the host boots, VMs with a higher `restart_order` wait until this one's guest agent
+    /// answers, for at most five minutes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_agent: bool,
     /// The guest OS preset, which selects default devices.
     #[serde(default)]
     pub preset: Preset,
@@ -319,6 +328,8 @@ impl Default for VmSpec {
             restart: RestartPolicy::default(),
             ha: Ha::default(),
             restart_order: 0,
+            start_delay: None,
+            wait_for_agent: false,
             preset: Preset::default(),
             firmware: Firmware::default(),
             smbios_uuid: None,

@@ -23,6 +23,7 @@ use super::machine;
 use super::migration;
 use super::observe::{self, ProcessState};
 use super::outcome;
+use super::start_order::{POLL_INTERVAL, StartOrder};
 use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
@@ -54,6 +55,7 @@ struct Actor {
     started_handle: Option<Handle>,
     probe: GuestAgentProbe,
     drain: DrainTimer,
+    start_order: StartOrder,
     started_at: Instant,
     /// When the firmware state of a live guest is next compared with its copy.
     firmware_due: Instant,
@@ -95,6 +97,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         started_handle: None,
         probe: GuestAgentProbe::default(),
         drain: DrainTimer::default(),
+        start_order: StartOrder::default(),
         started_at: Instant::now(),
         firmware_due: Instant::now(),
         backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
@@ -144,6 +147,8 @@ impl Actor {
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
+        let predecessor = self.start_order.predecessor(&state, &key, &view);
+        view.predecessor = predecessor.as_deref();
         if let Some(time) = self.drain.remaining(&state, &key, &view) {
             return Ok(Next::Wait(Some(time)));
         }
@@ -164,6 +169,7 @@ impl Actor {
                 self.clear_progress();
                 return Ok(Next::Leave);
             }
+            Step::Wait(_) if predecessor.is_some() => return Ok(Next::Wait(Some(POLL_INTERVAL))),
             // Keep the progress entry: a later actor continues from it.
             Step::Wait(None) if observations.guest.is_none() => return Ok(Next::Leave),
             Step::Wait(time) => return Ok(Next::Wait(time)),
@@ -313,6 +319,7 @@ impl Actor {
             platform: observations.platform.as_ref(),
             nics: &observations.nics,
             hold: None,
+            predecessor: None,
             lease: observations.lease,
             lease_expired: observations.lease_expired,
             local_state,

@@ -87,10 +87,11 @@ fn reattach_nics(view: &View<'_>) -> Duration {
 /// Why the guest must stop, if it must.
 pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
     let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
+    let is_held = view.hold.is_some_and(|hold| hold.number > done.hold);
     match view.vm.spec.run {
         Run::Stopped if view.spec_changed() => Some(StopReason::Spec),
         _ if orders.restore > done.restore => Some(StopReason::Restore),
-        _ if view.hold.is_some_and(|hold| hold.number > done.hold) => Some(StopReason::Hold),
+        _ if is_held && view.predecessor.is_none() => Some(StopReason::Hold),
         Run::Running | Run::Paused if orders.restart > done.restart => Some(StopReason::Restart),
         _ => None,
     }

@@ -9,8 +9,8 @@ use novacron_model::{Code, Error};
 
 use super::decide::{end_run, enter};
 use super::policy::{self, Consequence};
-use super::running;
 use super::view::{Decision, Disks, Effect, Step, View};
+use super::{running, start_order};
 
 pub fn decide(view: &View<'_>) -> Decision {
     let mut runtime = view.runtime.clone();
@@ -61,9 +61,7 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 
 /// The exit cause of a process that this agent did not stop.
 fn unexpected_exit(view: &View<'_>) -> (ExitCause, Option<String>) {
-    let handle = view.runtime.handle.as_ref();
-    let boot = handle.and_then(|handle| handle.get("boot_id")?.as_str());
-    if boot.is_some_and(|boot| boot != view.boot_id) {
+    if start_order::ran_before_this_boot(view.runtime, view.boot_id) {
         return (ExitCause::HostBoot, None);
     }
     if view.runtime.state == VmState::Stopping && running::stop_wanted(view).is_some() {
@@ -153,11 +151,16 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let now = view.now;
     // The retry is due; if the field stayed set, every pass would count it again.
     runtime.retry_at = None;
-    runtime.held = view.hold.is_some();
+    runtime.held = view.hold.is_some() || view.predecessor.is_some();
     if let Some(hold) = view.hold {
         runtime.done.hold = hold.number;
         runtime.failure = None;
         let reason = format!("node \"{}\" has shut its guests down", view.node);
+        enter(&mut runtime, VmState::Stopped, Some(reason), now);
+        return Decision { runtime, then: Step::Wait(None) };
+    }
+    if let Some(other) = view.predecessor {
+        let reason = format!("waiting for VM \"{other}\", which starts first");
         enter(&mut runtime, VmState::Stopped, Some(reason), now);
         return Decision { runtime, then: Step::Wait(None) };
     }

@@ -60,6 +60,7 @@ impl Fixture {
             platform: None,
             nics: &self.nics,
             hold: self.hold.as_ref(),
+            predecessor: None,
             lease: self.lease,
             lease_expired: self.lease_expired,
             local_state: &self.local_state,

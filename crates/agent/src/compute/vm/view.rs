@@ -38,6 +38,8 @@ pub struct View<'a> {
     pub nics: &'a [Nic],
     /// Set while all guests of the node must be shut down.
     pub hold: Option<&'a Hold>,
+    /// The VM that has to start or stop first, while the node starts or stops all its guests.
+    pub predecessor: Option<&'a str>,
     pub lease: GuestLease,
     /// The process was killed because the lease expired.
     pub lease_expired: bool,

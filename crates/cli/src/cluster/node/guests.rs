@@ -93,7 +93,8 @@ async fn wait_until_stopped(
     hold: u64,
     time_limit: Duration,
 ) -> Result<()> {
-    let deadline = Instant::now() + time_limit;
+    let mut deadline = Instant::now() + time_limit;
+    let mut remaining = usize::MAX;
     loop {
         let active = active_vms(session, node).await?;
         if active.is_empty() {
@@ -107,6 +108,11 @@ async fn wait_until_stopped(
                 names(&unresponsive)
             );
             return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
+        }
+        // Guests stop in reverse start order, and each has the whole timeout.
+        if stopping.len() < remaining {
+            remaining = stopping.len();
+            deadline = Instant::now() + time_limit;
         }
         if Instant::now() > deadline {
             let message = format!("timed out waiting for VMs to stop: {}", names(&stopping));

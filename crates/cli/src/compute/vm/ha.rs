@@ -1,10 +1,10 @@
-//! High availability (HA) flags: what happens to a VM when its node fails.
+//! The flags for what happens to a VM when its node boots or fails.
 
 use clap::{Args, ValueEnum};
-use novacron_model::{Object, Vm};
+use novacron_model::{Object, Seconds, Vm};
 use serde_json::Value;
 
-use crate::args::put;
+use crate::args::{put, typed};
 use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -12,9 +12,15 @@ pub struct HaArgs {
     /// High availability policy: on node failure, do nothing or restart the VM on another node
     #[arg(long, value_enum)]
     ha: Option<Ha>,
-    /// Restart order after a node failure; the lowest number starts first
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    /// Start order when the host boots or fails; the lowest number starts first and stops last
+    #[arg(long, visible_alias = "start-order", value_name = "N", allow_negative_numbers = true)]
     restart_order: Option<i32>,
+    /// When the host boots, let later VMs wait this long after this one has started (30s)
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    start_delay: Option<Seconds>,
+    /// When the host boots, let later VMs wait until this one's guest agent answers
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    wait_for_agent: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -30,11 +36,21 @@ impl HaArgs {
         let api_name = |ha| if ha == Ha::Stay { "none" } else { "restart" };
         put(spec, "ha", self.ha.map(api_name));
         put(spec, "restart_order", self.restart_order);
+        put(spec, "start_delay", self.start_delay.map(|delay| delay.0));
+        put(spec, "wait_for_agent", self.wait_for_agent);
     }
 
     pub fn may_move(&self) -> bool {
         self.ha == Some(Ha::Restart)
     }
+}
+
+/// What later VMs wait for when the host boots: `the guest agent, and 30 s`.
+pub fn start_wait(vm: &Object<Vm>) -> String {
+    let agent = vm.spec.wait_for_agent.then(|| "the guest agent".to_owned());
+    let delay =
+        vm.spec.start_delay.filter(|delay| delay.0 > 0).map(|delay| format!("{} s", delay.0));
+    agent.into_iter().chain(delay).collect::<Vec<_>>().join(", and ")
 }
 
 pub fn order(vm: &Object<Vm>) -> String {

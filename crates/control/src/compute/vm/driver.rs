@@ -45,6 +45,7 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         ("disks", attaches, Capability::AttachVolumes),
         ("cloud_init", spec.cloud_init.is_some(), Capability::CloudInit),
         ("ha", spec.ha == Ha::Restart, Capability::Failover),
+        ("wait_for_agent", spec.wait_for_agent, Capability::Exec),
         ("firmware", spec.firmware != Firmware::Bios, Capability::Uefi),
         ("tpm", spec.tpm, Capability::Tpm),
         ("cdroms", !spec.cdroms.is_empty(), Capability::Cdroms),

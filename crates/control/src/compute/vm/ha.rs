@@ -1,7 +1,7 @@
-//! High availability checks: whether a VM can be restarted on another node when its node is lost.
+//! Checks the start order, and whether a VM can be restarted on another node when its node is lost.
 
 use novacron_model::compute::vm::{Ha, VmSpec};
-use novacron_model::{Error, Name, Pool, Result, Volume};
+use novacron_model::{Error, Name, Pool, Result, Seconds, Volume};
 use novacron_store::version::FIRMWARE_STATE;
 use novacron_store::{Snapshot, object};
 
@@ -10,6 +10,7 @@ use crate::admission::ProjectRef;
 use crate::cluster::member::version;
 
 const RESTART_ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
+const START_DELAY_MAX: Seconds = Seconds(3600);
 
 /// `created` are the volumes that are created together with the VM.
 pub(super) fn check(
@@ -22,6 +23,9 @@ pub(super) fn check(
         let (min, max) = (RESTART_ORDERS.start(), RESTART_ORDERS.end());
         let message = format!("the restart order must be between {min} and {max}");
         return Err(Error::invalid("spec.restart_order", message));
+    }
+    if spec.start_delay.is_some_and(|delay| delay > START_DELAY_MAX) {
+        return Err(Error::invalid("spec.start_delay", "the start delay must be at most an hour"));
     }
     if spec.ha == Ha::None {
         return Ok(());

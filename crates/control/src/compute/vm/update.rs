@@ -46,7 +46,7 @@ fn update_spec(
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
     let project = request.project_ref()?;
-    let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.tpm);
+    let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
     if ha(&old.spec) != ha(&new.spec) {
         ha::check(request.state, &project, &new.spec, &[])?;
     }

@@ -8,7 +8,11 @@ use novacron_store::version::VM_ADMINISTRATION;
 use crate::cluster::member::version;
 
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
-    let settings = [("spec.reserve_when_stopped", spec.reserve_when_stopped)];
+    let settings = [
+        ("spec.reserve_when_stopped", spec.reserve_when_stopped),
+        ("spec.start_delay", spec.start_delay.is_some()),
+        ("spec.wait_for_agent", spec.wait_for_agent),
+    ];
     let Some((field, _)) = settings.into_iter().find(|(_, is_set)| *is_set) else { return Ok(()) };
     version::require(state, VM_ADMINISTRATION, "this setting").map_err(|error| error.at(field))
 }

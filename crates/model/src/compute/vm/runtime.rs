@@ -43,7 +43,8 @@ pub struct Runtime {
     /// Time of the next retry, while `state` is `failed` and the restart policy retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Time>,
-    /// The guest is stopped only because its node has stopped all guests.
+    /// The guest is stopped only because its node has stopped all guests, or because others start
+    /// before it.
     #[serde(default)]
     pub held: bool,
     /// How the last run ended.

@@ -27,6 +27,7 @@ mod restarts;
 mod scale;
 mod schedules;
 mod shared;
+mod start_order;
 mod stop_guests;
 mod test_cluster;
 mod volume_copies;

@@ -1,0 +1,163 @@
+//! Starts the guests of a node in their start order after a host boot or `node start-guests`, and
+//! stops them in reverse for `node stop-guests`.
+//!
+//! Each actor decides from the store whether its VM's predecessors are done, so there is no
+//! coordinator and a daemon restart loses nothing. A VM waits only for VMs of its own project, so
+//! that no tenant can delay another.
+
+use std::time::Duration;
+
+use novacron_model::compute::vm::{Run, Runtime, VmState};
+use novacron_model::{Object, Seconds, Time, Vm, key};
+use novacron_store::{Key, Snapshot, object};
+use serde::Deserialize;
+
+use super::view::View;
+
+/// How often a waiting VM looks at its predecessor.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a predecessor may take to start, and then its guest agent to answer.
+const START_LIMIT: Seconds = Seconds(300);
+/// Added to the shutdown timeout, so that a predecessor's actor reports its own timeout first.
+const STOP_MARGIN: Duration = Duration::from_secs(30);
+/// The longest wait for all predecessors at shutdown. The host's service manager allows more.
+const SHUTDOWN_LIMIT: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Start,
+    /// For the node's hold with this number.
+    Stop(u64),
+}
+
+/// One VM's wait for its turn.
+#[derive(Debug, Default)]
+pub(super) struct StartOrder {
+    direction: Option<Direction>,
+    /// The VMs that are not known to be done. The last one goes first.
+    predecessors: Vec<Key>,
+    /// When the wait began, and when that for the current predecessor did, by [`View::uptime`].
+    since: Duration,
+    current_since: Duration,
+}
+
+impl StartOrder {
+    /// The name of the VM that has to start or stop before this one, if there is one.
+    pub fn predecessor(&mut self, state: &Snapshot, key: &Key, view: &View<'_>) -> Option<String> {
+        let direction = direction(view);
+        if direction != self.direction {
+            let predecessors = direction.map(|direction| list(state, key, view, direction));
+            *self = Self {
+                direction,
+                predecessors: predecessors.unwrap_or_default(),
+                since: view.uptime,
+                current_since: view.uptime,
+            };
+        }
+        let direction = direction?;
+        while let Some(other_key) = self.predecessors.last() {
+            let other = object::by_key::<Vm>(state, other_key.as_str()).ok().flatten();
+            if let Some(other) = other.filter(|other| self.waits_for(other, view, direction)) {
+                return Some(other.meta.name);
+            }
+            self.predecessors.pop();
+            self.current_since = view.uptime;
+        }
+        None
+    }
+
+    fn waits_for(&self, other: &Object<Vm>, view: &View<'_>, direction: Direction) -> bool {
+        let node = other.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+        let is_here = node.is_some_and(|node| node.as_str() == view.node);
+        let Some(runtime) = other.status.runtime.as_ref().filter(|_| is_here) else { return false };
+        if other.meta.deleting.is_some() || !precedes(other.spec.restart_order, view, direction) {
+            return false;
+        }
+        let waited = view.uptime.saturating_sub(self.current_since);
+        match direction {
+            Direction::Start if other.spec.run == Run::Stopped => false,
+            Direction::Start if is_about_to_start(runtime, view.boot_id) => {
+                waited.as_secs() < START_LIMIT.0
+            }
+            // The second limit holds even if the wall clock is set back.
+            Direction::Start => {
+                let delay = start_delay(other, runtime);
+                runtime.started.is_some_and(|started| is_within(delay, started, view.now))
+                    && waited.as_secs() < START_LIMIT.0 + delay.0
+            }
+            Direction::Stop(hold) => {
+                let timeout = view.hold.map_or(0, |hold| hold.stop.timeout.0);
+                runtime.has_guest()
+                    && runtime.done.hold < hold
+                    && waited < Duration::from_secs(timeout) + STOP_MARGIN
+                    && view.uptime.saturating_sub(self.since) < SHUTDOWN_LIMIT
+            }
+        }
+    }
+}
+
+/// What this VM is about to do together with the node's other guests.
+fn direction(view: &View<'_>) -> Option<Direction> {
+    match (view.hold, view.guest) {
+        (Some(hold), Some(_)) => Some(Direction::Stop(hold.number)),
+        (None, None) if view.vm.spec.run != Run::Stopped => {
+            let boots = view.runtime.held || ran_before_this_boot(view.runtime, view.boot_id);
+            boots.then_some(Direction::Start)
+        }
+        _ => None,
+    }
+}
+
+fn precedes(other_order: i32, view: &View<'_>, direction: Direction) -> bool {
+    match direction {
+        Direction::Start => other_order < view.vm.spec.restart_order,
+        Direction::Stop(_) => other_order > view.vm.spec.restart_order,
+    }
+}
+
+/// The project's VMs on this node that go before this one, with the first at the end. Reads only
+/// the order of each, because every VM of the node does this.
+fn list(state: &Snapshot, key: &Key, view: &View<'_>, direction: Direction) -> Vec<Key> {
+    #[derive(Deserialize)]
+    struct Record {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    struct Spec {
+        #[serde(default)]
+        restart_order: i32,
+    }
+    let prefix = key.as_str().strip_suffix(view.vm.name()).unwrap_or_default();
+    let with_order = |other: Key| {
+        let record: Record = serde_json::from_str(state.get(other.as_str())?.value.get()).ok()?;
+        let order = record.spec.restart_order;
+        precedes(order, view, direction).then_some((order, other))
+    };
+    let on_node = state.indexed(key::NODE_INDEX, view.node, "").into_iter();
+    let in_project = on_node.filter(|other| other.as_str().starts_with(prefix));
+    let mut ordered: Vec<(i32, Key)> = in_project.filter_map(with_order).collect();
+    ordered.sort_by_key(|(order, _)| order.abs_diff(view.vm.spec.restart_order));
+    ordered.into_iter().map(|(_, other)| other).collect()
+}
+
+/// Whether the status is that of a guest that ended with the host's previous boot.
+pub(super) fn ran_before_this_boot(runtime: &Runtime, boot_id: &str) -> bool {
+    let boot = runtime.handle.as_ref().and_then(|handle| handle.get("boot_id")?.as_str());
+    boot.is_some_and(|boot| boot != boot_id)
+}
+
+fn is_about_to_start(runtime: &Runtime, boot_id: &str) -> bool {
+    runtime.held
+        || ran_before_this_boot(runtime, boot_id)
+        || matches!(runtime.state, VmState::Creating | VmState::Starting)
+}
+
+/// How long after its start a guest holds up the next ones.
+fn start_delay(vm: &Object<Vm>, runtime: &Runtime) -> Seconds {
+    let delay = vm.spec.start_delay.unwrap_or(Seconds(0));
+    if vm.spec.wait_for_agent && runtime.agent.is_none() { delay.max(START_LIMIT) } else { delay }
+}
+
+fn is_within(delay: Seconds, started: Time, now: Time) -> bool {
+    delay.0 > 0 && now < started.plus(delay)
+}
