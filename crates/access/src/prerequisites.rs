@@ -9,6 +9,8 @@ use crate::Permission;
 const PREREQUISITES: &[(&str, &[&str], (&str, &str))] = &[
     // A template copies a VM's user data and disks, and defines what its members run.
     ("template", &["create", "update"], ("vm", "update")),
+    ("template", &["launch"], ("vm", "create")),
+    ("vm", &["add-disk"], ("volume", "create")),
     ("scaling-group", &["create", "update"], ("vm", "create")),
     ("scaling-group", &["update", "delete"], ("vm", "delete")),
     ("backup", &["restore"], ("vm", "create")),

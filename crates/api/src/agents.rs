@@ -42,6 +42,9 @@ pub trait Agents: Send + Sync + 'static {
     /// An RFB connection.
     async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>>;
 
+    /// Presses key combinations on the guest's keyboard, each given as QEMU's key codes.
+    async fn send_keys(&self, vm: &Object<Vm>, combinations: &[Vec<String>]) -> Result<()>;
+
     /// The last `tail` bytes of a log; with `follow`, also new output until the stream is dropped.
     async fn log(
         &self,

@@ -1,5 +1,6 @@
 //! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
+use novacron_control::autoscaling::template;
 use novacron_control::backup::{dr_plan, pin, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::{hypervisor, vm};
@@ -7,6 +8,7 @@ use novacron_control::identity::user;
 use novacron_control::storage::archive;
 use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::AlertRoute;
+use novacron_model::autoscaling::template::LaunchRequest;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseRequest};
@@ -123,6 +125,7 @@ enum VerbCommand {
     TrainModel,
     TestAlertRoute,
     RetryScalingGroup,
+    Launch(LaunchRequest),
     CancelTask,
     Adopt(AdoptRequest),
     Release(ReleaseRequest),
@@ -150,6 +153,8 @@ impl VerbCommand {
             (Vm::KIND, "clone") => Self::with(body, vm::clone),
             (Vm::KIND, "migrate") => Self::with(body, vm::migrate),
             (Vm::KIND, "attach") => Self::with(body, vm::attach),
+            (Vm::KIND, "add-disk") => Self::with(body, vm::add_disk),
+            (novacron_model::Template::KIND, "launch") => Ok(Self::Launch(body::strict(body)?)),
             (Vm::KIND, "detach") => Self::with(body, vm::detach),
             (Node::KIND, "stop-guests") => {
                 let body: StopRequest = body::strict(body)?;
@@ -232,6 +237,9 @@ impl VerbCommand {
             Self::RetryScalingGroup => {
                 let group = object::expect(request.state, scope, name)?;
                 Ok(novacron_control::autoscaling::group::retry(request, &group)?)
+            }
+            Self::Launch(body) => {
+                Ok(template::launch(request, &expect(state, scope, name)?, body)?)
             }
             Self::TestAlertRoute => {
                 let route = object::expect::<AlertRoute>(request.state, scope, name)?;

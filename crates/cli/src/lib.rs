@@ -119,9 +119,9 @@ pub enum Command {
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(verbs::RenamableCommand<novacron_model::Group>),
-    /// Manage versioned VM templates for scaling groups
+    /// Manage versioned VM templates, and launch VMs from them
     #[command(subcommand)]
-    Template(StandardCommand<novacron_model::Template>),
+    Template(autoscaling::template::TemplateCommand),
     /// Manage scaling groups, which add and remove VMs as the load changes
     #[command(subcommand)]
     ScalingGroup(autoscaling::group::ScalingGroupCommand),

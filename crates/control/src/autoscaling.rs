@@ -17,7 +17,7 @@ mod fleet;
 pub mod group;
 pub mod replay;
 pub mod signals;
-pub(crate) mod template;
+pub mod template;
 mod vertical;
 
 pub(crate) use fleet::plan;

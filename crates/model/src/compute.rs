@@ -11,6 +11,7 @@ pub mod guest_access;
 pub mod host_device;
 pub mod hypervisor;
 pub mod import;
+pub mod keys;
 pub mod placement;
 pub mod profile;
 pub mod vm;

@@ -53,6 +53,22 @@ pub struct AttachRequest {
     pub bus: Option<DiskBus>,
 }
 
+/// Body of `add-disk`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddDiskRequest {
+    pub size: Bytes,
+    /// Name of the disk in the VM; the volume is named `VM-DISK`. Defaults to `disk1`, `disk2` and
+    /// so on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// Defaults to the pool of the VM's first disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+    /// Defaults to the preset's bus. A SATA disk is attached at the next start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bus: Option<DiskBus>,
+}
+
 /// Body of `detach`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DetachRequest {

@@ -68,6 +68,12 @@ pub fn same_keyword(keyword: &str, given: &str) -> bool {
     fold(keyword) == fold(given)
 }
 
+/// A number with a noun whose plural ends in `s`: `1 CPU`, `2 CPUs`.
+pub fn count<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    let plural = if number == N::from(1) { "" } else { "s" };
+    format!("{number} {noun}{plural}")
+}
+
 /// The start of a user's text without control characters, for an error message.
 pub fn excerpt(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(64).collect()

@@ -136,6 +136,10 @@ impl Agents for LocalAgents {
         Ok(Box::new(self.agent_for_vm(vm)?.screen(vm).await?))
     }
 
+    async fn send_keys(&self, vm: &Object<Vm>, combinations: &[Vec<String>]) -> Result<()> {
+        self.agent_for_vm(vm)?.send_keys(vm, combinations).await
+    }
+
     async fn log(
         &self,
         vm: &Object<Vm>,

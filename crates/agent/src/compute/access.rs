@@ -54,6 +54,17 @@ impl AgentHandle {
         Ok(Box::new(screen.open(&handle).await?))
     }
 
+    /// Presses key combinations on the guest's keyboard, each given as QEMU's key codes.
+    pub async fn send_keys(&self, vm: &Object<Vm>, combinations: &[Vec<String>]) -> Result<()> {
+        vm.spec.driver.require(Capability::Screen)?;
+        let handle = running(vm)?;
+        let screen = self.node.driver(vm).screen().ok_or_else(|| unsupported("screens"))?;
+        for keys in combinations {
+            screen.press_keys(&handle, keys).await?;
+        }
+        Ok(())
+    }
+
     /// Streams the newest `tail` bytes, then, if `follow`, new output until the reader disconnects.
     pub async fn log(
         &self,

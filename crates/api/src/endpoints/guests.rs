@@ -5,6 +5,7 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::compute::file_mode::FILE_MODE_HEADER;
 use novacron_model::compute::guest_access::GuestListing;
+use novacron_model::compute::keys::SendKeysRequest;
 use novacron_model::request::{ExecRequest, ExecResult, is_guest_path};
 use novacron_model::{FileMode, Vm};
 
@@ -49,6 +50,12 @@ pub(super) fn operations() -> Vec<Operation> {
             .audited("vm.exec")
             .returns(200, "The program has exited.", exec)
             .graphql_mutation("execVm"),
+        on_guest(Method::POST, "keys", "vm:console")
+            .doc("guests", "send_keys", "Presses key combinations on the guest's keyboard.")
+            .forwarded_to(Owner::Vm)
+            .audited("vm.send_keys")
+            .returns(200, "The keys that were pressed, by QEMU's names.", send_keys)
+            .graphql_mutation("sendKeys"),
         on_path(Method::GET, "directory", "vm.list_files")
             .doc("guests", "read_directory", "Shows the type of a path in the guest.")
             .param(Param::flag("entries", "Also list a directory's entries."))
@@ -81,6 +88,13 @@ async fn exec(call: RequestContext, request: ExecRequest) -> ApiResult<ExecResul
     }
     let vm = call.find::<Vm>()?;
     Ok(call.api.agents.exec(&vm, request).await?)
+}
+
+async fn send_keys(call: RequestContext, request: SendKeysRequest) -> ApiResult<SendKeysRequest> {
+    let combinations = request.key_codes()?;
+    let vm = call.find::<Vm>()?;
+    call.api.agents.send_keys(&vm, &combinations).await?;
+    Ok(SendKeysRequest { keys: combinations.iter().map(|codes| codes.join("-")).collect() })
 }
 
 async fn pull(call: RequestContext) -> ApiResult<Response> {

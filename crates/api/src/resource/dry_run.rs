@@ -1,7 +1,10 @@
 //! Dry runs of creations and updates: admission runs as usual, but nothing is committed.
 
-use novacron_control::{Admitted, Request, Resource};
-use novacron_model::{Object, key};
+use std::any::Any;
+
+use novacron_control::compute::scheduler;
+use novacron_control::{Admitted, Request, Resource, commit_error};
+use novacron_model::{Object, Vm, key};
 
 use super::{RenderedObject, Target, commit, typed};
 use crate::audit::AuditedAction;
@@ -9,7 +12,8 @@ use crate::auth::Caller;
 use crate::problem::ApiResult;
 use crate::state::Api;
 
-/// Returns the object as `admit` would store it, without its status.
+/// Returns the object as `admit` would store it, without its status. A new VM has the placement
+/// that the scheduler would give it now.
 pub fn preview<K: Resource>(
     api: &Api,
     caller: &Caller,
@@ -24,11 +28,18 @@ pub fn preview<K: Resource>(
         let scope = request.project.map(|project| project.meta.uid);
         let object_key = key::object::<K>(scope, target.name);
         let written = admitted.txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
-        let object: Object<K> = match written {
+        let mut object: Object<K> = match written {
             Some(put) => serde_json::from_str(put.value.get())
                 .map_err(|error| novacron_model::Error::internal(error.to_string()))?,
             None => novacron_store::object::expect(request.state, scope, target.name)?,
         };
+        if let Some(vm) = (&mut object as &mut dyn Any).downcast_mut::<Object<Vm>>()
+            && request.state.get(&object_key).is_none()
+            && !vm.spec.driver.is_remote()
+        {
+            let after = request.state.after(&admitted.txn).map_err(|error| commit_error(&error))?;
+            vm.status.placement = Some(scheduler::predict_placement(&after, vm)?);
+        }
         rendered = Some(typed::render(api, request.state, object)?);
         Ok(admitted)
     })?;

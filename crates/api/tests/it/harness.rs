@@ -364,6 +364,10 @@ impl Agents for FakeAgents {
         self.serial(vm, 0).await
     }
 
+    async fn send_keys(&self, _vm: &Object<Vm>, _combinations: &[Vec<String>]) -> Result<()> {
+        Ok(())
+    }
+
     async fn log(
         &self,
         _vm: &Object<Vm>,

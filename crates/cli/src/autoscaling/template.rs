@@ -1,15 +1,72 @@
 //! `novacron template …`
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, Subcommand};
 use novacron_model::compute::driver::Driver;
 use novacron_model::{Bytes, Object, Template};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::args::{memory_size, put, typed, whole_mib};
+use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, typed, whole_mib};
+use crate::client::ApiRequest;
+use crate::compute::vm;
 use crate::failure::Result;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
 use crate::table::{Column, lines, seconds, size, text};
-use crate::verbs::{Help, Resource};
+use crate::task;
+use crate::verbs::{Help, Resource, StandardCommand};
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum TemplateCommand {
+    #[command(flatten)]
+    Standard(StandardCommand<Template>),
+    /// Create one VM from a template and start it
+    Launch(LaunchArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct LaunchArgs {
+    /// Name of the template
+    template: String,
+    /// Name of the new VM
+    #[arg(value_name = "VM")]
+    name: String,
+    /// Version of the template [default: the latest]
+    #[arg(long = "template-version", value_name = "N")]
+    template_version: Option<u64>,
+    /// Node to place the VM on; it can migrate later [default: the scheduler's choice]
+    #[arg(long)]
+    node: Option<String>,
+    /// Create the VM without starting it
+    #[arg(long)]
+    no_start: bool,
+    #[command(flatten)]
+    labels: LabelArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+impl TemplateCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Standard(command) => command.run(session).await,
+            Self::Launch(args) => launch(session, &args).await,
+        }
+    }
+}
+
+async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
+    let mut body = draft(&args.name, &args.labels, &Value::Null)["meta"].take();
+    put(&mut body, "version", args.template_version);
+    put(&mut body, "node", args.node.as_deref());
+    put(&mut body, "run", args.no_start.then_some("stopped"));
+    let path = ResourceKind::<Template>::new(&[]).path(&session.project, &args.template);
+    let response = session.client.call(ApiRequest::post(path + "/launch", &body)).await?;
+    let done = if args.no_start { "created" } else { "is running" };
+    let sentence = format!("{} {done}", vm::NOUN.display_name(&args.name));
+    let vm_path = vm::NOUN.path(&session.project, &args.name);
+    task::wait_and_report(session, response, &args.wait, &sentence, Some(vm_path)).await
+}
 
 impl Resource for Template {
     const HELP: Help = Help {

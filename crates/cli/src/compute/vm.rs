@@ -7,6 +7,7 @@ use crate::monitoring::metrics::{self, TopArgs};
 use crate::session::Session;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit};
 
+mod add_disk;
 mod boot_wait;
 mod clone;
 mod cloud_init;
@@ -29,6 +30,7 @@ mod peer;
 mod placement;
 mod remote;
 mod screen;
+mod send_keys;
 mod set;
 mod ssh;
 mod ssh_keys;
@@ -107,6 +109,8 @@ pub enum VmCommand {
     Console(console::ConsoleArgs),
     /// Open a local VNC endpoint for a VM's screen
     Screen(screen::ScreenArgs),
+    /// Press keys on a VM's keyboard, such as ctrl-alt-delete
+    SendKeys(send_keys::SendKeysArgs),
     /// Run a program in the guest and return its exit code
     Exec(exec::ExecArgs),
     /// Connect to a guest with ssh
@@ -167,6 +171,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Migrate(args) => migrate::migrate(session, &args).await,
         VmCommand::Console(args) => console::console(session, &args).await,
         VmCommand::Screen(args) => screen::screen(session, &args).await,
+        VmCommand::SendKeys(args) => send_keys::send_keys(session, &args).await,
         VmCommand::Exec(args) => exec::exec(session, &args).await,
         VmCommand::Ssh(args) => Box::pin(ssh::ssh(session, &args)).await,
         VmCommand::Logs(args) => logs::logs(session, &args).await,

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use clap::Args;
+use novacron_model::compute::vm::MacAddress;
 use novacron_model::network::Cidr;
 use serde_json::{Value, json};
 
@@ -13,6 +14,9 @@ pub struct PortArgs {
     /// IPv4 address of the first NIC on a managed network [default: any free address]
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
+    /// MAC address of the first NIC (52:54:00:12:34:56) [default: derived from the VM's UID]
+    #[arg(long, value_name = "ADDRESS", value_parser = typed::<MacAddress>)]
+    mac: Option<MacAddress>,
     /// Security group of the first NIC; may be repeated
     #[arg(long = "security-group", value_name = "GROUP")]
     security_groups: Vec<String>,
@@ -39,6 +43,7 @@ impl PortArgs {
     pub fn fields(&self, clear: &ClearPortArgs) -> Value {
         let mut nic = json!({});
         put(&mut nic, "ip", self.ip.map(|ip| ip.to_string()));
+        put(&mut nic, "mac", self.mac.map(|mac| mac.to_string()));
         if clear.no_security_groups || !self.security_groups.is_empty() {
             nic["security_groups"] = json!(self.security_groups);
         }

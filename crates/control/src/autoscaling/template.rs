@@ -3,6 +3,7 @@
 //! A version's number is the generation that wrote it. Each version has two sections: `versions/N`
 //! with a summary, and `definitions/N` with the whole spec, which the API never returns.
 
+mod launch;
 mod source;
 
 use novacron_model::autoscaling::group::LABEL;
@@ -26,6 +27,8 @@ use crate::compute::vm;
 use crate::index::{self, Row, row};
 use crate::reference;
 use crate::storage::storage_placement;
+
+pub use launch::launch;
 
 /// How many versions are kept, in addition to those that a group uses.
 const VERSIONS_KEPT: u64 = 20;
@@ -213,8 +216,9 @@ fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     }
     if let Some(field) = source::unique_field(&spec.vm) {
         let message = format!("spec.vm.{field} has a setting that only one VM can have");
-        return Err(Error::invalid(format!("spec.vm.{field}"), message)
-            .hint("remove volumes, forwarded ports, addresses, the host name and protection"));
+        return Err(Error::invalid(format!("spec.vm.{field}"), message).hint(
+            "remove volumes, forwarded ports, addresses, the host name, the node and protection",
+        ));
     }
     let uid = (request.fresh_uid)().simple().to_string();
     let meta = DraftMeta { name: format!("member-{}", &uid[20..]), ..DraftMeta::default() };

@@ -42,7 +42,7 @@ use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState};
 
 pub use dry_run::dry_run_node_failure;
-pub use explain::explain;
+pub use explain::{explain, predict_placement};
 pub use simulation::Simulation;
 
 pub(crate) use constraints::{PlacementConstraints, migration_constraints, placement_constraints};

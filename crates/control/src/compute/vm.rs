@@ -21,6 +21,7 @@ use crate::compute::scheduler::{self, NodeCache};
 use crate::plan::Plan;
 use crate::storage::pending_image;
 
+mod add_disk;
 mod attach;
 mod attach_backup;
 mod check;
@@ -52,6 +53,7 @@ mod update;
 mod version_gate;
 mod xen;
 
+pub use add_disk::add_disk;
 pub use attach::{attach, detach};
 pub(crate) use attach_backup::attach_backup;
 pub use clone::clone;

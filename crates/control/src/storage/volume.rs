@@ -353,6 +353,14 @@ pub(crate) fn attach(
     object::put_section(txn, state, volume_key, ATTACHMENT, &attachment, Vec::new())
 }
 
+/// A node creates a local directory pool when it first needs it.
+pub(crate) fn can_use_pool(pool: &Object<Pool>, node: &Name) -> bool {
+    match pool.status.on(node.as_str()) {
+        Some(usage) => usage.error.is_none(),
+        None => !pool.spec.shared && !pool.spec.kind.is_block(),
+    }
+}
+
 /// Checks that a volume can be used on the node of a VM, and reassigns one in a shared pool.
 pub(crate) fn assign_to_vm_node(
     txn: &mut Txn,
@@ -368,12 +376,8 @@ pub(crate) fn assign_to_vm_node(
         return Ok(());
     };
     let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
-    let has_access = match pool.status.on(node.as_str()) {
-        Some(usage) => usage.error.is_none(),
-        None => !pool.spec.shared && !pool.spec.kind.is_block(),
-    };
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
-    let hint = if !has_access {
+    let hint = if !can_use_pool(&pool, node) {
         format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
     } else if volume.status.is_released() {
         return super::archive::relocate(txn, state, volume_key, node);

@@ -56,6 +56,7 @@ mod tokens;
 mod unreachable_nodes;
 mod unused_volumes;
 mod verbs;
+mod vm_administration;
 mod voters;
 mod workers;
 mod xen;

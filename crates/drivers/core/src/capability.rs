@@ -50,6 +50,9 @@ pub trait Serial: Send + Sync {
 pub trait Screen: Send + Sync {
     /// An RFB (VNC) connection without authentication.
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
+
+    /// Presses keys together and releases them. They are named by QEMU's key codes.
+    async fn press_keys(&self, handle: &Handle, keys: &[String]) -> Result<()>;
 }
 
 /// The `guest_agent` capability.
@@ -173,6 +176,9 @@ pub trait Hotplug: Send + Sync {
 
     /// Removes the NICs from index `keep` on, then adds those of `machine` that are missing.
     async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()>;
+
+    /// Connects or disconnects the NIC at index `nic`. The guest sees its carrier change.
+    async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()>;
 }
 
 /// The `live_resize` capability.

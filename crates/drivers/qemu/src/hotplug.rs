@@ -83,6 +83,12 @@ impl Hotplug for QemuHypervisor {
         let guest = self.guest(handle)?;
         guest.set_nics(&self.shared, &self.shared.supported(machine), keep).await
     }
+
+    async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()> {
+        // QEMU passes the state of a backend on to its NIC, which may have no ID.
+        let link = json!({"name": format!("net{nic}"), "up": is_up});
+        self.guest(handle)?.call("set_link", link).await.map(drop)
+    }
 }
 
 fn check_bus(drive: &Drive) -> Result<()> {

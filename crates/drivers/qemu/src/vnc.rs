@@ -17,4 +17,9 @@ impl Screen for QemuHypervisor {
         guest.call_on_socket(&name, "add_client", client).await?;
         Ok(Box::new(local))
     }
+
+    async fn press_keys(&self, handle: &Handle, keys: &[String]) -> Result<()> {
+        let keys: Vec<_> = keys.iter().map(|key| json!({"type": "qcode", "data": key})).collect();
+        self.guest(handle)?.call("send-key", json!({"keys": keys})).await.map(drop)
+    }
 }

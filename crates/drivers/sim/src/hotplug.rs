@@ -116,10 +116,23 @@ impl Hotplug for SimHypervisor {
             check_release(guest, keep < guest.ports.len(), "NIC")?;
             guest.ports.truncate(keep);
             guest.forwards.truncate(keep);
+            guest.links_down.retain(|nic| *nic < keep);
             for nic in machine.nics.iter().skip(guest.ports.len()) {
                 guest.ports.push((nic.bridge.clone(), false));
                 guest.forwards.push(nic.forwards.clone());
             }
+            Ok(())
+        })
+    }
+
+    async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()> {
+        self.latency().await;
+        self.world.update_guest(handle, |guest| {
+            if nic >= guest.ports.len() {
+                return Err(no_such_device(handle.uid, &format!("nic{nic}")));
+            }
+            guest.links_down.remove(&nic);
+            guest.links_down.extend((!is_up).then_some(nic));
             Ok(())
         })
     }

@@ -328,6 +328,13 @@ impl Screen for SimHypervisor {
         let name = self.world.update_guest(handle, |guest| Ok(guest.name.clone()))?;
         Ok(rfb::serve(&name, &handle.uid.to_string()))
     }
+
+    async fn press_keys(&self, handle: &Handle, keys: &[String]) -> Result<()> {
+        self.world.update_guest(handle, |guest| {
+            guest.print(format!("pressed {}\r\n", keys.join("-")).as_bytes());
+            Ok(())
+        })
+    }
 }
 
 #[async_trait]

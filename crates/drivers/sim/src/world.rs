@@ -95,6 +95,8 @@ pub(super) struct Guest {
     pub media: BTreeMap<String, Option<PathBuf>>,
     /// Forwards of each NIC.
     pub forwards: Vec<Vec<Forward>>,
+    /// The indexes of the disconnected NICs.
+    pub links_down: BTreeSet<usize>,
     /// The guest refuses to release devices.
     pub refuses_unplug: bool,
     /// The bridge of each NIC, and whether the NIC is detached from it.
@@ -223,6 +225,11 @@ impl SimWorld {
         let state = self.lock();
         let forwards = state.guests.get(&uid).map_or(&[][..], |guest| &guest.forwards);
         forwards.iter().flatten().map(|forward| forward.host).collect()
+    }
+
+    /// The indexes of a live guest's disconnected NICs.
+    pub fn links_down(&self, uid: Uuid) -> BTreeSet<usize> {
+        self.lock().guests.get(&uid).map(|guest| guest.links_down.clone()).unwrap_or_default()
     }
 
     /// The CPU count, memory size and number of NICs of a live guest.
@@ -428,6 +435,7 @@ impl SimWorld {
             drives: machine.drives.iter().map(SimDrive::of).collect(),
             media: media(&machine.cdroms),
             forwards: machine.nics.iter().map(|nic| nic.forwards.clone()).collect(),
+            links_down: BTreeSet::new(),
             refuses_unplug: false,
             ports: machine.nics.iter().map(|nic| (nic.bridge.clone(), false)).collect(),
             started: Time(jiff::Timestamp::now().as_millisecond()),

@@ -1,4 +1,4 @@
-//! Templates: versioned VM definitions from which scaling groups create their members.
+//! Templates: versioned VM definitions, for single VMs and for the members of scaling groups.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::compute::vm::VmSpec;
+use crate::compute::vm::{Run, VmSpec};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
-    Reference, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -27,7 +27,12 @@ impl Kind for Template {
         id: KindId::Template,
         display_name: "template",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::new(
+            "launch",
+            "Creates one VM from the template.",
+            Some(Body::required::<LaunchRequest>()),
+            VerbResponse::Task,
+        )],
         rbac: Rbac::of(Area::Workloads),
         visibility: Visibility::ByPermission,
         redaction: Redaction::CloudInit,
@@ -92,6 +97,25 @@ pub struct TemplateStatus {
     /// The versions that are kept, oldest first. One section each; writer: admission.
     #[serde(default)]
     pub versions: Vec<TemplateVersion>,
+}
+
+/// Body of `launch`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LaunchRequest {
+    /// Name of the new VM.
+    pub name: Name,
+    /// Defaults to the latest version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// Desired run state of the new VM. Defaults to `running`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<Run>,
+    /// The node that the VM is first placed on. By default the scheduler chooses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Name>,
+    /// Labels in addition to those of the template's members.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A summary of one version of a template.

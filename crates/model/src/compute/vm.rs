@@ -28,7 +28,8 @@ use crate::kind::{
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::request::{
-    AttachRequest, CloneRequest, DetachRequest, MigrateRequest, RestoreRequest, StopRequest,
+    AddDiskRequest, AttachRequest, CloneRequest, DetachRequest, MigrateRequest, RestoreRequest,
+    StopRequest,
 };
 use crate::storage::catalogue::ImageName;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
@@ -178,6 +179,12 @@ const VERBS: &[Verb] = &[
         VerbResponse::Task,
     ),
     Verb::new(
+        "add-disk",
+        "Creates an empty volume on the VM's node and attaches it.",
+        Some(Body::required::<AddDiskRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
         "detach",
         "Detaches a volume.",
         Some(Body::required::<DetachRequest>()),
@@ -292,6 +299,9 @@ pub struct VmSpec {
     /// time only: a placed VM is not moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<VmNodeSelector>,
+    /// The node that the VM is first placed on. It can later migrate and fail over like any other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial_node: Option<Name>,
     /// Protects the VM from deletion.
     #[serde(default)]
     pub protected: bool,
@@ -339,6 +349,7 @@ impl Default for VmSpec {
             boot: Vec::new(),
             groups: Vec::new(),
             on: None,
+            initial_node: None,
             protected: false,
             snapshots: None,
             notes: String::new(),

@@ -141,7 +141,8 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     let _permit = (!is_container).then_some(permit);
     // A volume's limits may have changed while this actor waited for its lock.
     let state = &node.store.snapshot();
-    let machine = machine::build(node, state, key, vm, paused || lease.needed).await?;
+    let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
+    let machine = machine::build(node, state, key, vm, paused || needs_preparation).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
     let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
     let machine = machine::with_slots(machine, runtime.hardware.as_ref());
@@ -162,7 +163,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
         handle = node.driver(vm).ensure(&machine) => handle?,
         () = node.shutdown.cancelled(), if is_container => return Err(shutting_down()),
     };
-    if lease.needed
+    if needs_preparation
         && let Err(error) =
             register_and_resume(EffectContext { handle: Some(&handle), ..context }, paused).await
     {
@@ -180,9 +181,11 @@ async fn register_with_watchdog(context: EffectContext<'_>) -> Result<()> {
     context.node.leases.guard(live_handle(context)?).await
 }
 
-/// Registers a guest that was started paused with the fencing watchdogs, then lets it run.
+/// Registers a guest that was started paused with the fencing watchdogs if needed, then lets it run.
 async fn register_and_resume(context: EffectContext<'_>, paused: bool) -> Result<()> {
-    register_with_watchdog(context).await?;
+    if context.lease.needed {
+        register_with_watchdog(context).await?;
+    }
     if paused { Ok(()) } else { resume(context).await }
 }
 
@@ -191,6 +194,9 @@ pub(super) async fn resume(context: EffectContext<'_>) -> Result<()> {
         let none = || Error::unavailable("the node has lost contact with the cluster");
         context.node.leases.check(context.lease.held.ok_or_else(none)?)?;
     }
+    // Here and not at the start, so that a guest that a crashed daemon left paused gets it too.
+    let nics = context.runtime.hardware.as_ref().map_or(&[][..], |hardware| &hardware.nics);
+    hotplug::disconnect_nics(context, nics).await?;
     control(context)?.resume(live_handle(context)?).await
 }
 

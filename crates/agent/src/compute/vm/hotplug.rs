@@ -1,7 +1,7 @@
 //! Applies one hot-plug change to a live guest.
 
 use novacron_driver::{Hotplug, Machine};
-use novacron_model::compute::vm::{Disk, LiveChange};
+use novacron_model::compute::vm::{Disk, LiveChange, Nic};
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
@@ -42,6 +42,9 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let (to_remove, to_add) = (machine::forwards(to_remove), machine::forwards(to_add));
             node.drivers.change_forwards(live_handle(context)?, *nic, &to_remove, &to_add).await
         }
+        LiveChange::Link { nic, is_down } => {
+            hotplug?.set_link(live_handle(context)?, *nic, !is_down).await
+        }
         LiveChange::Size { cpus, memory } => {
             let resize = driver.live_resize().ok_or_else(unsupported)?;
             resize.resize(live_handle(context)?, *cpus, *memory).await
@@ -61,9 +64,19 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
             let machine = machine_after(context, change)?;
             crate::network::data_path::prepare(node, vm, &machine).await?;
-            hotplug?.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await
+            hotplug?.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await?;
+            disconnect_nics(context, nics).await
         }
     }
+}
+
+/// Disconnects those of a guest's NICs that have `link_down`. QEMU creates every NIC connected.
+pub(super) async fn disconnect_nics(context: EffectContext<'_>, nics: &[Nic]) -> Result<()> {
+    for (index, _) in nics.iter().enumerate().filter(|(_, nic)| nic.link_down) {
+        let hotplug = context.node.driver(context.vm).hotplug().ok_or_else(unsupported)?;
+        hotplug.set_link(live_handle(context)?, index, false).await?;
+    }
+    Ok(())
 }
 
 async fn attach(context: EffectContext<'_>, hotplug: &dyn Hotplug, disk: &Disk) -> Result<()> {

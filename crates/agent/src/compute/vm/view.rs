@@ -308,6 +308,9 @@ impl fmt::Display for Effect {
             Self::Hotplug(LiveChange::PortSettings { nic, .. }) => {
                 write!(f, "change settings of NIC {nic}")
             }
+            Self::Hotplug(LiveChange::Link { nic, is_down }) => {
+                write!(f, "{} NIC {nic}", if *is_down { "disconnect" } else { "connect" })
+            }
             Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {cpus} CPUs"),
             Self::Hotplug(LiveChange::Size { cpus, memory }) => {
                 write!(f, "change to {cpus} CPUs and {memory}")

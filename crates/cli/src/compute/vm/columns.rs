@@ -164,6 +164,7 @@ fn exit(vm: &Object<Vm>) -> Option<&Exit> {
 fn nics(vm: &Object<Vm>) -> String {
     lines(vm.spec.nics.iter().flatten().enumerate().map(|(index, nic)| {
         let mut parts = vec![text(&nic.network)];
+        parts.extend(nic.link_down.then(|| "disconnected".to_owned()));
         parts.extend(nic.model.as_ref().map(text));
         parts.extend(nic.security_groups.iter().map(|group| format!("group {group}")));
         parts.extend(nic.bandwidth_mbps.map(|limit| format!("{limit} Mbit/s")));

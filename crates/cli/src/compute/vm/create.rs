@@ -89,6 +89,9 @@ struct SpecArgs {
     hardware: HardwareArgs,
     #[command(flatten)]
     placement: PlacementArgs,
+    /// Node to place the VM on; it can migrate later [default: the scheduler's choice]
+    #[arg(long, help_heading = "Placement")]
+    node: Option<String>,
     #[command(flatten)]
     guest: GuestArgs,
     #[command(flatten)]
@@ -200,6 +203,7 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
     args.placement.put(&mut spec, None);
+    put(&mut spec, "initial_node", args.node.as_deref());
     put(&mut spec, "driver", args.driver.map(Driver::as_str));
     let mut settings = args.container.settings()?;
     let (mut all_disks, mounts) = container::disks(&args.mounts, args.pool.as_deref());

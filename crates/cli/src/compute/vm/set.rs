@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use novacron_model::compute::vm::{LiveChange, VmState};
 use novacron_model::request::PortText;
-use novacron_model::{Bytes, Object, Vm};
+use novacron_model::{Bytes, Object, Vm, text};
 use serde_json::{Value, json};
 
+use super::add_disk::AddDiskArgs;
 use super::cloud_init::CloudInitArgs;
 use super::container::ContainerArgs;
 use super::ha::HaArgs;
@@ -60,6 +61,14 @@ pub struct SetArgs {
     /// Remove the NIC with this index, counted from 0; only the last is removed without a restart
     #[arg(long, value_name = "INDEX")]
     remove_nic: Option<usize>,
+    /// Disconnect the NIC with this index, as if its cable were pulled; may be repeated
+    #[arg(long = "disconnect-nic", value_name = "INDEX")]
+    disconnect_nics: Vec<usize>,
+    /// Connect the NIC with this index again; may be repeated
+    #[arg(long = "connect-nic", value_name = "INDEX")]
+    connect_nics: Vec<usize>,
+    #[command(flatten)]
+    disk: AddDiskArgs,
     #[command(flatten)]
     hardware: hardware::HardwareArgs,
     /// Eject the ISOs from all CD-ROM drives
@@ -113,46 +122,67 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     if args.anywhere {
         spec["on"] = Value::Null;
     }
+    put_lists(session, &args, &mut spec).await?;
+    let only_adds_disk = args.disk.is_given() && spec == json!({}) && args.labels.patch().is_none();
+    if !only_adds_disk {
+        let changes_guest =
+            ["cpus", "memory", "devices", "nics"].iter().any(|field| spec.get(field).is_some());
+        let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
+        if changes_guest {
+            vm = wait_for_hotplug(session, &args.name, vm).await?;
+        }
+        // JSON and YAML output is one document, which adding the disk prints.
+        if session.is_table() || !args.disk.is_given() {
+            set::report(session, &NOUN, &args.name, &vm)?;
+        }
+        note_later_effects(changes_container, changes_cloud_init && session.is_table());
+    }
+    args.disk.add(session, &args.name).await
+}
+
+/// Adds the fields that depend on the VM's current spec. A merge patch replaces lists as a whole,
+/// so they start from the current ones. They stay JSON to keep the fields that this version does
+/// not know.
+async fn put_lists(session: &Session, args: &SetArgs, spec: &mut Value) -> Result<()> {
     let media = args.eject || !args.hardware.isos.is_empty();
     let ports = args.no_ports || !args.ports.is_empty();
     let nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
+    let links = !args.disconnect_nics.is_empty() || !args.connect_nics.is_empty();
     let mut nic = args.port.fields(&args.clear_port);
     let first_nic = ports || !args.networks.is_empty() || nic != json!({});
-    let lists = media || first_nic || nic_count;
-    if !lists && args.placement.is_empty() {
-        args.placement.put(&mut spec, None);
-    } else {
-        let isos = hardware::images(session, &args.hardware.isos).await?;
-        // A merge patch replaces lists as a whole, so start from the current ones. They stay JSON
-        // to keep the fields that this version does not know.
-        let vm = session.read(&NOUN, &args.name).await?;
-        args.placement.put(&mut spec, vm["spec"].get("on"));
-        if media {
-            spec["cdroms"] = hardware::cdroms(vm["spec"].get("cdroms"), &isos);
+    if !(media || first_nic || nic_count || links) && args.placement.is_empty() {
+        args.placement.put(spec, None);
+        return Ok(());
+    }
+    let isos = hardware::images(session, &args.hardware.isos).await?;
+    let vm = session.read(&NOUN, &args.name).await?;
+    args.placement.put(spec, vm["spec"].get("on"));
+    if media {
+        spec["cdroms"] = hardware::cdroms(vm["spec"].get("cdroms"), &isos);
+    }
+    if first_nic {
+        if ports {
+            nic["ports"] = create::ports(&args.ports)?;
         }
-        if first_nic {
-            if ports {
-                nic["ports"] = create::ports(&args.ports)?;
-            }
-            spec["nics"] = nics(vm["spec"].get("nics"), nic, &args.networks);
-        }
-        if nic_count {
-            let current = spec.get("nics").or(vm["spec"].get("nics"));
-            spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
+        spec["nics"] = nics(vm["spec"].get("nics"), nic, &args.networks);
+    }
+    if nic_count || links {
+        let current = spec.get("nics").or(vm["spec"].get("nics"));
+        spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
+    }
+    for (indexes, is_down) in [(&args.disconnect_nics, true), (&args.connect_nics, false)] {
+        for index in indexes {
+            let count = spec["nics"].as_array().map_or(0, Vec::len);
+            let nic = spec["nics"].get_mut(index).ok_or_else(|| no_such_nic(*index, count))?;
+            nic["link_down"] = json!(is_down);
         }
     }
-    let resizes = args.networks.len() > 1
-        || nic_count
-        || spec.get("devices").is_some()
-        || args.cpus.is_some()
-        || args.memory.is_some();
-    let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
-    if resizes {
-        vm = wait_for_hotplug(session, &args.name, vm).await?;
-    }
-    set::report(session, &NOUN, &args.name, &vm)?;
-    note_later_effects(changes_container, changes_cloud_init && session.is_table());
     Ok(())
+}
+
+fn no_such_nic(index: usize, count: usize) -> Failure {
+    let hint = format!("it has {}, counted from 0", text::count(count, "NIC"));
+    Failure::usage(format!("the VM has no NIC {index}")).hint(hint)
 }
 
 fn note_later_effects(changes_container: bool, changes_cloud_init: bool) {
@@ -197,6 +227,7 @@ fn is_resizing(vm: &Object<Vm>) -> bool {
                 | LiveChange::Size { .. }
                 | LiveChange::Memory(_)
                 | LiveChange::Nics(_)
+                | LiveChange::Link { .. }
                 | LiveChange::HostDevices(_)
         ) && !refusals.any(|refused| refused.device == change.device())
     };
@@ -209,8 +240,7 @@ fn resized_nics(current: Option<&Value>, remove: Option<usize>, add: &[String]) 
     let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
     if let Some(index) = remove {
         if index >= nics.len() {
-            let hint = format!("it has {} NICs, counted from 0", nics.len());
-            return Err(Failure::usage(format!("the VM has no NIC {index}")).hint(hint));
+            return Err(no_such_nic(index, nics.len()));
         }
         nics.remove(index);
     }

@@ -112,6 +112,7 @@ fn copy_disks(
 /// Removes the settings that are specific to one VM, except its volumes.
 fn clear_unique_fields(spec: &mut VmSpec) {
     (spec.protected, spec.smbios_uuid) = (false, None);
+    spec.initial_node = None;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }
@@ -131,6 +132,7 @@ pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
     disk.map(|position| format!("disks[{position}].volume"))
         .or_else(|| nic.map(|position| format!("nics[{position}]")))
         .or_else(|| spec.smbios_uuid.map(|_| "smbios_uuid".to_owned()))
+        .or_else(|| spec.initial_node.as_ref().map(|_| "initial_node".to_owned()))
         .or_else(|| spec.protected.then(|| "protected".to_owned()))
         .or_else(|| (spec.cloud_init != shared.cloud_init).then(|| "cloud_init.hostname".into()))
 }

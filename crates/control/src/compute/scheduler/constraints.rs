@@ -41,6 +41,8 @@ pub(crate) struct PlacementConstraints {
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
     pub(super) on: Option<VmNodeSelector>,
+    /// The only node that a VM without a node may be placed on.
+    pub(super) initial_node: Option<Name>,
     pub(super) groups: Vec<GroupMembers>,
     pub(super) devices: Vec<DeviceNeed>,
     /// The project's placement policy.
@@ -124,6 +126,11 @@ pub(crate) fn placement_constraints(
         driver: vm.spec.driver,
         features: required_features(&vm.spec),
         on: vm.spec.on.clone(),
+        initial_node: vm
+            .spec
+            .initial_node
+            .clone()
+            .filter(|_| crate::compute::vm::node(vm).is_none()),
         devices: crate::compute::vm::devices::needs(state, &vm.spec)?,
         groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,

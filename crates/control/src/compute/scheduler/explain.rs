@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use novacron_model::compute::placement::{Explanation, NodeFit, Score};
+use novacron_model::compute::vm::Placement;
 use novacron_model::{Name, Object, Result, Vm};
 use novacron_store::Snapshot;
 
@@ -11,7 +12,7 @@ use super::constraints::placement_constraints;
 use super::node_cache::NodeCache;
 use super::request::PlacementRequest;
 use super::score::SCORES;
-use super::{filter, wait_reason};
+use super::{filter, pending_reason, wait_reason};
 use crate::admission::ProjectRef;
 
 /// Returns the filter results and scores of every node, even if the VM is already placed.
@@ -37,6 +38,16 @@ pub fn explain(state: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
         Some(node) => placed_summary(node, choice.as_ref()),
     };
     Ok(Explanation { node, choice, summary, nodes })
+}
+
+/// The node that a new VM would get now, or why it would wait. Nothing is reserved.
+pub fn predict_placement(state: &Snapshot, vm: &Object<Vm>) -> Result<Placement> {
+    let constraints = placement_constraints(state, &ProjectRef::of(state, vm)?, vm)?;
+    let mut cache = NodeCache::of(state);
+    let request = PlacementRequest::of(&cache, vm, &constraints);
+    let node = cache.best(&request).map(|candidate| candidate.name.clone());
+    let reason = node.is_none().then(|| pending_reason(state, &cache, &request));
+    Ok(Placement { node, reason, ..Placement::default() })
 }
 
 fn no_fit_summary() -> String {

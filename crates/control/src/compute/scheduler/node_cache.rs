@@ -106,7 +106,11 @@ impl NodeCache {
     /// Why no node fits, a reason for each.
     pub fn no_fit_reason(&self, request: &PlacementRequest<'_>) -> String {
         let reasons = self.rejections(request).map(|(candidate, reason)| (&candidate.name, reason));
-        format_rejections(self.nodes.len(), reasons)
+        let chosen = request.constraints.initial_node.as_ref();
+        match chosen.filter(|node| self.position_of(node.as_str()).is_some()) {
+            Some(node) => format_rejections(1, reasons.filter(|(name, _)| *name == node)),
+            None => format_rejections(self.nodes.len(), reasons),
+        }
     }
 
     /// Whether any schedulable node supports this machine feature.

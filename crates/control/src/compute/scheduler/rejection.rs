@@ -30,6 +30,8 @@ pub(crate) enum Rejection<'a> {
     PoolFull(&'a str),
     /// A free-form reason, from the node or the caller.
     Other(&'a str),
+    /// The VM asks for this other node.
+    NotChosen(&'a Name),
     Zone(&'a Name),
     Label(&'a str, &'a str),
     /// (group, a conflicting VM, where that VM is)
@@ -67,6 +69,7 @@ impl fmt::Display for Rejection<'_> {
                 write!(f, "its pool \"{pool}\" has no space for the VM's disks")
             }
             Self::Other(reason) => f.write_str(reason),
+            Self::NotChosen(node) => write!(f, "the VM asks for node \"{node}\""),
             Self::Zone(zone) => write!(f, "it is not in zone \"{zone}\""),
             Self::Label(key, value) => write!(f, "it does not carry the label {key}={value}"),
             Self::AntiAffinity(group, vm, place) => {

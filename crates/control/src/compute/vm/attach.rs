@@ -224,7 +224,7 @@ fn check_not_protected(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
 }
 
 /// Creates a task for the volume that also watches the VM. Its `order` is the VM's generation.
-fn start_volume_task(
+pub(super) fn start_volume_task(
     request: &mut Request<'_>,
     mut txn: Txn,
     action: Action,

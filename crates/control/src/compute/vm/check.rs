@@ -96,6 +96,17 @@ pub(super) fn node_selector(spec: &VmSpec) -> Result<()> {
     check_labels(&on.labels).map_err(|error| error.at("spec.on.labels"))
 }
 
+/// Requires that the initial node exists and runs its own guests.
+pub(super) fn initial_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
+    let Some(name) = &spec.initial_node else { return Ok(()) };
+    let node = object::get::<Node>(state, None, name.as_str())?;
+    if node.is_some_and(|node| node.status.remote.is_none()) {
+        return Ok(());
+    }
+    Err(Error::invalid("spec.initial_node", format!("the cluster has no node \"{name}\""))
+        .hint("`novacron node list` shows the nodes"))
+}
+
 /// The node with the most of a resource, if even that is less than `requested`.
 fn largest(
     known: &[(&Object<Node>, Capacity)],

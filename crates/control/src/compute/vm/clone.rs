@@ -75,6 +75,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 /// The clone's spec, and log lines that describe what was not cloned.
 fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, smbios_uuid: None, ..vm.spec.clone() };
+    spec.initial_node = None;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }

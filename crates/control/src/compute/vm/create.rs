@@ -54,6 +54,7 @@ pub(crate) fn create_with_secrets(
     ha::check(request.state, &project, &spec, &disks.created)?;
     super::xen::check_disks(request.state, &project, &spec, &disks.created)?;
     check::node_selector(&spec)?;
+    check::initial_node(request.state, &spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &vm, rows)?;

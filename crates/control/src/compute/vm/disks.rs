@@ -148,6 +148,18 @@ pub(super) fn resolve_free_volume(
     Ok(found)
 }
 
+/// Builds the volume for an empty disk that is added to an existing VM.
+pub(super) fn create_empty(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    vm: &str,
+    disk: &mut Disk,
+) -> Result<NewVolume> {
+    let spec = volume_spec(disk, None)?;
+    new_volume(request, txn, project, vm, disk, "disk", spec)
+}
+
 fn new_volume(
     request: &mut Request<'_>,
     txn: &mut Txn,

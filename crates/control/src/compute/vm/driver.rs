@@ -46,6 +46,7 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         ("cloud_init", spec.cloud_init.is_some(), Capability::CloudInit),
         ("ha", spec.ha == Ha::Restart, Capability::Failover),
         ("wait_for_agent", spec.wait_for_agent, Capability::Exec),
+        ("nics", spec.nics.iter().flatten().any(|nic| nic.link_down), Capability::Hotplug),
         ("firmware", spec.firmware != Firmware::Bios, Capability::Uefi),
         ("tpm", spec.tpm, Capability::Tpm),
         ("cdroms", !spec.cdroms.is_empty(), Capability::Cdroms),

@@ -45,6 +45,9 @@ fn update_spec(
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
+    if old.spec.initial_node != new.spec.initial_node {
+        check::initial_node(request.state, &new.spec)?;
+    }
     let project = request.project_ref()?;
     let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
     if ha(&old.spec) != ha(&new.spec) {
@@ -108,6 +111,13 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     let names_registry = new.spec.container.as_ref().is_some_and(|it| it.image.is_some());
     if old.spec.image != new.spec.image || (old.spec.image.is_some() && names_registry) {
         return Err(immutable_field("spec.image").hint("create another VM"));
+    }
+    if let Some(node) = &new.spec.initial_node
+        && old.spec.initial_node != new.spec.initial_node
+        && super::node(old).is_some()
+    {
+        let hint = format!("use `novacron migrate {} --to {node}`", old.name());
+        return Err(immutable_field("spec.initial_node").hint(hint));
     }
     if old.spec.disks != new.spec.disks {
         return Err(immutable_field("spec.disks").hint(format!(

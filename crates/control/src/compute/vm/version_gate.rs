@@ -10,6 +10,8 @@ use crate::cluster::member::version;
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let settings = [
         ("spec.reserve_when_stopped", spec.reserve_when_stopped),
+        ("spec.initial_node", spec.initial_node.is_some()),
+        ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.link_down)),
         ("spec.start_delay", spec.start_delay.is_some()),
         ("spec.wait_for_agent", spec.wait_for_agent),
     ];

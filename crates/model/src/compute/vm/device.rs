@@ -52,6 +52,9 @@ pub struct Nic {
     /// Defaults to an address that is derived from the VM's UID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddress>,
+    /// The NIC is disconnected, as if its cable were pulled. It keeps its addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub link_down: bool,
     /// The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
     /// network it restricts the guest to this source address.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -32,6 +32,11 @@ pub enum LiveChange {
         nic: usize,
         settings: Nic,
     },
+    /// Connects or disconnects the NIC at index `nic`.
+    Link {
+        nic: usize,
+        is_down: bool,
+    },
     /// The new CPU count.
     Cpus(u32),
     /// The new list of hot-plugged memory modules.
@@ -59,11 +64,12 @@ impl LiveChange {
             Self::HostDevices(_) => layout::HOST_DEVICES.to_owned(),
             Self::Size { .. } => layout::SIZE.to_owned(),
             Self::Ports { nic, .. } | Self::PortSettings { nic, .. } => nic_device(*nic),
+            Self::Link { nic, .. } => link_device(*nic),
         }
     }
 }
 
-/// An in-progress change of a medium or of port forwards, recorded so that an agent that missed its
+/// An in-progress change of a medium, of port forwards or of a link, recorded so that an agent that missed its
 /// completion can reconcile the affected device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -75,6 +81,8 @@ pub enum StartedChange {
     Ports { nic: usize, ends: Vec<PortForward>, begins: Vec<PortForward> },
     /// The guest may have its old or its new CPUs and memory.
     Size {},
+    /// The NIC at this index may be connected or not.
+    Link { nic: usize },
 }
 
 impl StartedChange {
@@ -84,6 +92,7 @@ impl StartedChange {
             Self::Medium(drive) => drive.clone(),
             Self::Ports { nic, .. } => nic_device(*nic),
             Self::Size {} => layout::SIZE.to_owned(),
+            Self::Link { nic } => link_device(*nic),
         }
     }
 
@@ -95,6 +104,7 @@ impl StartedChange {
                 Some(Self::Ports { nic, ends: to_remove, begins: to_add })
             }
             LiveChange::Size { .. } => Some(Self::Size {}),
+            LiveChange::Link { nic, .. } => Some(Self::Link { nic }),
             _ => None,
         }
     }
@@ -102,6 +112,10 @@ impl StartedChange {
 
 pub(super) fn nic_device(index: usize) -> String {
     format!("nic{index}")
+}
+
+fn link_device(index: usize) -> String {
+    format!("link{index}")
 }
 
 impl Hardware {
@@ -123,6 +137,8 @@ impl Hardware {
         }
         let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
         changes.extend(pairs.filter_map(|(nic, (old, desired))| port_settings(nic, old, desired)));
+        let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
+        changes.extend(pairs.filter_map(|(nic, (old, desired))| link(nic, old, desired)));
         changes.extend(self.resize_steps(wanted));
         let (cpus, memory) = (wanted.cpus, wanted.memory);
         if !self.driver.supports(Capability::Hotplug) {
@@ -154,6 +170,11 @@ impl Hardware {
         match started {
             StartedChange::Size {} => {
                 Some(LiveChange::Size { cpus: wanted.cpus, memory: wanted.memory })
+            }
+            StartedChange::Link { nic } => {
+                let old = self.nics.get(*nic)?;
+                let desired = wanted.nics.get(*nic).filter(|desired| same_nic(old, desired));
+                Some(LiveChange::Link { nic: *nic, is_down: desired.unwrap_or(old).link_down })
             }
             StartedChange::Medium(name) => {
                 let named = |cdrom: &&Cdrom| cdrom.name.as_str() == name;
@@ -212,6 +233,11 @@ impl Hardware {
                     *nic = Nic { ports: std::mem::take(&mut nic.ports), ..settings.clone() };
                 }
             }
+            LiveChange::Link { nic, is_down } => {
+                if let Some(nic) = self.nics.get_mut(*nic) {
+                    nic.link_down = *is_down;
+                }
+            }
             LiveChange::Ports { nic, ports, .. } => {
                 if let Some(nic) = self.nics.get_mut(*nic) {
                     nic.ports.clone_from(ports);
@@ -241,9 +267,14 @@ fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
 }
 
 fn port_settings(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
-    let settings = Nic { ports: old.ports.clone(), ..desired.clone() };
+    let settings = Nic { ports: old.ports.clone(), link_down: old.link_down, ..desired.clone() };
     let differs = same_nic(old, desired) && settings != *old;
     differs.then_some(LiveChange::PortSettings { nic: index, settings })
+}
+
+fn link(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
+    let differs = same_nic(old, desired) && old.link_down != desired.link_down;
+    differs.then_some(LiveChange::Link { nic: index, is_down: desired.link_down })
 }
 
 pub(super) fn same_nic(old: &Nic, desired: &Nic) -> bool {

@@ -305,3 +305,42 @@ async fn a_medium_changes_while_the_guest_runs() {
     fixture.machine.world.refuse_unplug(web, false);
     fixture.wait_until("the empty drive", |fixture| !has_iso(fixture)).await;
 }
+
+async fn set_link_down(fixture: &Fixture, link_down: bool) {
+    let change = |request: &mut novacron_control::Request<'_>, old: &Object<Vm>| {
+        let mut new = old.clone();
+        new.spec.nics.iter_mut().flatten().for_each(|nic| nic.link_down = link_down);
+        Vm::update(request, old, new)
+    };
+    fixture.user.act::<Vm>("web", change).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disconnected_nic_stays_so_across_restarts() {
+    let (fixture, web) = fixture().await;
+    let is_down = |fixture: &Fixture| fixture.machine.world.links_down(web).contains(&0);
+    set_link_down(&fixture, true).await;
+    fixture.wait_until("the link", is_down).await;
+    let task = fixture.stop("web", 60, true).await;
+    fixture.outcome(task).await;
+    fixture.start("web").await;
+    let runs = |fixture: &Fixture| !fixture.machine.world.running().is_empty();
+    fixture.wait_until("the guest", runs).await;
+    assert!(is_down(&fixture), "the guest ran with its NIC connected");
+    fixture.wait_state("web", VmState::Running).await;
+    assert_eq!(fixture.vm("web").status.pending, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_disconnect_is_undone_if_the_spec_is_reverted() {
+    let (mut fixture, web) = fixture().await;
+    let is_down = |fixture: &Fixture| fixture.machine.world.links_down(web).contains(&0);
+    set_link_down(&fixture, true).await;
+    while !is_down(&fixture) {
+        sleep(Duration::from_millis(1)).await;
+    }
+    fixture.kill_agent().await;
+    set_link_down(&fixture, false).await;
+    fixture.start_agent();
+    fixture.wait_until("the link", |fixture| !is_down(fixture)).await;
+}

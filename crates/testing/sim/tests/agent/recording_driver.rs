@@ -301,6 +301,13 @@ impl Hotplug for RecordingDriver {
         sleep(LATENCY).await;
         Ok(())
     }
+
+    async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()> {
+        sleep(LATENCY).await;
+        self.driver.set_link(handle, nic, is_up).await?;
+        sleep(LATENCY).await;
+        Ok(())
+    }
 }
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Node selector filter: the zone and labels that the VM requires.
+//! Node selector filter: the initial node, zone and labels that the VM requires.
 
 use novacron_model::compute::vm::VmNodeSelector;
 
@@ -8,6 +8,11 @@ pub(super) fn check<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
+    if let Some(node) =
+        request.constraints.initial_node.as_ref().filter(|node| **node != candidate.name)
+    {
+        return Err(Rejection::NotChosen(node));
+    }
     match &request.constraints.on {
         Some(on) if !on.preferred => matches(candidate, on),
         _ => Ok(()),

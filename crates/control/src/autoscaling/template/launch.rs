@@ -1,0 +1,37 @@
+//! Creates one VM from a template. The VM belongs to no group, and does not follow later versions.
+
+use novacron_model::autoscaling::template::{LaunchRequest, TemplateRef};
+use novacron_model::compute::vm::Run;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::{Name, Object, Result, Template};
+
+use super::{definition, secrets};
+use crate::admission::{Admitted, Request, require_unchanged};
+use crate::compute::vm;
+
+pub fn launch(
+    request: &mut Request<'_>,
+    template: &Object<Template>,
+    body: &LaunchRequest,
+) -> Result<Admitted> {
+    let project = request.project_ref()?;
+    let version = body.version.unwrap_or(template.status.version);
+    let reference = TemplateRef { name: Name::new(template.name())?, version };
+    let definition =
+        definition(request.state, project.uid, &reference).map_err(|error| error.at("version"))?;
+    let secrets = secrets(&definition);
+    let mut labels = definition.labels;
+    labels.extend(body.labels.clone());
+    let mut spec = definition.vm;
+    spec.run = body.run.unwrap_or(Run::Running);
+    spec.initial_node.clone_from(&body.node);
+    let meta = DraftMeta { name: body.name.to_string(), labels, ..DraftMeta::default() };
+    let created = vm::create_with_secrets(request, Draft { meta, spec }, &secrets);
+    let mut admitted = created.map_err(|error| match error.field.as_deref() {
+        Some("meta.name") => error.at("name"),
+        Some("spec.initial_node") => error.at("node"),
+        _ => error,
+    })?;
+    require_unchanged(&mut admitted.txn, Some(project.uid), template);
+    Ok(admitted)
+}
