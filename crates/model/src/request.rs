@@ -185,6 +185,10 @@ pub struct ExecRequest {
     /// `NAME=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
+    /// `USER[:GROUP]` in a container; by default the container's own. A VM's guest agent runs every
+    /// program as root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// Standard input of the program, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,

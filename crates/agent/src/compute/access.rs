@@ -132,7 +132,8 @@ impl AgentHandle {
         let stdin =
             STANDARD.decode(stdin).map_err(|_| Error::invalid("stdin", "stdin is not base64"))?;
         let timeout = exec.timeout.map_or(EXEC_TIMEOUT, |seconds| Duration::from_secs(seconds.0));
-        let exec = Exec { argv: exec.argv, env: exec.env, stdin, timeout };
+        check_exec_user(vm, exec.user.as_deref())?;
+        let exec = Exec { argv: exec.argv, env: exec.env, user: exec.user, stdin, timeout };
         let output = self.guest_agent_capability(vm)?.exec(&handle, &exec).await?;
         Ok(ExecResult {
             exit_code: output.exit_code,
@@ -151,6 +152,7 @@ impl AgentHandle {
         signals: Receiver<u8>,
     ) -> Result<Receiver<ExecItem>> {
         let handle = running(vm)?;
+        check_exec_user(vm, program.user.as_deref())?;
         let streaming = self.guest_agent_capability(vm)?.streaming();
         let streaming = streaming.ok_or_else(|| unsupported("streamed exec"))?;
         streaming.start(&handle, program, stdin, signals).await
@@ -239,6 +241,15 @@ fn running(vm: &Object<Vm>) -> Result<Handle> {
         Error::conflict(format!("VM \"{name}\" is not running"))
             .hint(format!("start it with `novacron start {name}`"))
     })
+}
+
+/// A VM's guest agent runs every program as root.
+fn check_exec_user(vm: &Object<Vm>, user: Option<&str>) -> Result<()> {
+    if vm.spec.driver.is_container() || matches!(user, None | Some("root" | "0")) {
+        return Ok(());
+    }
+    Err(Error::invalid("user", "only a container runs a program as another user than root")
+        .hint("in a VM, run it through `runuser -u USER --`"))
 }
 
 fn unsupported(what: &str) -> Error {

@@ -51,7 +51,7 @@ async fn run(
     option: &str,
 ) -> Result<Vec<u8>> {
     let argv = ["/bin/sh", "-c", script, "sh", path, option].map(str::to_owned).into();
-    let exec = Exec { argv, env: Vec::new(), stdin: Vec::new(), timeout: TIMEOUT };
+    let exec = Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout: TIMEOUT };
     let output = match agent.exec(handle, &exec).await {
         Err(error) if error.code == Code::Invalid => return Err(unsupported()),
         output => output?,

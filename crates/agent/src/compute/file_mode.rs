@@ -53,7 +53,13 @@ impl GuestFile<'_> {
             return Ok(None);
         }
         let argv = ["/bin/sh", "-c", script, "sh", self.path, umask, mode].map(str::to_owned);
-        let exec = Exec { argv: argv.into(), env: Vec::new(), stdin: Vec::new(), timeout: TIMEOUT };
+        let exec = Exec {
+            argv: argv.into(),
+            env: Vec::new(),
+            user: None,
+            stdin: Vec::new(),
+            timeout: TIMEOUT,
+        };
         match self.agent.exec(self.handle, &exec).await {
             Ok(output) if output.exit_code == 0 => Ok(String::from_utf8(output.stdout).ok()),
             Err(error) if !matches!(error.code, Code::Unsupported | Code::Invalid) => Err(error),

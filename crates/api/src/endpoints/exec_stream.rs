@@ -31,11 +31,11 @@ type ToClient = SplitSink<WebSocket, Message>;
 type FromClient = SplitStream<WebSocket>;
 
 const PROTOCOL: &str = "A WebSocket. Text frames are JSON objects with a `type`. The client \
-    sends `start` (`argv`, `env`, and `timeout` and `idle_timeout` in seconds), then binary frames \
-    of input, `eof` and `signal` (`number`). The server sends `started`, binary frames of output \
-    whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input that was taken, \
-    and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames unacknowledged. \
-    A disconnect sends SIGHUP to the program.";
+    sends `start` (`argv`, `env`, `user`, and `timeout` and `idle_timeout` in seconds), then \
+    binary frames of input, `eof` and `signal` (`number`). The server sends `started`, binary \
+    frames of output whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input \
+    that was taken, and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames \
+    unacknowledged. A disconnect sends SIGHUP to the program.";
 
 pub(super) fn operations() -> Vec<Operation> {
     let summary = "Runs a program in a Linux guest, with streamed input and output.";

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::guest_access::ExecStart;
 use novacron_model::{Bytes, Error, Result};
 use tokio::io::AsyncWrite;
 
@@ -81,8 +82,9 @@ pub trait Engine: Send + Sync + 'static {
     /// Removes a killed container with its root file system.
     async fn remove(&self, dir: &ContainerDir) -> Result<()>;
 
-    /// Starts a program as the container's user; `env` is added to the container's environment.
-    async fn exec(&self, dir: &ContainerDir, argv: &[String], env: &[String]) -> Result<Execution>;
+    /// Starts a program, as the container's user unless it names another. Its variables are added
+    /// to the container's environment.
+    async fn exec(&self, dir: &ContainerDir, program: &ExecStart) -> Result<Execution>;
 
     /// The last `limit` bytes of the container's output.
     async fn read_log(&self, dir: &ContainerDir, limit: u64) -> Result<Vec<u8>>;
@@ -99,6 +101,8 @@ pub struct Launch {
     pub argv: Vec<String>,
     pub env: Vec<String>,
     pub limits: Limits,
+    /// The size of `/dev/shm`.
+    pub shm_size: Bytes,
     /// Files of the host that are mounted read-only, with their paths in the container.
     pub files: Vec<(PathBuf, String)>,
     /// Links to block devices with ext4, with their mount points. Parents come first.

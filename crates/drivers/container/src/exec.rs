@@ -48,7 +48,7 @@ impl StreamingExec for ContainerDriver {
         if self.engine.status(&dir).await? == Status::Paused {
             return Err(Error::conflict("the container is paused").hint("resume it"));
         }
-        let execution = self.engine.exec(&dir, &program.argv, &program.env).await?;
+        let execution = self.engine.exec(&dir, &program).await?;
         let (items, receiver) = mpsc::channel(4);
         tokio::spawn(run_session(execution, program, stdin, signals, items));
         Ok(receiver)
@@ -264,7 +264,8 @@ impl Agent for ContainerDriver {
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput> {
         let (argv, env) = (exec.argv.clone(), exec.env.clone());
         let limit = Some(Seconds(exec.timeout.as_secs()));
-        let program = ExecStart { argv, env, timeout: limit, idle_timeout: None };
+        let program =
+            ExecStart { argv, env, user: exec.user.clone(), timeout: limit, idle_timeout: None };
         let (mut to, mut reader) = tokio::io::duplex(CHUNK_BYTES);
         let run = async move { self.pipe(handle, program, &mut &exec.stdin[..], &mut to).await };
         let mut stdout = Vec::new();

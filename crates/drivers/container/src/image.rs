@@ -6,18 +6,18 @@
 //! use it by knowing only its digests.
 
 mod archive;
+mod directories;
 mod layers;
 mod manifest;
+mod records;
 mod registry;
 
 use std::collections::HashMap;
-use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use novacron_driver::ContainerImage;
+use novacron_driver::{Container, ContainerImage};
 use novacron_model::{Bytes, Code, Error, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -27,12 +27,12 @@ use crate::engine::Engine;
 use crate::{ContainerDir, io_error};
 use archive::{Archive, ArchiveWriter};
 use manifest::Descriptor;
+use records::Records;
 use registry::{Registries, Repository};
 
+pub(crate) use directories::{Directories, Ownership};
 pub use registry::RegistryPolicy;
 
-/// How long an image stays in the engine after its last container was deleted.
-const RETENTION: Duration = Duration::from_hours(24);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const STAGED: &str = "image.tar";
@@ -81,6 +81,18 @@ pub struct ImageConfig {
 }
 
 impl ImageConfig {
+    /// Applies a container's own entry point and user. The image's command is meant for the
+    /// image's entry point, so another one does not get it.
+    pub(crate) fn override_with(&mut self, container: &Container) {
+        if container.entrypoint.is_some() {
+            self.entrypoint.clone_from(&container.entrypoint);
+            self.cmd = None;
+        }
+        if container.user.is_some() {
+            self.user.clone_from(&container.user);
+        }
+    }
+
     /// The entry point, followed by `command` or else by the image's own.
     pub(crate) fn argv(&self, command: &[String]) -> Result<Vec<String>> {
         let own = self.cmd.as_deref().unwrap_or_default();
@@ -133,9 +145,7 @@ enum Source {
 }
 
 pub(crate) struct Images {
-    /// Has a file per loaded image, which was last modified when the image was last in use. Each
-    /// line identifies a source that has delivered the image's layers.
-    dir: PathBuf,
+    records: Records,
     registries: Registries,
     /// An image is loaded once, even if several containers wait for it.
     loading: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
@@ -143,7 +153,11 @@ pub(crate) struct Images {
 
 impl Images {
     pub fn new(dir: PathBuf, policy: RegistryPolicy) -> Self {
-        Self { dir, registries: Registries::new(policy), loading: Mutex::default() }
+        Self {
+            records: Records { dir },
+            registries: Registries::new(policy),
+            loading: Mutex::default(),
+        }
     }
 
     /// Reads the image's description from its source, and loads the image if the engine lacks it.
@@ -165,48 +179,70 @@ impl Images {
         from: &ContainerImage,
         dir: &ContainerDir,
     ) -> Result<Image> {
-        let (source, (config, layers)) = match from {
+        let source_id = source_id(from);
+        let (source, (config, layers), manifest_digest) = match from {
             ContainerImage::Registry { reference, credentials } => {
                 let mut repository = self.registries.open(reference, credentials.clone()).await?;
-                let parts = repository.describe().await?;
-                (Source::Registry(Box::new(repository)), parts)
+                if let Some(image) = self.known_image(engine, &mut repository, &source_id).await? {
+                    return Ok(image);
+                }
+                let (parts, digest) = repository.describe().await?;
+                (Source::Registry(Box::new(repository)), parts, Some(digest))
             }
             ContainerImage::Archive { path, .. } => {
                 let path = path.clone();
                 let archive = crate::blocking(move || Archive::open(path)).await?;
                 let parts = archive.describe()?;
-                (Source::Archive(archive), parts)
+                (Source::Archive(archive), parts, None)
             }
         };
         let image = manifest::parse_config(&config, layers.len())?;
-        self.mark_used(&image.id)?;
-        let source_id = source_id(from);
+        self.records.mark_used(&image.id)?;
         // A slow source of another project must not hold up this one.
         let lock = self.lock_of(format!("{} {source_id}", image.id));
         let _guard = lock.lock().await;
-        let is_verified = self.is_verified(&image.id, &source_id);
-        if is_verified && engine.has_image(&image).await? {
+        if let Some(digest) = &manifest_digest {
+            self.records.set_manifest(&source_id, digest, &image)?;
+        }
+        if self.records.is_verified(&image.id, &source_id) && engine.has_image(&image).await? {
             return Ok(image);
         }
         let path = dir.path.join(STAGED);
         check_space(&dir.path, &layers)?;
         stage(source, (&image, &config), &layers, &path).await?;
         let (staged, diff_ids) = (path.clone(), image.diff_ids.clone());
-        crate::blocking(move || layers::verify(&Archive::open(staged)?, &diff_ids)).await?;
+        let directories =
+            crate::blocking(move || layers::verify(&Archive::open(staged)?, &diff_ids)).await?;
         if !engine.has_image(&image).await? {
             engine.load_image(&image, &path).await?;
         }
-        if !is_verified {
-            let line = format!("{source_id}\n");
-            let written = self.mark_used(&image.id)?.write_all(line.as_bytes());
-            written.map_err(io_error(&self.dir))?;
-        }
+        let (records, id) = (self.records.clone(), image.id.clone());
+        crate::blocking(move || records.set_verified(&id, &source_id, &directories)).await?;
         Ok(image)
     }
 
-    fn is_verified(&self, id: &str, source_id: &str) -> bool {
-        let sources = fs::read_to_string(self.dir.join(id)).unwrap_or_default();
-        sources.lines().any(|line| line == source_id)
+    /// The image, if the engine has it from this repository and the credentials still give access
+    /// to it. This downloads no manifest, because Docker Hub counts each as a pull.
+    async fn known_image(
+        &self,
+        engine: &dyn Engine,
+        repository: &mut Repository,
+        source_id: &str,
+    ) -> Result<Option<Image>> {
+        let Some(digest) = repository.manifest_digest().await? else { return Ok(None) };
+        let image = self.records.image_of_manifest(source_id, &digest);
+        let Some(image) = image.filter(|image| self.records.is_verified(&image.id, source_id))
+        else {
+            return Ok(None);
+        };
+        self.records.mark_used(&image.id)?;
+        Ok(engine.has_image(&image).await?.then_some(image))
+    }
+
+    /// A function that reads the owners and modes of an image's directories. It blocks.
+    pub fn directories(&self, image: &Image) -> impl FnOnce() -> Directories + use<> {
+        let (records, id) = (self.records.clone(), image.id.clone());
+        move || records.directories(&id)
     }
 
     fn lock_of(&self, key: String) -> Arc<tokio::sync::Mutex<()>> {
@@ -217,30 +253,19 @@ impl Images {
         lock
     }
 
-    /// Returns the image's file, open for appending.
-    fn mark_used(&self, id: &str) -> Result<fs::File> {
-        fs::create_dir_all(&self.dir)
-            .and_then(|()| fs::File::options().create(true).append(true).open(self.dir.join(id)))
-            .and_then(|file| file.set_modified(std::time::SystemTime::now()).map(|()| file))
-            .map_err(io_error(&self.dir))
-    }
-
     /// Removes the images that no container has used for a day. Failures are retried next time.
     pub async fn prune(&self, engine: &dyn Engine, containers: &[ContainerDir]) {
         for dir in containers {
             let marked = dir.read::<RootRecord>(ROOT_FILE).and_then(|record| {
-                record.map_or(Ok(()), |record| self.mark_used(&record.image.id).map(drop))
+                record.map_or(Ok(()), |record| self.records.mark_used(&record.image.id).map(drop))
             });
             if marked.is_err() {
                 return;
             }
         }
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let markers: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-        for marker in markers {
-            let id = marker.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if is_expired(&marker) && engine.remove_image(&name_of(&id)).await.is_ok() {
-                let _ = fs::remove_file(marker);
+        for id in self.records.expire() {
+            if engine.remove_image(&name_of(&id)).await.is_ok() {
+                self.records.forget(&id);
             }
         }
     }
@@ -265,11 +290,6 @@ fn check_space(dir: &Path, layers: &[Descriptor]) -> Result<()> {
     let size = size.round_up(Bytes::MIB);
     let message = format!("the node's data directory has no space for an image of {size}");
     Err(Error::new(Code::StorageFull, message))
-}
-
-fn is_expired(marker: &Path) -> bool {
-    let modified = fs::metadata(marker).and_then(|metadata| metadata.modified());
-    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > RETENTION))
 }
 
 /// Writes the image to `path` in the format of `docker save`, which both engines load.

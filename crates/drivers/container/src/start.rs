@@ -4,7 +4,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use novacron_driver::{Container, ContainerImage, Handle, Machine};
 use novacron_model::compute::vm::GuestAgent;
+use novacron_model::compute::vm::container::SHM_SIZE_DEFAULT;
 use novacron_model::{Error, Result, Time};
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::dir::{ROOT_FILE, RUN_FILE, RootRecord, RunRecord};
@@ -56,8 +58,10 @@ impl ContainerDriver {
         dir: &ContainerDir,
         machine: &Machine,
         container: &Container,
-        image: Image,
+        mut image: Image,
     ) -> Result<Handle> {
+        image.config.override_with(container);
+        let directories = self.images.directories(&image);
         let (owned, drives, mounts) =
             (dir.clone(), machine.drives.clone(), container.mounts.clone());
         let stop_signal = signal::parse(image.config.stop_signal.as_deref().unwrap_or_default());
@@ -67,8 +71,10 @@ impl ContainerDriver {
             env: image.config.environment(&machine.name, &container.env),
             image,
             limits: Limits { cpus: machine.cpus, memory: machine.memory },
+            shm_size: container.shm_size.unwrap_or(SHM_SIZE_DEFAULT),
             files: network::write_files(dir, machine, container)?,
-            volumes: blocking(move || volumes::attach_all(&owned, &drives, &mounts)).await?,
+            volumes: blocking(move || volumes::attach_all(&owned, &drives, &mounts, directories))
+                .await?,
         };
         let pid = self.engine.create(dir, &launch).await?;
         let exited = || Error::unavailable("the container exited before its program started");
@@ -97,7 +103,11 @@ fn settings_digest(container: &Container) -> String {
         ContainerImage::Registry { reference, .. } => reference.to_string(),
         ContainerImage::Archive { uid, .. } => uid.to_string(),
     };
-    let settings = serde_json::json!([source, container.command, container.env, container.mounts]);
+    let mut settings = json!([source, container.command, container.env, container.mounts]);
+    // A container without these keeps the digest, and so the files, that it has had before.
+    if container.entrypoint.is_some() || container.user.is_some() || container.shm_size.is_some() {
+        settings = json!([settings, container.entrypoint, container.user, container.shm_size]);
+    }
     image::digest_of(settings.to_string().as_bytes())
 }
 

@@ -3,6 +3,7 @@
 //! A loop device detaches itself when its mount ends, so it does not outlive the container. All
 //! functions block.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};
@@ -15,6 +16,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
 use novacron_network::namespace::Namespace;
 
+use crate::image::{Directories, Ownership};
 use crate::{ContainerDir, io_error};
 
 /// Prefix of the links to the volumes that may have a loop device.
@@ -24,8 +26,8 @@ const SOURCE: &str = "volume-";
 const DEVICE: &str = "device-";
 /// The label of a file system whose root directory is not prepared yet.
 const UNFINISHED: &str = "novacron-new";
-/// Any user of the container may write, and databases require an empty directory.
-const FINISH: &str = "rmdir lost+found\nsif / mode 040777\nssv volume_name novacron\n";
+/// For a mount point that the image lacks: any user of the container may write.
+const WRITABLE_BY_ALL: Ownership = Ownership { uid: 0, gid: 0, mode: 0o777 };
 /// ext4 may leave this much at the end of a disk unused.
 const UNUSED_MAX: u64 = 8 << 20;
 const RELEASE_POLLS: u32 = 200;
@@ -35,7 +37,9 @@ pub(crate) fn attach_all(
     dir: &ContainerDir,
     drives: &[Drive],
     mounts: &BTreeMap<String, String>,
+    read_directories: impl FnOnce() -> Directories,
 ) -> Result<Vec<(PathBuf, String)>> {
+    let directories = LazyCell::new(read_directories);
     let mut attached = Vec::new();
     for drive in drives {
         let Some(target) = mounts.get(&drive.serial) else { continue };
@@ -51,7 +55,8 @@ pub(crate) fn attach_all(
         };
         release(path)?;
         // The tools for ext4 would read a `?` in the pool's path as the start of options.
-        prepare_file_system(&link(SOURCE, path)?)?;
+        let ownership = || (*directories).get(target).unwrap_or(WRITABLE_BY_ALL);
+        prepare_file_system(&link(SOURCE, path)?, ownership)?;
         let device = run("losetup", &["--find", "--show"], path, "")?;
         attached.push((link(DEVICE, Path::new(device.trim()))?, target.clone()));
     }
@@ -107,8 +112,9 @@ fn read_link(dir: &ContainerDir, name: &str) -> Result<PathBuf> {
     fs::read_link(&link).map_err(io_error(&link))
 }
 
-/// Formats a blank volume, and grows the file system of one that was resized.
-fn prepare_file_system(path: &Path) -> Result<()> {
+/// Formats a blank volume, and grows the file system of one that was resized. `ownership` is
+/// that of a new file system's root directory.
+fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Result<()> {
     let (superblock, length) = read_superblock(path).map_err(io_error(path))?;
     let is_blank = superblock.iter().all(|byte| *byte == 0);
     let mut is_unfinished = superblock[120..].starts_with(UNFINISHED.as_bytes());
@@ -123,7 +129,13 @@ fn prepare_file_system(path: &Path) -> Result<()> {
         run("debugfs", &["-w", "-R", "rmdir lost+found"], path, "")?;
     }
     if is_unfinished {
-        run("debugfs", &["-w", "-f", "-"], path, FINISH)?;
+        let Ownership { uid, gid, mode } = ownership();
+        // Databases require an empty directory.
+        let commands = format!(
+            "rmdir lost+found\nsif / mode 04{mode:04o}\nsif / uid {uid}\nsif / gid {gid}\n\
+             ssv volume_name novacron\n"
+        );
+        run("debugfs", &["-w", "-f", "-"], path, &commands)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
 use novacron_driver_container::engine::{ExecProcess, ExecState, Execution, explain_start};
 use novacron_driver_container::{ContainerDir, ImageConfig, io_error};
-use novacron_model::compute::guest_access::{STDERR, STDOUT};
+use novacron_model::compute::guest_access::{ExecStart, STDERR, STDOUT};
 use novacron_model::{Error, Result};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::{Value, json};
@@ -18,6 +18,7 @@ use uuid::Uuid;
 use crate::PROCESS_FILE;
 use crate::api::{self, Any, CloseIo, ExecRequest, ProcessId, ProcessResponse};
 use crate::grpc::Client;
+use crate::user::User;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -51,12 +52,16 @@ struct Process {
 pub async fn start(
     client: &Client,
     dir: &ContainerDir,
-    argv: &[String],
-    env: &[String],
+    ExecStart { argv, env, .. }: &ExecStart,
+    user: Option<&User>,
 ) -> Result<Execution> {
     let missing = || Error::conflict("the container has not been started");
     let mut spec: Value = dir.read(PROCESS_FILE)?.ok_or_else(missing)?;
-    let own_env: Vec<String> = serde_json::from_value(spec["env"].take()).unwrap_or_default();
+    let mut own_env: Vec<String> = serde_json::from_value(spec["env"].take()).unwrap_or_default();
+    if let Some(user) = user {
+        spec["user"] = crate::spec::user_ids(user);
+        own_env.push(format!("HOME={}", user.home));
+    }
     spec["env"] = json!(ImageConfig::merge_env(&[&own_env[..], env].concat()));
     spec["args"] = json!(argv);
     let id = ProcessId { container_id: dir.name(), exec_id: Uuid::now_v7().simple().to_string() };

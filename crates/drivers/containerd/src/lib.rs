@@ -18,6 +18,7 @@ use novacron_base::tool::{self, Kill};
 use novacron_driver_container::engine::{Engine, Execution, Launch, Limits, Status, explain_start};
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::guest_access::ExecStart;
 use novacron_model::{Error, Result};
 
 use api::{Any, Mount, Mounts, Named, ProcessId, ProcessResponse, SnapshotRequest};
@@ -176,8 +177,14 @@ impl Engine for Containerd {
         found(self.client.run("snapshots.v1.Snapshots/Remove", &request).await).map(drop)
     }
 
-    async fn exec(&self, dir: &ContainerDir, argv: &[String], env: &[String]) -> Result<Execution> {
-        exec::start(&self.client, dir, argv, env).await
+    async fn exec(&self, dir: &ContainerDir, program: &ExecStart) -> Result<Execution> {
+        let Some(name) = &program.user else {
+            return exec::start(&self.client, dir, program, None).await;
+        };
+        let root: Mounts =
+            self.client.call("snapshots.v1.Snapshots/Mounts", &snapshot(dir.name())).await?;
+        let user = user::of_image(name, &root.mounts).map_err(|error| error.at("user"))?;
+        exec::start(&self.client, dir, program, Some(&user)).await
     }
 
     async fn read_log(&self, dir: &ContainerDir, limit: u64) -> Result<Vec<u8>> {

@@ -27,11 +27,10 @@ const ENOSYS: u32 = 38;
 const OPEN_FILES_MAX: u32 = 65_536;
 
 /// Mount point, type and options.
-const KERNEL_MOUNTS: [(&str, &str, &str); 7] = [
+const KERNEL_MOUNTS: [(&str, &str, &str); 6] = [
     ("/proc", "proc", "nosuid noexec nodev"),
     ("/dev", "tmpfs", "nosuid strictatime mode=755 size=65536k"),
     ("/dev/pts", "devpts", "nosuid noexec newinstance ptmxmode=0666 mode=0620 gid=5"),
-    ("/dev/shm", "tmpfs", "nosuid noexec nodev mode=1777 size=65536k"),
     ("/dev/mqueue", "mqueue", "nosuid noexec nodev"),
     ("/sys", "sysfs", "nosuid noexec nodev ro"),
     // Language runtimes read their limits here.
@@ -40,6 +39,10 @@ const KERNEL_MOUNTS: [(&str, &str, &str); 7] = [
 
 fn words(text: &str) -> Vec<&str> {
     text.split(' ').collect()
+}
+
+pub fn user_ids(user: &User) -> Value {
+    json!({"uid": user.uid, "gid": user.gid, "additionalGids": user.groups})
 }
 
 pub fn process(launch: &Launch, user: &User) -> Value {
@@ -52,7 +55,7 @@ pub fn process(launch: &Launch, user: &User) -> Value {
     let own_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let files = own_limit.unwrap_or(u64::MAX).min(OPEN_FILES_MAX.into());
     json!({
-        "user": {"uid": user.uid, "gid": user.gid, "additionalGids": user.groups},
+        "user": user_ids(user),
         "args": launch.argv,
         "env": env,
         "cwd": format!("/{}", directory.trim_start_matches('/')),
@@ -111,6 +114,8 @@ fn mounts(launch: &Launch) -> Vec<Value> {
     for (target, kind, options) in KERNEL_MOUNTS {
         all.push(mount(target, kind, Path::new(kind), options));
     }
+    let shm_options = format!("nosuid noexec nodev mode=1777 size={}", launch.shm_size.0);
+    all.push(mount("/dev/shm", "tmpfs", Path::new("tmpfs"), &shm_options));
     for (device, target) in &launch.volumes {
         all.push(mount(target, "ext4", device, "nosuid nodev"));
     }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use novacron_model::text::excerpt;
 use novacron_model::{Error, Result};
 
 use crate::api::Mount;
@@ -41,7 +42,10 @@ fn read(layers: &[PathBuf], name: &str) -> String {
 
 fn resolve(name: &str, passwd: &str, group_file: &str) -> Result<User> {
     let unknown = |what: &str| {
-        Error::invalid("spec.image", format!("the image's USER names a {what} that it lacks"))
+        Error::invalid(
+            "spec.container.user",
+            format!("the image has no such {what}: \"{}\"", excerpt(name)),
+        )
     };
     let (user, group) = name.split_once(':').unwrap_or((name, ""));
     let user = if user.is_empty() { "0" } else { user };

@@ -86,6 +86,8 @@ pub struct Exec {
     pub argv: Vec<String>,
     /// `NAME=value` pairs, added to the agent's environment.
     pub env: Vec<String>,
+    /// `USER[:GROUP]`; only for a container.
+    pub user: Option<String>,
     pub stdin: Vec<u8>,
     pub timeout: Duration,
 }

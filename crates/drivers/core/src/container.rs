@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
+use novacron_model::Bytes;
 use novacron_model::compute::vm::container::ImageReference;
 use novacron_model::network::Cidr;
 use uuid::Uuid;
@@ -13,6 +14,11 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
     pub image: ContainerImage,
+    /// Replaces the image's entry point, and discards its command.
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the image's user: `USER[:GROUP]`.
+    pub user: Option<String>,
+    pub shm_size: Option<Bytes>,
     /// Replaces the image's command, unless it is empty.
     pub command: Vec<String>,
     /// `NAME=value` pairs, added to the image's environment.

@@ -32,6 +32,7 @@ pub fn container(launch: &Launch, gate: &Path) -> Value {
         ("CapAdd", json!(CAPABILITIES)),
         ("SecurityOpt", json!(["no-new-privileges"])),
         ("PidsLimit", json!(PROCESSES_MAX)),
+        ("ShmSize", json!(launch.shm_size.0)),
         ("Sysctls", sysctls()),
         ("Init", json!(false)),
         ("LogConfig", json!({"Type": "json-file", "Config": {"max-size": "8m", "max-file": "2"}})),
@@ -46,6 +47,7 @@ pub fn container(launch: &Launch, gate: &Path) -> Value {
         "Entrypoint": entrypoint,
         "Cmd": launch.argv,
         "Env": launch.env,
+        "User": launch.image.config.user,
         "Healthcheck": {"Test": ["NONE"]},
         "HostConfig": host,
     })

@@ -23,6 +23,7 @@ use novacron_driver_container::engine::{
 };
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::guest_access::ExecStart;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -193,9 +194,10 @@ impl Engine for Docker {
         self.client.delete(&path(dir, "?v=1&force=1")).await
     }
 
-    async fn exec(&self, dir: &ContainerDir, argv: &[String], env: &[String]) -> Result<Execution> {
+    async fn exec(&self, dir: &ContainerDir, program: &ExecStart) -> Result<Execution> {
+        let ExecStart { argv, env, user, .. } = program;
         let request = json!({
-            "Cmd": argv, "Env": env,
+            "Cmd": argv, "Env": env, "User": user,
             "AttachStdin": true, "AttachStdout": true, "AttachStderr": true,
         });
         let created = self.client.post(&path(dir, "/exec"), &request).await?;

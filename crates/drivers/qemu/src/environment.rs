@@ -24,7 +24,10 @@ impl Guest {
     async fn output_of(&self, argv: &[&str]) -> Result<Option<Vec<u8>>> {
         let argv = argv.iter().copied().map(str::to_owned).collect();
         let timeout = Duration::from_secs(30);
-        match self.run_program(&Exec { argv, env: Vec::new(), stdin: Vec::new(), timeout }).await {
+        match self
+            .run_program(&Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout })
+            .await
+        {
             Ok(output) => Ok((output.exit_code == 0).then_some(output.stdout)),
             Err(error) if error.code == Code::Invalid => Ok(None),
             Err(error) => Err(error),

@@ -62,7 +62,7 @@ impl StreamingExec for QemuHypervisor {
 fn script(text: &str, arguments: &[&str]) -> Exec {
     let argv = ["/bin/sh", "-c", text, "sh"].into_iter().chain(arguments.iter().copied());
     let argv = argv.map(str::to_owned).collect();
-    Exec { argv, env: Vec::new(), stdin: Vec::new(), timeout: Duration::from_mins(1) }
+    Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout: Duration::from_mins(1) }
 }
 
 /// Creates the spool directory and returns its path.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Error;
+use crate::compute::vm::container::check_user;
 use crate::units::Seconds;
 
 pub const STDOUT: u8 = 1;
@@ -24,6 +25,9 @@ pub struct ExecStart {
     /// `NAME=value` pairs, added to the guest agent's environment.
     #[serde(default)]
     pub env: Vec<String>,
+    /// `USER[:GROUP]` in a container; by default the container's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The program is terminated after this time.
     #[serde(default)]
     pub timeout: Option<Seconds>,
@@ -44,7 +48,7 @@ impl ExecStart {
         if !self.env.iter().all(is_pair) {
             return Err(Error::invalid("env", "write each variable as NAME=value"));
         }
-        Ok(())
+        self.user.as_deref().map_or(Ok(()), |user| check_user("user", user))
     }
 }
 

@@ -25,6 +25,9 @@ pub(super) async fn build(
     let mounts = spec.mounts.iter().map(|mount| (mount.disk.to_string(), mount.path.clone()));
     Ok(Some(Container {
         image,
+        entrypoint: spec.entrypoint.clone(),
+        user: spec.user.clone(),
+        shm_size: spec.shm_size,
         command: spec.command.clone(),
         env: spec.env.clone(),
         mounts: mounts.collect(),

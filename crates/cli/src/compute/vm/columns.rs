@@ -27,6 +27,8 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::unless("Driver", "qemu", |vm| text(&vm.spec.driver)),
     Column::new("Image", container::image_column),
     Column::detail("Command", container::command_column),
+    Column::detail("User", container::user_column),
+    Column::detail("Shared memory", container::shm_column),
     Column::detail("Environment", container::env_column),
     Column::detail("Mounts", container::mounts_column),
     Column::new("Node", |vm| text(&vm.status.placement.as_ref().map(|placement| &placement.node))),

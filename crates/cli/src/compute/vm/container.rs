@@ -5,10 +5,10 @@ use novacron_model::compute::driver::Driver;
 use novacron_model::{Bytes, Name, Object, Vm};
 use serde_json::{Value, json};
 
-use crate::args::{put, storage_size};
+use crate::args::{memory_size, put, storage_size};
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::session::Session;
-use crate::table::{lines, text};
+use crate::table::{lines, size, text};
 use crate::{input, prompt};
 
 const DEFAULT_VOLUME: Bytes = Bytes::gib(10);
@@ -19,6 +19,15 @@ pub struct ContainerArgs {
     /// Environment variable (NAME=value); may be repeated
     #[arg(long, value_name = "VARIABLE")]
     env: Vec<String>,
+    /// Program that replaces the image's entry point and command; "" removes the entry point
+    #[arg(long, value_name = "PROGRAM")]
+    entrypoint: Option<String>,
+    /// User that replaces the image's, as a name or a number (root, 1000:1000)
+    #[arg(long, value_name = "USER[:GROUP]")]
+    user: Option<String>,
+    /// Size of /dev/shm, which counts towards the memory [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
+    shm_size: Option<Bytes>,
     /// User name for the image's registry
     #[arg(long, value_name = "NAME", requires = "registry_password_stdin")]
     registry_user: Option<String>,
@@ -37,6 +46,11 @@ impl ContainerArgs {
         for (field, list) in [("env", &self.env), ("command", &self.container_command)] {
             put(&mut settings, field, (!list.is_empty()).then(|| list.clone()));
         }
+        let entrypoint = self.entrypoint.as_deref();
+        let words = |program: &str| if program.is_empty() { json!([]) } else { json!([program]) };
+        put(&mut settings, "entrypoint", entrypoint.map(words));
+        put(&mut settings, "user", self.user.as_deref());
+        put(&mut settings, "shm_size", self.shm_size.map(|size| size.0));
         put(&mut settings, "username", self.registry_user.as_deref());
         if self.registry_password_stdin {
             input::claim_stdin()?;
@@ -45,29 +59,28 @@ impl ContainerArgs {
         Ok(settings)
     }
 
-    /// The merge patch for `spec.container`, if any flag is given. Variables are added to the
-    /// current ones, and one without a value is removed.
+    /// Adds the given flags to the merge patch `spec`, and returns whether there are any. Variables
+    /// are added to the current ones, and one without a value is removed.
     pub async fn patch(
         &self,
         session: &Session,
         name: &str,
         image: Option<&str>,
-    ) -> Result<Option<Value>> {
+        spec: &mut Value,
+    ) -> Result<bool> {
         let mut patch = self.settings()?;
-        // The server would take the name for an image on Docker Hub.
-        if let Some(image) = image
-            && is_imported(session, image).await?
-        {
-            let message = format!("VM \"{name}\" cannot change to the imported image \"{image}\"");
-            let hint = format!("create another VM, or write docker.io/library/{image}");
-            return Err(Failure::usage(message).hint(hint));
+        if let Some(image) = image {
+            let is_imported = is_imported(session, image).await?;
+            spec["image"] = json!(is_imported.then_some(image));
+            patch["image"] = json!((!is_imported).then_some(image));
         }
-        put(&mut patch, "image", image);
         if !self.env.is_empty() {
             let current = session.get(&super::NOUN, name).await?.spec.container;
             patch["env"] = json!(merge_env(current.unwrap_or_default().env, &self.env));
         }
-        Ok(Some(patch).filter(|patch| *patch != json!({})))
+        let is_given = patch != json!({});
+        put(spec, "container", is_given.then_some(patch));
+        Ok(is_given)
     }
 }
 
@@ -151,7 +164,17 @@ pub fn image_column(vm: &Object<Vm>) -> String {
 }
 
 pub fn command_column(vm: &Object<Vm>) -> String {
-    vm.spec.container.as_ref().map(|container| container.command.join(" ")).unwrap_or_default()
+    let Some(container) = &vm.spec.container else { return String::new() };
+    [container.entrypoint.as_deref().unwrap_or_default(), &container.command].concat().join(" ")
+}
+
+pub fn user_column(vm: &Object<Vm>) -> String {
+    text(&vm.spec.container.as_ref().map(|container| &container.user))
+}
+
+pub fn shm_column(vm: &Object<Vm>) -> String {
+    let shm_size = vm.spec.container.as_ref().and_then(|container| container.shm_size);
+    shm_size.map(size).unwrap_or_default()
 }
 
 /// Only the names, because the values may be passwords.

@@ -40,6 +40,9 @@ pub struct ExecArgs {
     /// Add an environment variable in the guest; NAME alone copies the local value; may be repeated
     #[arg(short, long = "env", value_name = "NAME=VALUE")]
     env: Vec<String>,
+    /// In a container, run as this user (root, 1000:1000) [default: the container's user]
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    user: Option<String>,
     /// Terminate the program after this time [default: none on a terminal; otherwise stop waiting
     /// after 60s without input or output]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
@@ -64,6 +67,7 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
     let program = ExecStart {
         argv: command,
         env: variables(&args.env),
+        user: args.user.clone(),
         timeout: args.timeout,
         idle_timeout: (!has_limit).then_some(DEFAULT_TIMEOUT),
     };
@@ -146,6 +150,7 @@ async fn buffered(session: &Session, args: &ExecArgs) -> Result<i32> {
     let request = ExecRequest {
         argv: args.argv.clone(),
         env: variables(&args.env),
+        user: args.user.clone(),
         stdin: stdin.map(|bytes| STANDARD.encode(bytes)),
         timeout: args.timeout,
     };

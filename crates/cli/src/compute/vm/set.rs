@@ -89,8 +89,8 @@ pub struct SetArgs {
     labels: LabelArgs,
     #[command(flatten)]
     cloud_init: CloudInitArgs,
-    /// Another image in a registry; the container gets a new root file system when it restarts
-    #[arg(long, value_name = "REFERENCE", help_heading = "Container")]
+    /// Another image, imported or in a registry; the container keeps only its volumes
+    #[arg(long, help_heading = "Container")]
     image: Option<String>,
     #[command(flatten)]
     container: ContainerArgs,
@@ -110,9 +110,8 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let cloud_init = args.cloud_init.settings(Vec::new())?;
     let changes_cloud_init = cloud_init.is_some();
     put(&mut spec, "cloud_init", cloud_init);
-    let container = args.container.patch(session, &args.name, args.image.as_deref()).await?;
-    let changes_container = container.is_some();
-    put(&mut spec, "container", container);
+    let image = args.image.as_deref();
+    let changes_container = args.container.patch(session, &args.name, image, &mut spec).await?;
     if args.no_devices {
         spec["devices"] = json!([]);
     }
@@ -188,7 +187,7 @@ fn no_such_nic(index: usize, count: usize) -> Failure {
 fn note_later_effects(changes_container: bool, changes_cloud_init: bool) {
     if changes_container {
         output::note(
-            "a new image, command or environment takes effect at the next start, which discards \
+            "the container's new settings take effect at the next start, which discards \
              all files outside the container's mounts, also those in the image's VOLUME paths; \
              save them first",
         );

@@ -2,14 +2,17 @@
 
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::VmSpec;
-use novacron_model::compute::vm::container::{ContainerSpec, ImageReference};
+use novacron_model::compute::vm::container::{ContainerSpec, ImageReference, check_user};
 use novacron_model::storage::image::{ImageKind, ImageState};
-use novacron_model::{Error, Image, Object, Result, Secret};
+use novacron_model::{Bytes, Error, Image, Name, Object, Result, Secret, Vm};
+use novacron_store::Txn;
 
 use crate::admission::Request;
+use crate::reference;
 
 const ENTRIES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 64 << 10;
+const SHM_SIZES: std::ops::RangeInclusive<Bytes> = Bytes::mib(1)..=Bytes::gib(1024);
 const PATH_BYTES_MAX: usize = 1024;
 /// The container engine mounts these itself.
 const RESERVED: [&str; 4] = ["proc", "sys", "dev", ".novacron"];
@@ -38,6 +41,7 @@ pub(super) fn check(
         *image = reference.map_err(|error| error.at("spec.container.image"))?.to_string();
     }
     check_strings("spec.container.command", &container.command)?;
+    check_overrides(container)?;
     check_strings("spec.container.env", &container.env)?;
     if let Some(n) = container.env.iter().position(|pair| pair.find('=').unwrap_or(0) == 0) {
         let field = format!("spec.container.env[{n}]");
@@ -59,6 +63,40 @@ pub(super) fn check_image(driver: Driver, image: &Object<Image>) -> Result<()> {
     };
     let message = format!("driver {driver} cannot run image \"{}\": it {problem}", image.name());
     Err(Error::invalid("spec.image", message).hint(hint))
+}
+
+fn check_overrides(container: &ContainerSpec) -> Result<()> {
+    check_strings(
+        "spec.container.entrypoint",
+        container.entrypoint.as_deref().unwrap_or_default(),
+    )?;
+    if container.shm_size.is_some_and(|size| !SHM_SIZES.contains(&size)) {
+        let message = format!("/dev/shm has between {} and {}", SHM_SIZES.start(), SHM_SIZES.end());
+        return Err(Error::invalid("spec.container.shm_size", message));
+    }
+    container.user.as_deref().map_or(Ok(()), |user| check_user("spec.container.user", user))
+}
+
+/// Checks the imported image that an update gives a container. A running container would keep
+/// using an image that could then be deleted.
+pub(super) fn check_new_image(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    old: &Object<Vm>,
+    spec: &VmSpec,
+) -> Result<()> {
+    if !super::is_stopped(old) {
+        let name = old.name();
+        let message =
+            format!("VM \"{name}\" must be stopped to change from or to an imported image");
+        return Err(Error::conflict(message)
+            .at("spec.image")
+            .hint(format!("run `novacron stop {name}`")));
+    }
+    let Some(name) = &spec.image else { return Ok(()) };
+    let name = Name::new(name.as_str()).map_err(|error| error.at("spec.image"))?;
+    let image = reference::image(request.state, txn, &request.project_ref()?, &name, "spec.image")?;
+    check_image(spec.driver, &image)
 }
 
 fn check_credentials(container: &ContainerSpec) -> Result<()> {

@@ -101,8 +101,8 @@ pub(super) fn rows(
     Ok(rows)
 }
 
-/// The new index rows, if the NICs, CD-ROMs, groups or host devices have changed. A running guest
-/// holds its old ports and networks until it stops, so their rows are kept too.
+/// The new index rows, if the image, NICs, CD-ROMs, groups or host devices have changed. A running
+/// guest holds its old ports and networks until it stops, so their rows are kept too.
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -111,7 +111,10 @@ pub(super) fn changed_rows(
     new: &mut Object<Vm>,
 ) -> Result<Option<Vec<Row>>> {
     let named = |spec: &VmSpec| (spec.nics.clone(), spec.cdroms.clone(), spec.groups.clone());
-    if named(&old.spec) == named(&new.spec) && old.spec.devices == new.spec.devices {
+    if named(&old.spec) == named(&new.spec)
+        && old.spec.devices == new.spec.devices
+        && old.spec.image == new.spec.image
+    {
         return Ok(None);
     }
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());

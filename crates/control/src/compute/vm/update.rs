@@ -54,6 +54,9 @@ fn update_spec(
         ha::check(request.state, &project, &new.spec, &[])?;
     }
     let mut txn = Txn::new();
+    if old.spec.image != new.spec.image {
+        super::container::check_new_image(request, &mut txn, old, &new.spec)?;
+    }
     if let Some(cloud_init) = &mut new.spec.cloud_init {
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
@@ -108,8 +111,7 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     if old.spec.smbios_uuid != new.spec.smbios_uuid {
         return Err(immutable_field("spec.smbios_uuid"));
     }
-    let names_registry = new.spec.container.as_ref().is_some_and(|it| it.image.is_some());
-    if old.spec.image != new.spec.image || (old.spec.image.is_some() && names_registry) {
+    if old.spec.image != new.spec.image && !old.spec.driver.is_container() {
         return Err(immutable_field("spec.image").hint("create another VM"));
     }
     if let Some(node) = &new.spec.initial_node

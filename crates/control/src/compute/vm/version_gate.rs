@@ -1,7 +1,7 @@
 //! Refuses the settings of a VM that the nodes of an older cluster version would ignore.
 
 use novacron_model::Result;
-use novacron_model::compute::vm::VmSpec;
+use novacron_model::compute::vm::{ContainerSpec, VmSpec};
 use novacron_store::Snapshot;
 use novacron_store::version::VM_ADMINISTRATION;
 
@@ -10,6 +10,7 @@ use crate::cluster::member::version;
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let settings = [
         ("spec.reserve_when_stopped", spec.reserve_when_stopped),
+        ("spec.container", spec.container.as_ref().is_some_and(ContainerSpec::has_overrides)),
         ("spec.initial_node", spec.initial_node.is_some()),
         ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.link_down)),
         ("spec.start_delay", spec.start_delay.is_some()),

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::archive::Archive;
 use super::manifest::IMAGE_MAX;
-use super::{damaged, hex};
+use super::{Directories, damaged, hex};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -19,14 +19,17 @@ pub fn file_name(position: usize) -> String {
     format!("layer-{position}")
 }
 
-/// Blocks. `diff_ids` are the digests of the uncompressed layers.
-pub fn verify(staged: &Archive, diff_ids: &[String]) -> Result<()> {
+/// Blocks, and returns the image's directories. `diff_ids` are the digests of the uncompressed
+/// layers.
+pub fn verify(staged: &Archive, diff_ids: &[String]) -> Result<Directories> {
+    let mut directories = Directories::default();
     let mut remaining = IMAGE_MAX.0;
     for (position, expected) in diff_ids.iter().enumerate() {
         let number = position + 1;
         let unreadable = |error| damaged(format!("layer {number} cannot be read: {error}"));
         let layer = staged.reader(&file_name(position))?;
-        let (digest, size) = uncompressed_digest(layer, remaining + 1).map_err(unreadable)?;
+        let (digest, size) =
+            uncompressed_digest(layer, remaining + 1, &mut directories).map_err(unreadable)?;
         let too_large = || damaged(format!("it unpacks to more than {IMAGE_MAX}"));
         remaining = remaining.checked_sub(size).ok_or_else(too_large)?;
         if digest != *expected {
@@ -35,11 +38,16 @@ pub fn verify(staged: &Archive, diff_ids: &[String]) -> Result<()> {
             )));
         }
     }
-    Ok(())
+    Ok(directories)
 }
 
-/// The digest and size of the first `limit` bytes of a plain, gzip or zstd layer.
-fn uncompressed_digest(layer: impl Read, limit: u64) -> io::Result<(String, u64)> {
+/// The digest and size of the first `limit` bytes of a plain, gzip or zstd layer. Also
+/// applies the layer to `directories`.
+fn uncompressed_digest(
+    layer: impl Read,
+    limit: u64,
+    directories: &mut Directories,
+) -> io::Result<(String, u64)> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, layer);
     let head = input.fill_buf()?;
     let is_gzip = head.starts_with(&[0x1f, 0x8b]);
@@ -52,15 +60,26 @@ fn uncompressed_digest(layer: impl Read, limit: u64) -> io::Result<(String, u64)
     } else {
         Box::new(input)
     };
-    let mut plain = plain.take(limit);
-    let (mut hash, mut size, mut buffer) = (Sha256::new(), 0, vec![0; BUFFER_BYTES]);
-    loop {
-        let count = plain.read(&mut buffer)?;
-        if count == 0 {
-            return Ok((format!("sha256:{}", hex(&hash.finalize())), size));
-        }
-        hash.update(&buffer[..count]);
-        size += count as u64;
+    let hashed = HashingReader { inner: plain.take(limit), hash: Sha256::new(), size: 0 };
+    let mut buffered = BufReader::with_capacity(BUFFER_BYTES, hashed);
+    directories.apply_layer(&mut buffered);
+    io::copy(&mut buffered, &mut io::sink())?;
+    let HashingReader { hash, size, .. } = buffered.into_inner();
+    Ok((format!("sha256:{}", hex(&hash.finalize())), size))
+}
+
+struct HashingReader<R> {
+    inner: R,
+    hash: Sha256,
+    size: u64,
+}
+
+impl<R: Read> Read for HashingReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        self.size += count as u64;
+        Ok(count)
     }
 }
 
@@ -76,8 +95,10 @@ mod tests {
         encoder.read_to_end(&mut gzip).unwrap();
         let expected = (format!("sha256:{}", digest_of(plain)), 7);
         for layer in [plain.to_vec(), gzip, zstd::encode_all(plain, 1).unwrap()] {
-            assert_eq!(uncompressed_digest(&layer[..], 100).unwrap(), expected);
-            assert_eq!(uncompressed_digest(&layer[..], 3).unwrap().1, 3);
+            let digest =
+                |limit| uncompressed_digest(&layer[..], limit, &mut Directories::default());
+            assert_eq!(digest(100).unwrap(), expected);
+            assert_eq!(digest(3).unwrap().1, 3);
         }
     }
 }

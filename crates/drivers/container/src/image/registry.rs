@@ -12,13 +12,13 @@ use novacron_http::{BodyError, read_body, root_cause};
 use novacron_model::compute::vm::container::ImageReference;
 use novacron_model::{Code, Error, Result};
 use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
-use reqwest::{RequestBuilder, Response, StatusCode, Url};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
 use super::archive::ArchiveWriter;
 use super::manifest::{self, DEPTH_MAX, DOCUMENT_MAX, Descriptor, Document, Parts};
-use super::{damaged, hex};
+use super::{damaged, digest_of, hex};
 use guard::GuardedClient;
 
 pub use guard::RegistryPolicy;
@@ -83,10 +83,30 @@ pub struct Repository {
 }
 
 impl Repository {
-    pub async fn describe(&mut self) -> Result<Parts> {
+    /// The digest of the image's manifest, if the registry tells it in response to `HEAD`. Fails if
+    /// the registry denies access.
+    pub async fn manifest_digest(&mut self) -> Result<Option<String>> {
+        let version = self.reference.version.clone();
+        let response = self.request(&Method::HEAD, &format!("manifests/{version}")).await?;
+        match response.status() {
+            StatusCode::OK if ImageReference::is_digest(&version) => Ok(Some(version)),
+            StatusCode::OK => {
+                let digest = response.headers().get("docker-content-digest");
+                Ok(digest.and_then(|digest| digest.to_str().ok()).map(str::to_owned))
+            }
+            StatusCode::UNAUTHORIZED => self.check(response).map(|_| None),
+            _ => Ok(None),
+        }
+    }
+
+    /// The image's configuration and layers, and the digest of the manifest that its name leads to.
+    pub async fn describe(&mut self) -> Result<(Parts, String)> {
         let mut version = self.reference.version.clone();
+        let mut first_digest = None;
         for _ in 0..DEPTH_MAX {
             let bytes = self.document(&format!("manifests/{version}")).await?;
+            let digest =
+                first_digest.get_or_insert_with(|| format!("sha256:{}", digest_of(&bytes)));
             if ImageReference::is_digest(&version) {
                 manifest::verify(&bytes, &version)?;
             }
@@ -95,7 +115,7 @@ impl Repository {
                 Document::Manifest { config, layers } => {
                     let bytes = self.document(&format!("blobs/{}", config.digest)).await?;
                     manifest::verify(&bytes, &config.digest)?;
-                    return Ok((bytes, layers));
+                    return Ok(((bytes, layers), digest.clone()));
                 }
             }
         }
@@ -131,9 +151,14 @@ impl Repository {
         })
     }
 
-    /// Authenticates when the registry asks for it, which it does again when a token expires.
     async fn get(&mut self, path: &str) -> Result<Response> {
-        let mut response = self.send(path).await?;
+        let response = self.request(&Method::GET, path).await?;
+        self.check(response)
+    }
+
+    /// Authenticates when the registry asks for it, which it does again when a token expires.
+    async fn request(&mut self, method: &Method, path: &str) -> Result<Response> {
+        let mut response = self.send(method, path).await?;
         // A challenge from the target of a redirect must not receive the credentials.
         let is_direct = self.base.origin() == response.url().origin();
         if response.status() == StatusCode::UNAUTHORIZED && is_direct {
@@ -141,15 +166,16 @@ impl Repository {
             let challenge = challenge.and_then(|value| value.to_str().ok()).unwrap_or_default();
             let challenge = challenge.to_owned();
             self.authorization = self.authenticate(&challenge).await?;
-            response = self.send(path).await?;
+            response = self.send(method, path).await?;
         }
-        self.check(response)
+        Ok(response)
     }
 
-    async fn send(&self, path: &str) -> Result<Response> {
+    async fn send(&self, method: &Method, path: &str) -> Result<Response> {
         let mut url = self.base.clone();
         url.set_path(&format!("{}/{path}", self.base.path()));
-        let request = self.client.get(url).map_err(|reason| self.cannot_pull(&reason))?;
+        let request = self.client.request(method.clone(), url);
+        let request = request.map_err(|reason| self.cannot_pull(&reason))?;
         let request = match &self.authorization {
             Authorization::Anonymous => request,
             Authorization::Basic => self.with_credentials(request),
@@ -178,7 +204,8 @@ impl Repository {
         url.query_pairs_mut()
             .append_pair("scope", &scope)
             .extend_pairs(parameter(challenge, "service").map(|service| ("service", service)));
-        let request = self.client.get(url).map_err(|it| refused(&format!("is refused: {it}")))?;
+        let request = self.client.request(Method::GET, url);
+        let request = request.map_err(|reason| refused(&format!("is refused: {reason}")))?;
         let response = self.with_credentials(request).send().await;
         let response = self.check(response.map_err(|error| self.failed(error))?)?;
         let body: serde_json::Value =
@@ -229,7 +256,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::image::digest_of;
 
     fn registries(insecure: Vec<String>) -> Registries {
         Registries::new(RegistryPolicy { insecure, is_denied: |address| address.is_loopback() })
@@ -273,7 +299,7 @@ mod tests {
         let registries = registries(vec![address]);
         let alice = RegistryCredentials { username: "a".to_owned(), password: "b".to_owned() };
         let mut signed_in = registries.open(&reference, Some(alice)).await.unwrap();
-        assert_eq!(signed_in.describe().await.unwrap().0, b"{}");
+        assert_eq!(signed_in.describe().await.unwrap().0.0, b"{}");
         let mut anonymous = registries.open(&reference, None).await.unwrap();
         assert!(anonymous.describe().await.unwrap_err().message.contains("denied access"));
     }

@@ -280,6 +280,7 @@ pub async fn wait_for_agent(driver: &dyn Hypervisor, handle: &Handle) -> GuestAg
 
 fn program(args: &[&str]) -> Exec {
     Exec {
+        user: None,
         argv: args.iter().map(|arg| (*arg).to_owned()).collect(),
         env: Vec::new(),
         stdin: Vec::new(),

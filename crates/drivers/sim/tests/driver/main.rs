@@ -103,6 +103,7 @@ async fn started() -> (Sim, Box<dyn Hypervisor>, Handle) {
 
 fn command(args: &[&str]) -> Exec {
     Exec {
+        user: None,
         argv: args.iter().map(|arg| (*arg).to_owned()).collect(),
         env: Vec::new(),
         stdin: Vec::new(),

@@ -7,10 +7,13 @@ use utoipa::ToSchema;
 use super::VmSpec;
 use crate::name::Name;
 use crate::secret::Secret;
+use crate::{Bytes, Error, Result};
 
 mod reference;
 
 pub use reference::ImageReference;
+
+pub const SHM_SIZE_DEFAULT: Bytes = Bytes::mib(64);
 
 /// A container's workload. Changes take effect at the next start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,6 +29,18 @@ pub struct ContainerSpec {
     /// The password or access token for the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
+    /// Replaces the image's entry point; an empty list removes it. The image's command is then not
+    /// used either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 256)]
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the image's user: `USER` or `USER:GROUP`, each a name in the image or a number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 256)]
+    pub user: Option<String>,
+    /// The size of `/dev/shm`; 64 MiB by default. Its content counts towards the VM's memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shm_size: Option<Bytes>,
     /// Replaces the image's command. The image's entry point, if it has one, receives it as its
     /// arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,10 +65,31 @@ pub struct ContainerMount {
     pub path: String,
 }
 
+/// Checks the form `USER[:GROUP]`.
+pub fn check_user(field: &str, user: &str) -> Result<()> {
+    let is_name = |name: &str| {
+        let is_plain =
+            name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-$".contains(&byte));
+        is_plain && (1..=127).contains(&name.len()) && !name.starts_with('-')
+    };
+    if user.splitn(2, ':').all(is_name) {
+        return Ok(());
+    }
+    Err(Error::invalid(field, "write USER or USER:GROUP, each as a name or a number"))
+}
+
 impl ContainerSpec {
+    /// Whether any of the settings that cluster version 5 added is set.
+    pub fn has_overrides(&self) -> bool {
+        self.entrypoint.is_some() || self.user.is_some() || self.shm_size.is_some()
+    }
+
     /// Identifies the settings that a running container has, without revealing its environment.
     pub fn digest(&self) -> String {
-        let settings = serde_json::json!([self.image, self.command, self.env, self.mounts]);
+        let mut settings = serde_json::json!([self.image, self.command, self.env, self.mounts]);
+        if self.has_overrides() {
+            settings = serde_json::json!([settings, self.entrypoint, self.user, self.shm_size]);
+        }
         let hash = Sha256::digest(settings.to_string());
         format!("{:016x}", hash[..8].iter().fold(0_u64, |id, byte| (id << 8) | u64::from(*byte)))
     }

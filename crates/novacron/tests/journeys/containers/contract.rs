@@ -47,6 +47,9 @@ impl Fixture for Host {
     fn machine(&self) -> Machine {
         let container = Container {
             image: ContainerImage::Archive { uid: Uuid::nil(), path: self.image.clone() },
+            entrypoint: None,
+            user: None,
+            shm_size: None,
             command: Vec::new(),
             env: Vec::new(),
             mounts: BTreeMap::new(),

@@ -7,6 +7,7 @@ use super::fixture::{Fixture, for_each_engine, web_server};
 use crate::support::daemon::{alive, list_dir, pid_of, run_on_host, state_of};
 
 for_each_engine! {
+    a_container_changes_its_imported_image_and_keeps_its_volume
     a_container_goes_through_its_lifecycle
     a_missing_program_is_an_error_and_not_output
     a_private_image_needs_its_credentials_every_time
@@ -14,7 +15,7 @@ for_each_engine! {
     a_short_program_runs_once
     a_template_changes_its_image_in_a_registry
     an_image_cannot_borrow_the_layers_of_another
-    set_never_takes_an_imported_image_for_one_on_docker_hub
+    the_entry_point_user_and_shared_memory_are_replaced
     volumes_outlive_the_root_file_system
 }
 
@@ -74,6 +75,11 @@ fn a_private_image_needs_its_credentials_every_time(lab: &mut Fixture) {
         let refused = lab.try_launch(&format!("{image} {args}"), password);
         assert!(String::from_utf8_lossy(&refused.stderr).contains("denied access"), "{refused:?}");
     }
+    let launched = lab.try_launch(&format!("{image} four {sign_in}"), ContainerHost::PASSWORD);
+    assert!(launched.status.success(), "{launched:?}");
+    let requests = std::fs::read_to_string(lab.host.path("registry.log")).unwrap();
+    let pulls = requests.matches("\"GET /v2/private/manifests/").count();
+    assert_eq!(pulls, 1, "Docker Hub counts each as a pull");
 }
 
 fn a_short_program_runs_once(lab: &mut Fixture) {
@@ -136,11 +142,32 @@ fn a_renamed_container_gets_its_new_host_name_and_keeps_its_files(lab: &mut Fixt
     assert_eq!(lab.sh("two", "hostname; cat /tmp/file"), "two\nkept");
 }
 
-fn set_never_takes_an_imported_image_for_one_on_docker_hub(lab: &mut Fixture) {
+fn a_container_changes_its_imported_image_and_keeps_its_volume(lab: &mut Fixture) {
     lab.import_web_server();
-    lab.launch("web one");
-    let message = lab.daemon.fails_with(2, &["set", "one", "--image", "web"]);
-    assert!(message.contains("cannot change to the imported image"), "{message}");
+    let newer = json!({"Cmd": ["sleep", "1000"], "User": "app", "Env": ["FROM=newer"]});
+    let tar = lab.host.build_image("newer", &newer).unwrap();
+    lab.daemon.run(&["image", "import", tar.to_str().unwrap(), "--name", "newer"]);
+    lab.launch("web db --mount data:/data:32MiB");
+    assert_eq!(lab.sh("db", "stat -c '%u:%g %a' /data"), "1000:1000 700", "as in the image");
+    lab.sh("db", "echo kept > /data/file");
+    let message = lab.daemon.fails_with(4, &["set", "db", "--image", "newer"]);
+    assert!(message.contains("must be stopped"), "{message}");
+    lab.run("stop db");
+    lab.run("set db --image newer");
+    lab.run("image delete web --yes");
+    lab.daemon.fails_with(4, &["image", "delete", "newer", "--yes"]);
+    lab.run("start db");
+    assert_eq!(lab.sh("db", "cat /data/file; echo $FROM"), "kept\nnewer");
+}
+
+fn the_entry_point_user_and_shared_memory_are_replaced(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one --entrypoint sleep --user 7:8 --shm-size 100MiB -- 1000");
+    assert_eq!(lab.sh("one", "xargs -0 < /proc/1/cmdline; id -u; id -g"), "sleep 1000\n7\n8");
+    assert!(lab.sh("one", "grep /dev/shm /proc/mounts").contains("size=102400k"));
+    assert_eq!(lab.run("exec one --user root -- id -u").trim(), "0");
+    assert_eq!(lab.run("exec one --user app -- id -u").trim(), "1000");
+    assert!(!lab.daemon.cli(&["exec", "one", "--user", "absent", "--", "id"]).status.success());
 }
 
 fn a_template_changes_its_image_in_a_registry(lab: &mut Fixture) {

@@ -12,6 +12,8 @@ for applet in $(busybox --list); do [ -e "root/bin/$applet" ] || ln -s busybox "
 printf 'root:x:0:0::/root:/bin/sh\napp:x:1000:1000::/tmp:/bin/sh\n' > root/etc/passwd
 printf 'root:x:0:\napp:x:1000:\n' > root/etc/group
 chmod -R a+rX root
+mkdir -m 700 root/data
+chown 1000:1000 root/data
 tar -C root -cf layer.tar .
 gzip -1 < layer.tar > layer.gz
 

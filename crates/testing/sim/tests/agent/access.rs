@@ -40,7 +40,7 @@ async fn commands_and_files_go_through_the_guest_agent() {
     fixture.launch("web", RestartPolicy::OnFailure).await;
     let (agent, web) = (fixture.agent.as_ref().unwrap(), fixture.vm("web"));
     let argv = vec!["echo".to_owned(), "hello".to_owned()];
-    let exec = ExecRequest { argv, env: Vec::new(), stdin: None, timeout: None };
+    let exec = ExecRequest { argv, env: Vec::new(), user: None, stdin: None, timeout: None };
     let result = agent.exec(&web, exec).await.unwrap();
     assert_eq!((result.exit_code, result.stdout), (0, STANDARD.encode("hello\n")));
 

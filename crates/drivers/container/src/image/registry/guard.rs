@@ -12,7 +12,7 @@ use std::time::Duration;
 use novacron_http::address::check_host;
 use novacron_http::{Addresses, Policy, Proxy, Redirect, Redirects, Timeouts, Trust};
 use novacron_model::{Error, Result};
-use reqwest::{Client, RequestBuilder, Url};
+use reqwest::{Client, Method, RequestBuilder, Url};
 
 const REDIRECTS_MAX: usize = 5;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -70,8 +70,8 @@ impl GuardedClient {
     }
 
     /// Fails with the reason why the URL is refused.
-    pub fn get(&self, url: Url) -> Result<RequestBuilder, &'static str> {
-        self.policy.check(&url, self.is_listed).map(|()| self.client.get(url))
+    pub fn request(&self, method: Method, url: Url) -> Result<RequestBuilder, &'static str> {
+        self.policy.check(&url, self.is_listed).map(|()| self.client.request(method, url))
     }
 }
 
