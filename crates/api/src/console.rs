@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use novacron_model::{Code, Error};
 
 use crate::problem::ApiError;
+use crate::server::names;
 use crate::state::Api;
 
 /// The built console: each file's path below the site root, and its content.
@@ -36,17 +37,25 @@ pub async fn serve(State(api): State<Arc<Api>>, request: Request<Body>) -> Respo
     }
     let path = request.uri().path().trim_start_matches('/');
     let path = if path.is_empty() { INDEX } else { path };
-    if let Some(response) = file(files, path, request.headers()) {
+    if let Some(response) = file(files, path, request.headers()).filter(|_| path != INDEX) {
         return response;
     }
     let navigation = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if path == INDEX || navigation.is_some_and(|accept| accept.contains("text/html")) {
-        return file(files, INDEX, request.headers()).unwrap_or_else(|| {
+        return index(files, names::base_path(&api.config)).unwrap_or_else(|| {
             ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], NOT_BUILT).into_response()
         });
     }
     let error = Error::new(Code::NotFound, "there is nothing at this path");
     ApiError::from(error.hint("the API is at /v1")).into_response()
+}
+
+/// The build names its files relative to the page, but the page is served at the URL of every view.
+fn index(files: ConsoleFiles, base_path: &str) -> Option<Response> {
+    let (_, page) = files.iter().find(|(name, _)| *name == INDEX)?;
+    let page = String::from_utf8_lossy(page).replace("=\"./", &format!("=\"{base_path}/"));
+    let headers = [(header::CONTENT_TYPE, "text/html"), (header::CACHE_CONTROL, "no-cache")];
+    Some((headers, page).into_response())
 }
 
 fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response> {

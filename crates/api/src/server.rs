@@ -1,7 +1,9 @@
 //! Listeners: TCP (plain on loopback, TLS elsewhere) and the unix socket, in front of one router.
 
+mod base_path;
 mod connection;
 pub mod fd_passing;
+mod http2;
 pub mod names;
 pub mod standby;
 pub mod tls;
@@ -166,6 +168,7 @@ async fn bind(address: SocketAddr) -> Result<TcpListener> {
 }
 
 fn router(api: Arc<Api>) -> Router {
+    let base = names::base_path(&api.config).to_owned();
     let routes = rest::routes().fallback(console::serve);
     let guarded = routes
         .layer(middleware::from_fn_with_state(api.clone(), forward::forward))
@@ -179,13 +182,14 @@ fn router(api: Arc<Api>) -> Router {
         }))
         .layer(middleware::from_fn(metrics::observe))
         .layer(middleware::from_fn_with_state(api.clone(), trace::propagate));
-    security_headers()
+    let router = security_headers()
         .into_iter()
         .fold(guarded, |router, (name, value)| {
             let value = HeaderValue::from_static(value);
             router.layer(SetResponseHeaderLayer::if_not_present(name, value))
         })
-        .with_state(api)
+        .with_state(api);
+    base_path::nest(router, &base)
 }
 
 /// Set on every response. Inline styles are allowed because the terminal and the charts need them.

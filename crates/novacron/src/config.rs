@@ -275,7 +275,10 @@ impl Config {
             bail!("[tls] needs both cert and key, or neither");
         }
         if config.api.public_url.as_deref().is_some_and(|url| !novacron_api::is_public_url(url)) {
-            bail!("[api] public_url must be https://HOST or https://HOST:PORT, without a path");
+            bail!(
+                "[api] public_url must be https://HOST[:PORT][/PATH]; the path has only letters, \
+                 digits and . _ ~ -, and does not start with /v1, /api, /graphql, /metrics or /assets"
+            );
         }
         if !(1..=15).contains(&config.metrics.interval) {
             bail!("[metrics] interval must be a number of seconds from 1 to 15");

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use super::fd_passing::{FdStream, ReceivedFd};
-use super::unix;
+use super::{http2, unix};
 use crate::auth::Peer;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -67,7 +67,10 @@ impl Serving {
                     return serving.client(stream, peer, None, permit).await;
                 };
                 let handshake = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await;
-                if let Ok(Ok(stream)) = handshake {
+                let Ok(Ok(stream)) = handshake else { return };
+                if stream.get_ref().1.alpn_protocol() == Some(http2::ALPN) {
+                    http2::serve(stream, peer, serving.router, serving.closing).await;
+                } else {
                     serving.client(stream, peer, None, permit).await;
                 }
             });

@@ -4,6 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::config::ApiConfig;
 
+/// The server's own paths start with these. A request below a public URL that did too could be read
+/// in two ways.
+const OWN_PATHS: [&str; 7] = ["v1", "api", "graphql", "metrics", "assets", "healthz", "readyz"];
+
 /// Names allowed in a `Host` header in addition to addresses and `localhost`.
 pub fn of_this_machine(config: &ApiConfig) -> Vec<String> {
     let mut names = config.hosts.clone();
@@ -45,14 +49,32 @@ pub fn for_certificate(config: &ApiConfig, addresses: &[SocketAddr]) -> Vec<Stri
     names
 }
 
-/// Whether the URL is a valid base for links: scheme, host and optional port.
+/// Whether the URL is a valid base for links: scheme, host, and an optional port and path.
 pub fn is_public_url(url: &str) -> bool {
-    host_of(url).is_some()
+    let is_plain = |segment: &str| {
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._~-".contains(&byte);
+        segment.bytes().all(allowed) && !["", ".", ".."].contains(&segment)
+    };
+    let Some((_, path)) = split(url).filter(|_| host_of(url).is_some()) else { return false };
+    let mut segments = path.split('/').skip(1);
+    segments.clone().all(is_plain)
+        && segments.next().is_none_or(|first| !OWN_PATHS.contains(&first))
+}
+
+/// The path of the public URL, without a final slash.
+pub fn base_path(config: &ApiConfig) -> &str {
+    config.public_url.as_deref().and_then(split).map_or("", |(_, path)| path)
+}
+
+/// The authority of a URL, and its path without a final slash.
+fn split(url: &str) -> Option<(&str, &str)> {
+    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
+    let rest = rest.strip_suffix('/').unwrap_or(rest);
+    Some(rest.split_at(rest.find('/').unwrap_or(rest.len())))
 }
 
 fn host_of(url: &str) -> Option<String> {
-    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
-    let authority: http::uri::Authority = rest.strip_suffix('/').unwrap_or(rest).parse().ok()?;
+    let authority: http::uri::Authority = split(url)?.0.parse().ok()?;
     let plain = !authority.as_str().contains('@') && !authority.host().is_empty();
     plain.then(|| authority.host().to_owned())
 }
@@ -100,13 +122,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_public_url_has_no_path() {
-        for good in
-            ["https://nova.example.org", "https://nova.example.org:8443/", "http://[::1]:80"]
-        {
+    fn a_public_url_has_a_host_and_a_plain_path() {
+        for good in [
+            "https://nova.example.org",
+            "https://nova.example.org:8443/",
+            "http://[::1]:80",
+            "https://a/b/c/",
+        ] {
             assert!(is_public_url(good), "{good}");
         }
-        for bad in ["nova.example.org", "https://", "https://a/b", "https://u@a", "ftp://a"] {
+        let paths =
+            ["https://a/v1", "https://a//b", "https://a/..", "https://a/b?c", "https://a/\""];
+        for bad in
+            ["nova.example.org", "https://", "https://u@a", "ftp://a"].into_iter().chain(paths)
+        {
             assert!(!is_public_url(bad), "{bad}");
         }
     }

@@ -78,7 +78,7 @@ fn acceptor(chain: Chain, key: PrivateKeyDer<'static>) -> Result<TlsAcceptor> {
         .map_err(|error| {
             Error::invalid("tls", format!("the certificate cannot be used: {error}"))
         })?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![super::http2::ALPN.to_vec(), b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
