@@ -88,6 +88,8 @@ pub const CLUSTER_SETTINGS: u32 = 5;
 /// Added a VM's initial node, start delay and reservation while stopped, disconnected NICs, and a
 /// container's entry point, user and shared memory.
 pub const VM_ADMINISTRATION: u32 = 5;
+/// Added backup policies that name their VMs.
+pub const POLICY_VMS: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

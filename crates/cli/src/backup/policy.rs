@@ -59,7 +59,7 @@ pub enum PolicyCommand {
         /// Remove a setting; may be repeated
         #[arg(long, value_name = "SETTING")]
         #[arg(value_parser = [
-            "every", "days", "replicate-to", "bandwidth", "quota", "exclude-disks",
+            "vms", "every", "days", "replicate-to", "bandwidth", "quota", "exclude-disks",
         ])]
         unset: Vec<String>,
     },
@@ -89,8 +89,11 @@ pub struct PolicyArgs {
     /// Name of the policy
     policy: String,
     /// Select the VMs with this label, or with KEY- drop it; may be repeated [default: all VMs]
-    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
+    #[arg(long = "selector", visible_alias = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
     selector: Vec<(String, Option<String>)>,
+    /// Select this VM, in addition to those with the labels; may be repeated
+    #[arg(long = "vm", value_name = "VM", value_delimiter = ',')]
+    vms: Vec<String>,
     /// Repository to store the backups in [default: the only one]
     #[arg(long)]
     repository: Option<String>,
@@ -205,6 +208,7 @@ impl PolicyArgs {
         put(keep, "weekly", self.keep_weekly);
         put(keep, "monthly", self.keep_monthly);
         put(keep, "yearly", self.keep_yearly);
+        put(&mut spec, "vms", Some(self.vms.clone()).filter(|vms| !vms.is_empty()));
         put(&mut spec, "repository", self.repository.clone());
         put(&mut spec, "replicate_to", self.replicate_to.clone());
         put(&mut spec, "key", self.key.clone());
@@ -272,7 +276,13 @@ async fn create(session: &Session, args: PolicyArgs) -> Result<()> {
 
 fn selector(spec: &BackupPolicySpec) -> String {
     let pairs: Vec<_> = spec.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    if pairs.is_empty() { "all VMs".to_owned() } else { pairs.join(", ") }
+    let chosen = spec.vms.iter().flatten().map(|name| format!("VM {name}"));
+    let all: Vec<String> = pairs.into_iter().chain(chosen).collect();
+    match &spec.vms {
+        _ if !all.is_empty() => all.join(", "),
+        Some(_) => "no VM".to_owned(),
+        None => "all VMs".to_owned(),
+    }
 }
 
 fn schedule(spec: &BackupPolicySpec) -> String {

@@ -19,9 +19,9 @@ use novacron_model::request::Draft;
 use novacron_model::task::Action;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, Bytes, Error, Object, Repository, Result, Seconds, Task, Time,
-    key,
+    Vm, key,
 };
-use novacron_store::version::BACKUP_INTEGRITY;
+use novacron_store::version::{BACKUP_INTEGRITY, POLICY_VMS};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::controller::{Controller, check_count};
@@ -38,6 +38,7 @@ use crate::{reference, task};
 
 const COVERAGE: &str = "coverage";
 pub(crate) const RUN: &str = "run";
+const CHOSEN_VMS_MAX: usize = 1000;
 const PARALLEL_MAX: u32 = 32;
 const QUOTA_MIN: Bytes = Bytes::mib(1);
 /// How often a policy checks for changes of labels and backups, which do not wake it.
@@ -73,6 +74,10 @@ impl Resource for BackupPolicy {
 /// Validates a spec without its references.
 pub fn check_spec(spec: &mut BackupPolicySpec) -> Result<()> {
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
+    if spec.vms.as_ref().is_some_and(|vms| vms.len() > CHOSEN_VMS_MAX) {
+        let message = format!("a policy names at most {CHOSEN_VMS_MAX} VMs");
+        return Err(Error::invalid("spec.vms", message).hint("select them by a label"));
+    }
     spec.schedule.check()?;
     spec.keep.check()?;
     boot_test::check_timeout(spec.boot_timeout, "spec.boot_timeout")?;
@@ -106,6 +111,12 @@ fn resolve_spec(
     check_spec(spec)?;
     check_excluded_disks(request.state, &spec.exclude_disks)?;
     let (state, scope) = (request.state, Some(request.project_ref()?.uid));
+    if spec.vms.is_some() {
+        version::require(state, POLICY_VMS, "a policy that names its VMs")?;
+    }
+    for (position, name) in spec.vms.iter().flatten().enumerate() {
+        reference::find::<Vm>(state, txn, scope, name.as_str(), &format!("spec.vms[{position}]"))?;
+    }
     let mut rows = Vec::new();
     let replica = spec.replicate_to.as_ref().map(|name| (name, "spec.replicate_to"));
     for (name, field) in [(&spec.repository, "spec.repository")].into_iter().chain(replica) {

@@ -225,3 +225,29 @@ fn invalid_settings_name_their_field() {
         assert_eq!(error.field.as_deref(), Some(field));
     }
 }
+
+#[test]
+fn a_policy_follows_its_chosen_vms_and_never_widens_when_they_are_gone() {
+    let mut site = site(&["db", "web"], &json!({"selector": {}, "vms": ["web"]}));
+    let covered = |site: &mut Site| {
+        site.world.advance_clock(61);
+        site.settle();
+        let status = site.world.get::<BackupPolicy>("nightly").status;
+        status.vms().iter().map(|vm| vm.name.to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(covered(&mut site), ["web"]);
+    let new = novacron_model::Name::new("shop").unwrap();
+    let kind = novacron_model::KindId::Vm;
+    site.world
+        .submit(|request| novacron_control::rename::rename(request, kind, "web", &new))
+        .unwrap();
+    assert_eq!(covered(&mut site), ["shop"]);
+    site.world.delete::<Vm>("shop", true).unwrap();
+    site.settle();
+    site.world.create::<Vm>("shop", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
+    assert_eq!(covered(&mut site), [""; 0]);
+    site.world
+        .set::<BackupPolicy>("nightly", &json!({"selector": {"tier": "db"}, "vms": ["shop"]}))
+        .unwrap();
+    assert_eq!(covered(&mut site), ["db", "shop"]);
+}

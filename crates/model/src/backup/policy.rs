@@ -43,6 +43,7 @@ impl Kind for BackupPolicy {
             Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
             Reference::new("replicate_to", KindId::Repository, OnDelete::ByAdmission),
             Reference::new("key", KindId::BackupKey, OnDelete::ByAdmission),
+            Reference::new("vms", KindId::Vm, OnDelete::Detach),
         ],
         agent: AgentWork::None,
     };
@@ -86,9 +87,14 @@ const VERBS: &[Verb] = &[
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupPolicySpec {
-    /// Selects the VMs that have all these labels; all VMs of the project if empty.
+    /// Selects the VMs that have all these labels. Without labels and `vms`, the policy selects all
+    /// VMs of the project.
     #[serde(default)]
     pub selector: BTreeMap<String, String>,
+    /// Selects these VMs too. A deleted VM leaves the list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 1000)]
+    pub vms: Option<Vec<Name>>,
     pub repository: Name,
     /// The backup key. The key `default` is generated on first use.
     #[serde(default = "super::key::default_name")]
@@ -136,6 +142,16 @@ pub struct BackupPolicySpec {
     /// Suspends scheduled runs.
     #[serde(default)]
     pub paused: bool,
+}
+
+impl BackupPolicySpec {
+    /// Whether `selector` or `vms` selects the VM.
+    pub fn matches(&self, vm: &Meta) -> bool {
+        let is_chosen = self.vms.iter().flatten().any(|name| name.as_str() == vm.name);
+        let uses_selector = self.vms.is_none() || !self.selector.is_empty();
+        let has_labels = self.selector.iter().all(|(key, value)| vm.labels.get(key) == Some(value));
+        is_chosen || uses_selector && has_labels
+    }
 }
 
 fn default_parallel() -> u32 {

@@ -17,7 +17,7 @@ const CLOCK_SKEW: Seconds = Seconds(30);
 impl PolicyPass<'_> {
     pub(super) fn selects(&self, vm: &Object<Vm>) -> bool {
         let (labels, spec) = (&vm.meta.labels, &self.policy.spec);
-        spec.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+        spec.matches(&vm.meta)
             && !labels.contains_key(boot_test::LABEL)
             && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
             && vm.meta.deleting.is_none()

@@ -80,7 +80,8 @@ fn storage(kind: KindId) -> Value {
         KindId::BootTest => json!([{"backup": "other"}]),
         KindId::BackupPolicy => {
             json!([{"repository": "other", "key": "other"},
-                {"repository": "vault", "replicate_to": "other"}])
+                {"repository": "vault", "replicate_to": "other"},
+                {"repository": "vault", "vms": ["other"]}])
         }
         KindId::BackupJob => json!([
             {"operation": "scan", "repository": "other", "keys": ["other"]},
