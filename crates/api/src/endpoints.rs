@@ -17,6 +17,7 @@ mod network_check;
 pub(crate) mod objects;
 mod placement;
 mod predictions;
+mod search;
 mod sessions;
 pub(crate) mod system;
 mod tiering;
@@ -45,6 +46,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         network_check::operations,
         placement::operations,
         predictions::operations,
+        search::operations,
         sessions::operations,
         system::operations,
         tiering::operations,

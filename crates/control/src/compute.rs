@@ -9,4 +9,5 @@ pub mod hypervisor;
 pub(crate) mod migration;
 pub(crate) mod profile;
 pub mod scheduler;
+pub mod search;
 pub mod vm;

@@ -14,4 +14,5 @@ pub mod import;
 pub mod keys;
 pub mod placement;
 pub mod profile;
+pub mod search;
 pub mod vm;

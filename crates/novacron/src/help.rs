@@ -13,9 +13,9 @@ const WIDTH: usize = 100;
 
 /// Each heading, without the word "commands", and the names of its commands in display order.
 const GROUPS: &[(&str, &str)] = &[
-    ("VM", "vm launch create clone list show set edit rename revert delete export import"),
+    ("VM", "vm launch create clone list search show set edit rename revert delete export import"),
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
-    ("Guest access", "console screen exec ssh file"),
+    ("Guest access", "console screen send-keys exec ssh file"),
     ("Auto-scaling", "template scaling-group"),
     ("Storage", "volume image snapshot pool tiering"),
     ("Backup", "backup repository dr"),
@@ -46,6 +46,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &["db --image debian --memory 8GiB", "win --preset windows --disk 64GiB --iso windows.iso"],
     ),
     ("apply", &["-f web.yaml", "-f infrastructure/ --dry-run"]),
+    ("search", &["10.10.0.5", "52:54:00:12:34:56", "tier=web billing"]),
+    ("set", &["web --cpus 4 --memory 8GiB", "web --add-disk 20GiB", "db --start-order 1"]),
     ("migrate", &["web", "web --to n2 --max-downtime 100ms"]),
     ("exec", &["web -- uname -a", "web --timeout 5m -- apt-get update"]),
     ("ssh", &["web", "root@web -- uptime"]),
@@ -75,6 +77,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("cluster rebalancer", &["--moves 4 --period 1h --load forecast"]),
     ("snapshot create", &["web before-upgrade"]),
     ("template create", &["web-v1 --from web"]),
+    ("template launch", &["web-v1 shop"]),
     (
         "import",
         &[
@@ -97,9 +100,9 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("backup create", &["web --repository vault"]),
-    ("backup policy create", &["nightly --label tier=db --at 02:00 --keep-daily 7"]),
+    ("backup policy create", &["nightly --selector tier=db --at 02:00 --keep-daily 7"]),
     ("dr create", &["shop --repository offsite --vm db --vm web1,web2 --network lan=dr-lan"]),
-    ("backup restore", &["nightly --as web-2 --instant", "nightly --in-place"]),
+    ("backup restore", &["nightly --name web-2 --instant", "nightly --in-place"]),
     ("backup attach", &["nightly", "nightly --disk data --to rescue"]),
     (
         "hypervisor add",
@@ -119,7 +122,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 
 /// The clap definition of the whole binary, with grouped help and examples.
 pub fn command() -> Command {
-    let root = add_examples(novacron_cli::add_aliases(Cli::command()), "");
+    let root = novacron_cli::describe_delete_flags(novacron_cli::add_aliases(Cli::command()));
+    let root = add_examples(root, "");
     let template = template(&root);
     root.help_template(template)
 }

@@ -5,6 +5,7 @@
 mod alerts;
 mod auth;
 mod backups;
+mod base_path;
 mod bodies;
 mod cluster;
 mod documented;
@@ -25,6 +26,7 @@ mod predictions;
 mod quotas;
 mod rate_limits;
 mod resource_metrics;
+mod search;
 mod sign_in;
 mod tenants;
 mod tiering;

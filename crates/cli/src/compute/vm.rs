@@ -5,7 +5,7 @@ use clap::Subcommand;
 use crate::failure::Result;
 use crate::monitoring::metrics::{self, TopArgs};
 use crate::session::Session;
-use crate::verbs::{DeleteArgs, ListArgs, delete, edit};
+use crate::verbs::{DeleteArgs, delete, edit};
 
 mod add_disk;
 mod boot_wait;
@@ -30,6 +30,7 @@ mod peer;
 mod placement;
 mod remote;
 mod screen;
+mod search;
 mod send_keys;
 mod set;
 mod ssh;
@@ -50,7 +51,9 @@ pub enum VmCommand {
     /// Clone a VM, including its disks
     Clone(clone::CloneArgs),
     /// List VMs
-    List(ListArgs),
+    List(search::VmListArgs),
+    /// Find VMs in all projects by name, address, MAC address, label or notes
+    Search(search::SearchArgs),
     /// Show one VM
     #[command(visible_alias = "info")]
     Show {
@@ -152,7 +155,8 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Launch(args) => create::launch(session, &args).await,
         VmCommand::Create(args) => create::create(session, &args).await,
         VmCommand::Clone(args) => clone::clone(session, &args).await,
-        VmCommand::List(args) => endpoints::list(session, &args).await,
+        VmCommand::List(args) => search::list(session, &args).await,
+        VmCommand::Search(args) => search::search(session, &args).await,
         VmCommand::Show { name } => session.show(&NOUN, &name).await,
         VmCommand::Explain { name } => explain::explain(session, &name).await,
         VmCommand::Top(args) => metrics::vms(session, &args).await,

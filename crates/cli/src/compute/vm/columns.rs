@@ -91,7 +91,7 @@ fn for_local_machine(vm: &Object<Vm>, value: String) -> String {
 }
 
 /// The first of the VM's addresses, and the number of further ones. See [`super::endpoints::list`].
-fn endpoint(vm: &Object<Vm>) -> String {
+pub(super) fn endpoint(vm: &Object<Vm>) -> String {
     match vm.status.addresses.split_first() {
         Some((first, [])) => first.clone(),
         Some((first, more)) => format!("{first} +{}", more.len()),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use novacron_model::compute::vm::{PortForward, Protocol};
 use novacron_model::{FloatingIp, Object, Vm};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::decode::decode;
@@ -28,7 +28,7 @@ pub struct Viewpoint {
 }
 
 impl Viewpoint {
-    /// Leaves out what the caller may not read.
+    /// For VMs of one project. Leaves out what the caller may not read.
     pub async fn find(session: &Session, vms: &[Object<Vm>]) -> Self {
         let mut viewpoint = Self::default();
         let is_managed = vms.iter().any(|vm| !vm.status.private_addresses.is_empty());
@@ -38,7 +38,9 @@ impl Viewpoint {
             viewpoint.node = system["node"].as_str().map(str::to_owned);
         }
         if is_managed {
-            let collection = ResourceKind::<FloatingIp>::new(&[]).collection(&session.project);
+            let project = vms.first().and_then(|vm| vm.meta.project.as_ref());
+            let project = project.map_or(session.project.as_str(), |project| project.as_str());
+            let collection = ResourceKind::<FloatingIp>::new(&[]).collection(project);
             let listed = list::objects(session, &collection, &ListArgs::default(), |_| true).await;
             let all =
                 listed.iter().flatten().filter_map(|item| decode::<Object<FloatingIp>>(item).ok());
@@ -117,15 +119,7 @@ pub async fn list(session: &Session, args: &ListArgs) -> Result<()> {
         output::note(format!("no {}", NOUN.many()));
         return Ok(());
     }
-    let vms: Vec<Object<Vm>> = items.iter().filter_map(|item| decode(item).ok()).collect();
-    let viewpoint = Viewpoint::find(session, &vms).await;
-    let endpoints: BTreeMap<&str, Vec<String>> =
-        vms.iter().map(|vm| (vm.name(), viewpoint.endpoints(vm))).collect();
-    for item in &mut items {
-        if let Some(found) = item["meta"]["name"].as_str().and_then(|name| endpoints.get(name)) {
-            item["status"]["addresses"] = json!(found);
-        }
-    }
+    let endpoints = replace_addresses(session, &mut items).await;
     session.print_list(NOUN.columns, &items)?;
     let is_private = |endpoints: &[String]| endpoints.iter().any(|text| text.ends_with(PRIVATE));
     if let Some((name, _)) = endpoints.iter().find(|(_, endpoints)| is_private(endpoints)) {
@@ -134,6 +128,24 @@ pub async fn list(session: &Session, args: &ListArgs) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Puts the endpoints of each VM of one project into its `status.addresses`, and returns
+/// them by the VM's name.
+pub async fn replace_addresses(
+    session: &Session,
+    items: &mut [Value],
+) -> BTreeMap<String, Vec<String>> {
+    let vms: Vec<Object<Vm>> = items.iter().filter_map(|item| decode(item).ok()).collect();
+    let viewpoint = Viewpoint::find(session, &vms).await;
+    let endpoints: BTreeMap<String, Vec<String>> =
+        vms.iter().map(|vm| (vm.name().to_owned(), viewpoint.endpoints(vm))).collect();
+    for item in items {
+        if let Some(found) = item["meta"]["name"].as_str().and_then(|name| endpoints.get(name)) {
+            item["status"]["addresses"] = json!(found);
+        }
+    }
+    endpoints
 }
 
 pub fn port_forwards(vm: &Object<Vm>) -> impl Iterator<Item = &PortForward> {
