@@ -1,11 +1,12 @@
-//! Aliases that apply to every noun: `ls`, `rm`, `reboot` and `shutdown`.
+//! Aliases that apply to every noun: `ls`, `rm`, `delete`, `reboot` and `shutdown`.
 
 use clap::Command;
 
 /// Each alias and the verbs that it can stand for; the first one that a noun has gets it.
-const ALIASES: [(&str, &[&str]); 4] = [
+const ALIASES: [(&str, &[&str]); 5] = [
     ("ls", &["list"]),
     ("rm", &["delete", "remove", "revoke"]),
+    ("delete", &["remove", "revoke"]),
     ("reboot", &["restart"]),
     ("shutdown", &["stop"]),
 ];
@@ -20,8 +21,9 @@ pub fn add_aliases(command: Command) -> Command {
         })
         .collect();
     command.mut_subcommands(|subcommand| {
-        let alias = additions.iter().find(|(verb, _)| *verb == subcommand.get_name());
-        add_aliases(subcommand.visible_aliases(alias.map(|(_, alias)| *alias)))
+        let own = additions.iter().filter(|(verb, _)| *verb == subcommand.get_name());
+        let aliases: Vec<&str> = own.map(|(_, alias)| *alias).collect();
+        add_aliases(subcommand.visible_aliases(aliases))
     })
 }
 
@@ -37,6 +39,12 @@ mod tests {
             ("volume ls", "list"),
             ("pool rm fast", "delete"),
             ("cluster token ls", "list"),
+            ("token delete ci", "revoke"),
+            ("context delete lab", "remove"),
+            ("stop --selector tier=web", "stop"),
+            ("backup policy create nightly --selector tier=db", "create"),
+            ("backup restore monday --name web-2", "restore"),
+            ("set web --description shop", "set"),
         ] {
             let words = std::iter::once("novacron").chain(line.split(' '));
             let matches = crate::command().try_get_matches_from(words).unwrap();

@@ -23,6 +23,7 @@ mod completion;
 mod compute;
 mod context;
 mod decode;
+mod delete_help;
 mod download;
 mod failure;
 mod globals;
@@ -54,6 +55,7 @@ pub use aliases::add_aliases;
 pub use cluster::state::{RestoreArgs, StateCommand};
 pub use cluster::{ClusterCommand, JoinArgs, RecoverArgs};
 pub use completion::complete_if_requested;
+pub use delete_help::describe_delete_flags;
 pub use failure::Failure;
 pub use globals::{Format, Globals, SYSTEM_DATA_DIR, default_data_dir};
 pub use input::expand_home;
@@ -246,7 +248,7 @@ pub enum Command {
 
 /// The clap definition of all client commands, for tools.
 pub fn command() -> clap::Command {
-    add_aliases(Cli::command())
+    describe_delete_flags(add_aliases(Cli::command()))
 }
 
 /// Runs a command. `root` is the clap definition of the whole binary, used for completions. Prints

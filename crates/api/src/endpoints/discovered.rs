@@ -3,6 +3,7 @@
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use novacron_model::compute::hypervisor::vmx;
+use novacron_model::text::count;
 use novacron_model::{DiscoveredVm, Error, Hypervisor};
 use novacron_store::object;
 
@@ -42,7 +43,8 @@ async fn export(call: RequestContext) -> ApiResult<Response> {
         let media = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
         return Ok((media, vmx::definition(&spec.vm)).into_response());
     };
-    let missing = || Error::invalid("disk", format!("the VM has {} disks", spec.vm.disks.len()));
+    let missing =
+        || Error::invalid("disk", format!("the VM has {}", count(spec.vm.disks.len(), "disk")));
     let size = spec.vm.disks.get(position).ok_or_else(missing)?.size.0;
     let state = call.api.store.snapshot();
     let hypervisor = object::expect::<Hypervisor>(&state, None, spec.hypervisor.as_str())?;

@@ -1,7 +1,9 @@
 //! `novacron template …`
 
 use clap::{ArgGroup, Args, Subcommand};
+use novacron_model::autoscaling::template::TemplateVersion;
 use novacron_model::compute::driver::Driver;
+use novacron_model::text::count;
 use novacron_model::{Bytes, Object, Template};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -165,8 +167,9 @@ fn image(template: &Object<Template>) -> String {
 }
 
 fn versions(template: &Object<Template>) -> String {
-    lines(template.status.versions.iter().rev().map(|it| {
-        let (created, image) = (seconds(it.created), text(&it.image));
-        format!("{}: {created}, {} CPUs, {}, image {image}", it.version, it.cpus, it.memory)
+    lines(template.status.versions.iter().rev().map(|summary| {
+        let TemplateVersion { version, created, cpus, memory, image } = summary;
+        let cpus = count(*cpus, "CPU");
+        format!("{version}: {}, {cpus}, {memory}, image {}", seconds(*created), text(image))
     }))
 }

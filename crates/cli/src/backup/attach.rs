@@ -28,7 +28,7 @@ pub struct AttachArgs {
     #[arg(long)]
     disk: Option<String>,
     /// Name of the read-only volume [default: VM-backup]
-    #[arg(long = "as", value_name = "NAME")]
+    #[arg(long = "name", visible_alias = "as", value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
     wait: WaitArgs,

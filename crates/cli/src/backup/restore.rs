@@ -24,7 +24,7 @@ pub struct RestoreArgs {
     /// Name of the backup
     backup: String,
     /// Name of the VM, or with --disk of the new volume [default: the original name]
-    #[arg(long = "as", value_name = "NAME")]
+    #[arg(long = "name", visible_alias = "as", value_name = "NAME")]
     name: Option<String>,
     /// Restore only this disk
     #[arg(long)]

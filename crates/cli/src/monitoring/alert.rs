@@ -67,7 +67,7 @@ pub struct SilenceFlags {
     #[arg(value_parser = typed::<Seconds>)]
     duration: Seconds,
     /// Reason for the silence
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, visible_alias = "description", value_name = "TEXT")]
     comment: Option<String>,
     #[arg(long, value_enum, help = SCOPE_HELP)]
     scope: Option<ScopeFlag>,
@@ -79,7 +79,7 @@ pub struct ExtendFlags {
     #[arg(long = "for", value_name = "DURATION", value_parser = typed::<Seconds>)]
     duration: Option<Seconds>,
     /// Reason for the silence
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, visible_alias = "description", value_name = "TEXT")]
     comment: Option<String>,
 }
 

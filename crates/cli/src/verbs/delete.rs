@@ -27,12 +27,11 @@ pub struct DeleteArgs {
     #[arg(short, long)]
     pub yes: bool,
 
-    /// Power off and delete a running VM, delete a provider with its users, forget a backup and
-    /// keep its data, or delete the only key to such data; no effect on other kinds
+    // `delete_help` describes it for each kind.
     #[arg(long)]
     pub force: bool,
 
-    /// Delete a VM that has deletion protection; no effect on other kinds
+    /// Delete a VM that has deletion protection
     #[arg(long)]
     pub unprotect: bool,
 

@@ -19,7 +19,7 @@ const PAGE: usize = 1000;
 #[derive(Debug, Clone, Default, Args)]
 pub struct ListArgs {
     /// Show only objects with this label (KEY=VALUE); may be repeated
-    #[arg(long = "label", value_name = "KEY=VALUE")]
+    #[arg(long = "selector", visible_alias = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
 
     /// Sort by this field; a leading minus reverses the order

@@ -16,7 +16,12 @@ pub struct Selector {
     #[arg(required_unless_present = "labels", value_name = "NAME")]
     names: Vec<String>,
     /// Select all objects with this label (KEY=VALUE) instead of by name; may be repeated
-    #[arg(long = "label", value_name = "KEY=VALUE", conflicts_with = "names")]
+    #[arg(
+        long = "selector",
+        visible_alias = "label",
+        value_name = "KEY=VALUE",
+        conflicts_with = "names"
+    )]
     labels: Vec<String>,
 }
 

@@ -9,6 +9,7 @@ use novacron_model::autoscaling::group::AutoscalerStatus;
 use novacron_model::autoscaling::policy::{
     ScalingDecision, ScalingInput, ScalingMetric, ScalingPolicy,
 };
+use novacron_model::text::count;
 use novacron_model::{Level, Object, Result, ScalingGroup, Time, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
@@ -177,9 +178,13 @@ fn reason(
         }
         Cause::Forecast => {
             let size = situation.predicted.unwrap_or_default();
-            format!("the forecast needs {size} members, the current load {}", outcome.reactive)
+            format!(
+                "the forecast needs {}, the current load {}",
+                count(size, "member"),
+                outcome.reactive
+            )
         }
-        Cause::Schedule => format!("a schedule requires {} members", outcome.desired),
+        Cause::Schedule => format!("a schedule requires {}", count(outcome.desired, "member")),
         Cause::Stabilization => {
             let window = policy.stabilization.0;
             format!("no more than {} members were needed for {window} s", outcome.desired)

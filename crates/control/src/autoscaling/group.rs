@@ -5,6 +5,7 @@ use novacron_model::autoscaling::template::TemplateRef;
 use novacron_model::compute::group::{GroupPolicy, GroupSpec, GroupTopology};
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::task::Action;
+use novacron_model::text::count;
 use novacron_model::{Error, Group, Meta, Object, Result, ScalingGroup, Template, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
@@ -124,7 +125,8 @@ fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Res
             || bounds.max_memory.is_some_and(|max| max < member.memory))
     {
         let (cpus, memory) = (member.cpus, member.memory);
-        let message = format!("a bound is below the size of {wanted}: {cpus} CPUs, {memory}");
+        let message =
+            format!("a bound is below the size of {wanted}: {}, {memory}", count(cpus, "CPU"));
         return Err(Error::invalid("spec.policy.vertical", message));
     }
     let template_key = key::object::<Template>(Some(project), name);

@@ -8,6 +8,7 @@ use novacron_driver::NicLink;
 use novacron_driver::{Handle, Observed, Stop};
 use novacron_model::cluster::node::Hold;
 use novacron_model::compute::vm::{Cpu, LiveChange, MigrationSide, Platform, Runtime};
+use novacron_model::text::count;
 use novacron_model::{Error, Name, Object, Time, Vm};
 use uuid::Uuid;
 
@@ -311,14 +312,16 @@ impl fmt::Display for Effect {
             Self::Hotplug(LiveChange::Link { nic, is_down }) => {
                 write!(f, "{} NIC {nic}", if *is_down { "disconnect" } else { "connect" })
             }
-            Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {cpus} CPUs"),
+            Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {}", count(*cpus, "CPU")),
             Self::Hotplug(LiveChange::Size { cpus, memory }) => {
-                write!(f, "change to {cpus} CPUs and {memory}")
+                write!(f, "change to {} and {memory}", count(*cpus, "CPU"))
             }
             Self::Hotplug(LiveChange::Memory(dimms)) => {
-                write!(f, "change to {} memory modules", dimms.len())
+                write!(f, "change to {}", count(dimms.len(), "memory module"))
             }
-            Self::Hotplug(LiveChange::Nics(nics)) => write!(f, "change to {} NICs", nics.len()),
+            Self::Hotplug(LiveChange::Nics(nics)) => {
+                write!(f, "change to {}", count(nics.len(), "NIC"))
+            }
             Self::Hotplug(LiveChange::HostDevices(_)) => f.write_str("change host devices"),
             Self::CleanUp | Self::CleanUpSource => f.write_str("clean up local state"),
             Self::StartIncoming => f.write_str("wait for the guest from another node"),

@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::Pending;
+use novacron_model::text::count;
 use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
 
@@ -52,7 +53,7 @@ pub struct HardwareArgs {
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub protected: Option<bool>,
     /// Free-form notes
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, visible_alias = "description", value_name = "TEXT")]
     pub notes: Option<String>,
 }
 
@@ -105,7 +106,7 @@ pub fn machine_type(vm: &Object<Vm>) -> String {
 /// Formats the hot-plug limits: `up to 8 CPUs and 16 GiB`; empty for a VM without them.
 pub fn hotplug_limits(vm: &Object<Vm>) -> String {
     let limits = vm.spec.max_cpus.zip(vm.spec.max_memory);
-    text(&limits.map(|(cpus, memory)| format!("up to {cpus} CPUs and {memory}")))
+    text(&limits.map(|(cpus, memory)| format!("up to {} and {memory}", count(cpus, "CPU"))))
 }
 
 /// Formats the changes that wait for a restart, one per line; empty if there are none.

@@ -19,7 +19,7 @@ pub struct PlacementArgs {
     #[arg(long)]
     pub zone: Option<String>,
     /// Run only on nodes with this label; may be repeated
-    #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
+    #[arg(long = "node-label", visible_alias = "node-selector", value_name = "KEY=VALUE", value_parser = label)]
     pub node_labels: Vec<(String, String)>,
     /// Fall back to other nodes if no matching node has capacity
     #[arg(long)]

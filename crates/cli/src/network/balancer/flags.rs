@@ -24,7 +24,7 @@ pub struct SpecFlags {
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
     /// Label of the target VMs; may be repeated, and a VM must have all
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, visible_alias = "selector", value_name = "KEY=VALUE", value_parser = pair)]
     target_label: Vec<(String, String)>,
     /// Port in the guests [default: the first listener's port]
     #[arg(long, value_name = "PORT")]

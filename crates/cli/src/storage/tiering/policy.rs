@@ -94,7 +94,7 @@ pub struct PolicyArgs {
     #[serde(skip)]
     policy: String,
     /// Select the volumes that have this label, or whose VM has it; KEY- drops it; may be repeated
-    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
+    #[arg(long = "selector", visible_alias = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
     #[serde(skip)]
     selector: Vec<(String, Option<String>)>,
     /// Select only the volumes of these projects [default: all projects]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use novacron_model::autoscaling::group::{MemberPhase, ScalingMember};
 use novacron_model::autoscaling::template::TemplateRef;
+use novacron_model::text::count;
 use novacron_model::{Error, Seconds};
 
 use super::Context;
@@ -254,7 +255,7 @@ impl Context<'_> {
             return Some(Action::Remove(position, format!("it does not use {template}")));
         }
         if pool.len() > size {
-            let reason = format!("the warm pool has {size} members");
+            let reason = format!("the warm pool has {}", count(size, "member"));
             return removable.next_back().map(|position| Action::Remove(position, reason));
         }
         (pool.len() < size && self.may_create(&template))

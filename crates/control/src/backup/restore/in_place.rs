@@ -68,7 +68,7 @@ fn check_foreign_target(
     let hint = if target.spec.protected {
         format!("VM \"{vm}\" is protected; restore the backup as a copy")
     } else if source.body.name.is_none() {
-        format!("restore the backup as a copy, or add --as {vm} to overwrite that volume")
+        format!("restore the backup as a copy, or add --name {vm} to overwrite that volume")
     } else {
         return Ok(());
     };

@@ -11,6 +11,7 @@ use std::fmt;
 use novacron_model::cluster::node::{Cell, CellUse, NodeReport};
 use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::compute::vm::{CellShare, NumaPolicy, VmSpec};
+use novacron_model::text::count;
 use novacron_model::{Bytes, CpuSet, MilliCpu, Node, Object};
 use novacron_store::Snapshot;
 
@@ -62,10 +63,13 @@ impl fmt::Display for NumaMisfit {
             Self::Memory(parts, per_cell) => {
                 write!(f, "no {parts} NUMA cells have {per_cell} left each")
             }
-            Self::Cpus(1, per_cell) => write!(f, "no NUMA cell has {per_cell} CPUs left"),
-            Self::Cpus(parts, per_cell) => {
-                write!(f, "no {parts} NUMA cells have {per_cell} CPUs left each")
+            Self::Cpus(1, per_cell) => {
+                write!(f, "no NUMA cell has {} left", count(*per_cell, "CPU"))
             }
+            Self::Cpus(parts, per_cell) => {
+                write!(f, "no {parts} NUMA cells have {} left each", count(*per_cell, "CPU"))
+            }
+            Self::Pinned(1) => f.write_str("it has no CPU available for pinning"),
             Self::Pinned(cpus) => write!(f, "it has fewer than {cpus} CPUs available for pinning"),
         }
     }

@@ -14,6 +14,7 @@ use novacron_model::compute::vm::remote::Relocation;
 use novacron_model::compute::vm::{MigrationMode, Run, VmSpec, VmState};
 use novacron_model::request::MigrateRequest;
 use novacron_model::task::Action;
+use novacron_model::text::count;
 use novacron_model::{Bytes, Code, Error, Name, Node, Object, Result, Task, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
@@ -133,7 +134,8 @@ fn choose_host(
     hosts.into_iter().rev().max_by_key(free).ok_or_else(|| {
         let (cpus, memory) = (spec.cpus, spec.memory);
         let message = format!(
-            "hypervisor \"{hypervisor}\" has no eligible host with {cpus} CPUs and {memory}"
+            "hypervisor \"{hypervisor}\" has no eligible host with {} and {memory}",
+            count(cpus, "CPU")
         );
         Error::new(Code::Exhausted, message).hint("`novacron node list` shows its hosts")
     })
