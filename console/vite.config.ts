@@ -12,6 +12,7 @@ import { defineConfig } from 'vitest/config'
 const api = process.env.NOVACRON_API ?? 'http://127.0.0.1:7600'
 
 export default defineConfig({
+  base: './', // the server inserts its base path into the page
   plugins: [react(), tailwind(), precompress()],
   build: {
     target: 'es2023',

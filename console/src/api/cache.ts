@@ -50,7 +50,17 @@ export const keys = {
 const PAGE = 1000
 const NEWEST_TASKS = 500
 
-/** Fetches all pages of a list, then applies the changes received meanwhile. For tasks, fetches only the newest. */
+/** Returns the result of `read` and the changes received meanwhile. Reads again if the stream had a gap in that time. */
+async function readWithChanges<T>(read: () => Promise<T>): Promise<[T, readonly Change[]]> {
+  for (;;) {
+    const mark = log.mark
+    const result = await read()
+    const changes = log.since(mark)
+    if (!changes.some((change) => change.type === 'reset')) return [result, changes]
+  }
+}
+
+/** Fetches a list, then applies the changes received meanwhile. */
 export async function fetchList<K extends KindName>(
   kind: K,
   project: string,
@@ -59,7 +69,19 @@ export async function fetchList<K extends KindName>(
   // Listing nodes requires a system-wide role; avoid a request that would be denied.
   if (kind === 'node' && queryClient.getQueryData<Session>(['session'])?.system === false)
     return { items: [] }
-  const mark = log.mark
+  const [list, changes] = await readWithChanges(() => fetchPages(kind, project, signal))
+  return applyToList<Kinds[K] & AnyObject>(
+    list,
+    changesForList(changes, kind, scopeOf(kind, project)),
+  )
+}
+
+/** For tasks, fetches only the newest. */
+async function fetchPages<K extends KindName>(
+  kind: K,
+  project: string,
+  signal?: AbortSignal,
+): Promise<Listing<Kinds[K]>> {
   const items: Kinds[K][] = []
   const unreadable: Unreadable[] = []
   let token: string | null | undefined
@@ -74,10 +96,7 @@ export async function fetchList<K extends KindName>(
     unreadable.push(...(page.unreadable ?? []))
     token = kind === 'task' ? undefined : page.next_page_token
   } while (token)
-  return applyToList<Kinds[K] & AnyObject>(
-    { items, unreadable },
-    changesForList(log.since(mark), kind, scopeOf(kind, project)),
-  )
+  return { items, unreadable }
 }
 
 export async function fetchObject<K extends KindName>(
@@ -86,9 +105,10 @@ export async function fetchObject<K extends KindName>(
   name: string,
   signal?: AbortSignal,
 ): Promise<Kinds[K]> {
-  const mark = log.mark
-  const object = await request<Kinds[K]>('GET', objectPath(kind, project, name), { signal })
-  const newer = changesForList(log.since(mark), kind, scopeOf(kind, project)).findLast(
+  const [object, changes] = await readWithChanges(() =>
+    request<Kinds[K]>('GET', objectPath(kind, project, name), { signal }),
+  )
+  const newer = changesForList(changes, kind, scopeOf(kind, project)).findLast(
     (change) => change.type === 'object' && change.object.meta.name === name,
   )
   return newer?.type === 'object' ? (newer.object as Kinds[K]) : object
@@ -102,7 +122,8 @@ export async function fetchEvents(
   const query = new URLSearchParams({ limit: '500' })
   if (object) query.set('object', object)
   const path = `/v1/projects/${encodeURIComponent(project)}/events?${query}`
-  return (await request<Page<ClusterEvent>>('GET', path, { signal })).items
+  const [page] = await readWithChanges(() => request<Page<ClusterEvent>>('GET', path, { signal }))
+  return page.items
 }
 
 /** Applies a batch from the watch stream to the cache. */

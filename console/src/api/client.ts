@@ -1,4 +1,5 @@
 // The HTTP client: sends API requests and turns problem+json into errors. Callers supply paths and types.
+import { withBase } from './base'
 
 /** An RFC 9457 problem, or a failure to reach the server (code `unreachable`). */
 export class Problem extends Error {
@@ -106,7 +107,7 @@ export function keepSession(): void {
 
 async function fetchOrThrow(path: string, init: RequestInit): Promise<Response> {
   try {
-    return await fetch(path, init)
+    return await fetch(withBase(path), init)
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error
     throw new Problem({

@@ -1,4 +1,4 @@
-// Parses a server-sent event stream (WHATWG HTML §9.2.6). `live` owns the connection.
+// Parses a server-sent event stream (WHATWG HTML §9.2.6). `watchConnection` owns the connection.
 
 export interface SseMessage {
   event: string

@@ -1,4 +1,5 @@
 // Resumable image upload. After a connection failure, the upload continues from the offset that the server reports.
+import { withBase } from './base'
 import { fetchObject } from './cache'
 import { asProblem, Problem, readProblemText, request } from './client'
 import { objectPath } from './kinds'
@@ -95,7 +96,7 @@ function put(
     const upload = new XMLHttpRequest()
     const broken = () =>
       reject(new Problem({ status: 0, code: 'unreachable', message: 'The connection was lost' }))
-    upload.open('PUT', path)
+    upload.open('PUT', withBase(path))
     upload.setRequestHeader('content-type', 'application/octet-stream')
     upload.setRequestHeader('upload-offset', String(offset))
     upload.setRequestHeader('upload-length', String(file.size))

@@ -2,7 +2,7 @@
 import { useEffect, useSyncExternalStore } from 'react'
 import { applyChanges, queryClient } from '../api/cache'
 import { LiveStream, type LiveState } from '../api/live'
-import { systemQuery } from '../api/queries'
+import { sessionQuery, systemQuery } from '../api/queries'
 
 let current: LiveState = { state: 'closed' }
 const listeners = new Set<() => void>()
@@ -26,7 +26,8 @@ export function useLiveState(): LiveState {
 export function useLiveStream(project: string, signedOut: () => void): void {
   useEffect(() => {
     const revision = queryClient.getQueryData(systemQuery.queryKey)?.revision ?? 0
-    const stream = new LiveStream(project, revision, {
+    const user = queryClient.getQueryData(sessionQuery.queryKey)?.user ?? ''
+    const stream = new LiveStream({ user, project }, revision, {
       changes: applyChanges,
       state: publish,
       signedOut,

@@ -7,6 +7,7 @@ import {
   Outlet,
   redirect,
 } from '@tanstack/react-router'
+import { withBase, withoutBase } from '../api/base'
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
@@ -396,8 +397,13 @@ const routes = root.addChildren([
   ]),
 ])
 
+// A node that is reached without the proxy also serves the console outside the base path.
+if (withoutBase(location.pathname) === undefined)
+  window.history.replaceState(null, '', withBase(location.href.slice(location.origin.length)))
+
 export const router = createRouter({
   routeTree: routes,
+  basepath: withBase('/'),
   defaultPreload: 'intent',
   defaultErrorComponent: Failed,
   defaultPendingMs: 200,

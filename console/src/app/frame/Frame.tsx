@@ -1,6 +1,7 @@
 // The layout around every page: top bar, banner, navigation, task drawer and keyboard shortcuts.
 import { Outlet, useLocation, useNavigate, useRouter } from '@tanstack/react-router'
 import { Suspense, useCallback, useEffect, useRef, useState, type ReactNode } from 'react'
+import { withBase } from '../../api/base'
 import { keepSession, onSignedOut } from '../../api/client'
 import { Notices } from '../../components/Notices'
 import { rememberReturnPath } from '../../pages/signin/attempt'
@@ -110,6 +111,6 @@ function useBack(): () => void {
   }, [pathname, href])
   return () => {
     const list = listOf(pathname)
-    if (list) history.push(left.current.get(list) ?? list)
+    if (list) history.push(withBase(left.current.get(list) ?? list))
   }
 }

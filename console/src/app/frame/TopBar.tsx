@@ -12,6 +12,7 @@ import {
   SunMoon,
   UserRound,
 } from 'lucide-react'
+import { withBase } from '../../api/base'
 import { sessionQuery, useList } from '../../api/queries'
 import { Menu } from '../../components/Menu'
 import { setTheme, useTheme, type Theme } from '../theme'
@@ -34,7 +35,7 @@ export function TopBar({ project, onSearch, onHelp, onTasks }: Props) {
         className="flex items-center gap-2 pr-1 font-semibold"
         aria-label="NovaCron, overview"
       >
-        <img src="/favicon.svg" alt="" width={22} height={22} />
+        <img src={withBase('/favicon.svg')} alt="" width={22} height={22} />
         <span className="hidden sm:inline">NovaCron</span>
       </Link>
       <ProjectSwitch project={project} />

@@ -2,6 +2,7 @@
 import { Download } from 'lucide-react'
 import { useEffect, useRef, useState, type ReactNode } from 'react'
 import { logPath } from '../../api/actions'
+import { withBase } from '../../api/base'
 import { CommandLine } from '../Copy'
 import { Checkbox } from '../form/Checkbox'
 import { Empty, Skeleton } from '../Page'
@@ -46,7 +47,7 @@ export function LogView({ object, name, source, command, children }: Props) {
         <Checkbox label="Follow" checked={follow} onChange={setFollow} />
         <a
           className="btn ml-auto"
-          href={logPath(object, source, WHOLE, false)}
+          href={withBase(logPath(object, source, WHOLE, false))}
           download={`${file}.log`}
         >
           <Download size={14} aria-hidden="true" /> Download

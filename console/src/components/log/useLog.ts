@@ -2,6 +2,7 @@
 import { useEffect, useState } from 'react'
 import { logPath } from '../../api/actions'
 import { asProblem, send, type Problem } from '../../api/client'
+import { whileVisible } from '../../api/visibility'
 import { appendLog, NO_LOG, type LogText } from './logText'
 
 const TAIL_BYTES = 262_144
@@ -18,14 +19,14 @@ export function useLog(object: string, source: string | undefined, follow: boole
   const [state, setState] = useState<LogState>({ log: NO_LOG, loading: true })
   useEffect(() => {
     const abort = new AbortController()
-    let timer: ReturnType<typeof setTimeout> | undefined
     setState({ log: NO_LOG, loading: true })
-    const read = async () => {
+    const read = async (signal: AbortSignal) => {
+      const readLater = () => setTimeout(() => void read(signal), RETRY_MS)
       let log = NO_LOG
       try {
         const path = logPath(object, source, TAIL_BYTES, follow)
         const response = await send('GET', path, {
-          signal: abort.signal,
+          signal,
           headers: { accept: 'text/plain' },
         })
         for await (const text of textOf(response)) {
@@ -33,20 +34,17 @@ export function useLog(object: string, source: string | undefined, follow: boole
           setState({ log, loading: false })
         }
         setState({ log, loading: false })
-        if (follow) timer = setTimeout(() => void read(), RETRY_MS)
+        if (follow) readLater()
       } catch (error) {
-        if (abort.signal.aborted) return
+        if (signal.aborted) return
         const problem = asProblem(error)
         // Keep showing the lines already read.
         setState((before) => ({ ...before, loading: false, problem }))
-        if (follow && isUnreachable(problem)) timer = setTimeout(() => void read(), RETRY_MS)
+        if (follow && isUnreachable(problem)) readLater()
       }
     }
-    void read()
-    return () => {
-      clearTimeout(timer)
-      abort.abort()
-    }
+    whileVisible((signal) => void read(signal), abort.signal)
+    return () => abort.abort()
   }, [object, source, follow])
   return state
 }

@@ -1,5 +1,6 @@
 // Selects the point in time to export and starts the download.
 import { useState, type ReactNode } from 'react'
+import { withBase } from '../../api/base'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
 import { SelectField } from '../../components/form/Field'
@@ -40,7 +41,7 @@ export function ExportDialog({
             <a
               className="btn btn-primary"
               data-autofocus=""
-              href={path(moment.snapshot)}
+              href={withBase(path(moment.snapshot))}
               download=""
               onClick={onClose}
             >

@@ -1,5 +1,6 @@
 // Verifies the audit log's hash chain and exports the log.
 import { useState } from 'react'
+import { withBase } from '../../api/base'
 import { request } from '../../api/client'
 import type { Verification } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
@@ -21,7 +22,7 @@ export function AuditActions() {
   }
   return (
     <>
-      <a className="btn" href={`${AUDIT}/export`} download="">
+      <a className="btn" href={withBase(`${AUDIT}/export`)} download="">
         Export
       </a>
       <button type="button" className="btn" disabled={busy} onClick={verify}>

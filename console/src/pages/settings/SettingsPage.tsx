@@ -1,5 +1,6 @@
 // Browser preferences, account settings and cluster information.
 import { useQuery } from '@tanstack/react-query'
+import { withBase } from '../../api/base'
 import { sessionQuery, systemQuery } from '../../api/queries'
 import { setTheme, useTheme, type Theme } from '../../app/theme'
 import { SelectField } from '../../components/form/Field'
@@ -45,7 +46,7 @@ export function SettingsPage() {
                   ['State store disk', `${bytes(details.store_free)} free`],
                   [
                     'API',
-                    <a key="api" className="link" href="/v1/openapi.json">
+                    <a key="api" className="link" href={withBase('/v1/openapi.json')}>
                       OpenAPI document
                     </a>,
                   ],

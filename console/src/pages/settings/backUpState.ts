@@ -1,6 +1,7 @@
 // Starts the download of a state backup.
+import { withBase } from '../../api/base'
 
-export const BACKUP_PATH = '/v1/system/backup'
+export const BACKUP_PATH = withBase('/v1/system/backup')
 
 export function backUpState(): void {
   const link = document.createElement('a')

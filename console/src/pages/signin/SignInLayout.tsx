@@ -1,5 +1,6 @@
 // The layout of the sign-in pages.
 import { useEffect, type ReactNode } from 'react'
+import { withBase } from '../../api/base'
 
 export function SignInLayout({ title, children }: { title: string; children: ReactNode }) {
   useEffect(() => {
@@ -8,7 +9,7 @@ export function SignInLayout({ title, children }: { title: string; children: Rea
   return (
     <main className="flex min-h-dvh items-center justify-center bg-page p-4">
       <div className="panel w-full max-w-md p-6">
-        <img src="/favicon.svg" alt="" width={36} height={36} className="mb-4" />
+        <img src={withBase('/favicon.svg')} alt="" width={36} height={36} className="mb-4" />
         <h1 className="mb-2 text-xl font-semibold">{title}</h1>
         {children}
       </div>

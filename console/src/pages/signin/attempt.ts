@@ -1,6 +1,7 @@
 // The single sign-on redirect flow. Only this tab stores the attempt, so an attacker cannot sign it in with their own
 // response (login CSRF).
 import { signIn } from '../../api/actions'
+import { withBase, withoutBase } from '../../api/base'
 import { Problem, request } from '../../api/client'
 import type { SignInAttempt } from '../../api/types'
 
@@ -13,7 +14,7 @@ export const lastProvider = () => localStorage.getItem(LAST)
 
 /** Remembers the page to return to after sign-in. A path starting with two slashes would name another host. */
 export function rememberReturnPath(): void {
-  if (!/^\/(\/|signin)/.test(location.pathname))
+  if (!/^\/(\/|signin)/.test(withoutBase(location.pathname) ?? '//'))
     sessionStorage.setItem(WANTED, location.pathname + location.search)
 }
 
@@ -44,7 +45,7 @@ export async function finish(name: string): Promise<string> {
   if (error) throw refused(`the provider reported ${error}`, error_description)
   await signIn({ provider: { name, attempt, code, state, iss } })
   localStorage.setItem(LAST, name)
-  return take(WANTED) ?? '/'
+  return take(WANTED) ?? withBase('/')
 }
 
 function take(key: string): string | null {

@@ -2,6 +2,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { useSearch } from '@tanstack/react-router'
 import { Download } from 'lucide-react'
+import { withBase } from '../../api/base'
 import { request } from '../../api/client'
 import { useSystemRole } from '../../api/queries'
 import type { Consumption, UsageReport } from '../../api/types'
@@ -37,7 +38,7 @@ export function UsagePage() {
     staleTime: 0,
   })
   const download = query.data && (
-    <a className="btn" href={`${path}&format=csv`} download="">
+    <a className="btn" href={withBase(`${path}&format=csv`)} download="">
       <Download size={14} aria-hidden="true" /> Download CSV
     </a>
   )

@@ -1,5 +1,6 @@
 // Helpers for a guest console's WebSocket: the ticket URL and the reconnect backoff.
 import { openTicket } from '../../api/actions'
+import { withBase } from '../../api/base'
 import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 
@@ -14,7 +15,7 @@ export async function streamUrl(
   extra: Record<string, string> = {},
 ): Promise<string> {
   const ticket = await openTicket(projectOf(vm), vm.meta.name, stream)
-  const url = new URL(ticket.url, window.location.href)
+  const url = new URL(withBase(ticket.url), window.location.href)
   url.protocol = window.location.protocol === 'https:' ? 'wss:' : 'ws:'
   for (const [key, value] of Object.entries(extra)) url.searchParams.set(key, value)
   return url.href
