@@ -1,5 +1,4 @@
-// Renames an object, from a menu or from the button of a row.
-import { TextCursorInput } from 'lucide-react'
+// Renames an object.
 import { useState } from 'react'
 import { rename } from '../api/actions'
 import type { ObjectRef } from '../api/types'
@@ -43,21 +42,3 @@ export function RenameDialog({ target, hint, onClose, onRenamed }: Props) {
   )
 }
 
-export function RowRename({ target }: { target: ObjectRef }) {
-  const [open, setOpen] = useState(false)
-  const label = `Rename ${target.name}`
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7 max-sm:hidden"
-        aria-label={label}
-        title={label}
-        onClick={() => setOpen(true)}
-      >
-        <TextCursorInput size={14} aria-hidden="true" />
-      </button>
-      {open && <RenameDialog target={target} onClose={() => setOpen(false)} />}
-    </>
-  )
-}

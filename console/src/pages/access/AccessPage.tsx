@@ -8,7 +8,8 @@ import { scopeLabel } from '../../components/access/scope'
 import { ageColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { GrantRole } from './GrantRole'
@@ -47,11 +48,11 @@ const COLUMNS: Column<Grant>[] = [
   {
     id: 'actions',
     title: '',
-    width: '3.5rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (grant) => (
-      <RowDelete target={refOf('grant', grant)} verb="Revoke" called={called(grant)} />
+      <RowMenu name={called(grant)} actions={[deleteAction(refOf('grant', grant), 'Revoke', called(grant))]} />
     ),
   },
 ]

@@ -1,8 +1,6 @@
 // The list of pending, firing and recently resolved alerts.
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
-import { BellOff } from 'lucide-react'
-import { useState } from 'react'
 import { fetchList, keys } from '../../api/cache'
 import type { Listing } from '../../api/changes'
 import { projectOf } from '../../api/refs'
@@ -12,6 +10,7 @@ import { alertState, withoutCopies } from '../../components/alertState'
 import { ageColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
+import { RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -51,7 +50,7 @@ const COLUMNS: Column<Alert>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (alert) => alert.status.state !== 'resolved' && <SilenceButton alert={alert} />,
+    cell: (alert) => alert.status.state !== 'resolved' && <Actions alert={alert} />,
   },
 ]
 
@@ -119,23 +118,6 @@ function Summary({ alert }: { alert: Alert }) {
   )
 }
 
-function SilenceButton({ alert }: { alert: Alert }) {
-  const [open, setOpen] = useState(false)
-  const label = `Silence ${alert.meta.name}`
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={label}
-        title="Silence"
-        onClick={() => setOpen(true)}
-      >
-        <BellOff size={14} aria-hidden="true" />
-      </button>
-      {open && (
-        <SilenceForm project={projectOf(alert)} alert={alert} onClose={() => setOpen(false)} />
-      )}
-    </>
-  )
+function Actions({ alert }: { alert: Alert }) {
+  return (<RowMenu name={alert.meta.name} actions={[{ label: 'Silence', dialog: (close) => <SilenceForm project={projectOf(alert)} alert={alert} onClose={close} /> }]} />)
 }

@@ -1,5 +1,4 @@
 // The list of alert routes: create, test, change, delete.
-import { Pencil, Send } from 'lucide-react'
 import { useState } from 'react'
 import { testRoute } from '../../api/monitoring'
 import { useList } from '../../api/queries'
@@ -11,7 +10,7 @@ import { CommandLine } from '../../components/Copy'
 import { dateTime } from '../../components/format'
 import { notifyError } from '../../components/notices'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -46,7 +45,7 @@ const COLUMNS: Column<AlertRoute>[] = [
   {
     id: 'actions',
     title: '',
-    width: '7rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (route) => <Actions route={route} />,
@@ -97,33 +96,6 @@ function Delivery({ route }: { route: AlertRoute }) {
 }
 
 function Actions({ route }: { route: AlertRoute }) {
-  const [open, setOpen] = useState(false)
-  const button = (verb: string, Icon: typeof Send, onClick: () => void) => (
-    <button
-      type="button"
-      className="btn btn-quiet btn-icon h-7 w-7"
-      aria-label={`${verb} ${route.meta.name}`}
-      title={`${verb} ${route.meta.name}`}
-      onClick={onClick}
-    >
-      <Icon size={14} aria-hidden="true" />
-    </button>
-  )
-  return (
-    <span className="flex justify-end">
-      {button(
-        'Test',
-        Send,
-        () =>
-          void testRoute(route).catch((error: unknown) =>
-            notifyError('Cannot test the route', error),
-          ),
-      )}
-      {button('Change', Pencil, () => setOpen(true))}
-      <RowDelete target={refOf('alert-route', route)} />
-      {open && (
-        <RouteForm project={projectOf(route)} route={route} onClose={() => setOpen(false)} />
-      )}
-    </span>
-  )
+  const test = () => void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error))
+  return (<RowMenu name={route.meta.name} actions={[{ label: 'Send a test', onSelect: test }, { label: 'Edit', dialog: (close) => <RouteForm project={projectOf(route)} route={route} onClose={close} /> }, deleteAction(refOf('alert-route', route))]} />)
 }

@@ -1,5 +1,4 @@
 // The list of alert rules: create, change, delete.
-import { Pencil } from 'lucide-react'
 import { useState } from 'react'
 import { useList } from '../../api/queries'
 import { projectOf, refOf } from '../../api/refs'
@@ -9,7 +8,7 @@ import { Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { span } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -53,7 +52,7 @@ const COLUMNS: Column<AlertRule>[] = [
   {
     id: 'actions',
     title: '',
-    width: '5rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (rule) => <Actions rule={rule} />,
@@ -110,21 +109,5 @@ function Condition({ rule: { spec, status } }: { rule: AlertRule }) {
 }
 
 function Actions({ rule }: { rule: AlertRule }) {
-  const [open, setOpen] = useState(false)
-  const label = `Change ${rule.meta.name}`
-  return (
-    <span className="flex justify-end">
-      {!rule.status.built_in && <RowDelete target={refOf('alert-rule', rule)} />}
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={label}
-        title={label}
-        onClick={() => setOpen(true)}
-      >
-        <Pencil size={14} aria-hidden="true" />
-      </button>
-      {open && <RuleForm project={projectOf(rule)} rule={rule} onClose={() => setOpen(false)} />}
-    </span>
-  )
+  return (<RowMenu name={rule.meta.name} actions={[{ label: 'Edit', dialog: (close) => <RuleForm project={projectOf(rule)} rule={rule} onClose={close} /> }, !rule.status.built_in && deleteAction(refOf('alert-rule', rule))]} />)
 }

@@ -7,7 +7,7 @@ import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
 import { dateTime } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { formatLabels } from './alerts'
@@ -45,7 +45,7 @@ const COLUMNS: Column<Silence>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (silence) => <RowDelete target={refOf('silence', silence)} verb="End" />,
+    cell: (silence) => <RowMenu name={silence.meta.name} actions={[deleteAction(refOf('silence', silence), 'End')]} />,
   },
 ]
 

@@ -7,7 +7,7 @@ import { Dash, PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -82,7 +82,7 @@ const COLUMNS: Column<ScalingGroup>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (group) => <RowDelete target={refOf('scaling-group', group)} />,
+    cell: (group) => <RowMenu name={group.meta.name} actions={[deleteAction(refOf('scaling-group', group))]} />,
   },
 ]
 

@@ -18,7 +18,7 @@ import { useForm } from '../../components/form/useForm'
 import { bytes, dateTime } from '../../components/format'
 import { Empty } from '../../components/Page'
 import { Reason } from '../../components/Problem'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -95,7 +95,7 @@ const COLUMNS: Column<Template>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (template) => <RowDelete target={refOf('template', template)} />,
+    cell: (template) => <RowMenu name={template.meta.name} actions={[deleteAction(refOf('template', template))]} />,
   },
 ]
 

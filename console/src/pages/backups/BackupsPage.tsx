@@ -8,7 +8,8 @@ import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { bytes, dateTime } from '../../components/format'
 import { Empty, Loaded, Panel } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -24,6 +25,8 @@ const stateOf = ({ status }: Backup) => <StateMark state={status.state} title={s
 const bootTestOf = ({ status: { boot_test: test } }: Backup) =>
   test ? <StateMark state={test.state} title={test.reason} /> : <Dash />
 
+const canRestore = ({ status }: Backup): boolean => Boolean(status.data) && status.state !== 'deleting'
+
 export function RestoreButton({
   backup,
   className = 'btn btn-quiet h-7',
@@ -35,7 +38,7 @@ export function RestoreButton({
     <DialogButton
       label="Restore"
       className={className}
-      disabled={!backup.status.data || backup.status.state === 'deleting'}
+      disabled={!canRestore(backup)}
     >
       {(close) => <RestoreBackup backup={backup} onClose={close} />}
     </DialogButton>
@@ -120,14 +123,11 @@ const COLUMNS: Column<Backup>[] = [
   {
     id: 'actions',
     title: '',
-    width: '8rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (backup) => (
-      <span className="flex justify-end">
-        <RestoreButton backup={backup} />
-        <RowDelete target={refOf('backup', backup)} />
-      </span>
+      <RowMenu name={backup.meta.name} actions={[{ label: 'Restore', disabled: !canRestore(backup), dialog: (close) => <RestoreBackup backup={backup} onClose={close} /> }, deleteAction(refOf('backup', backup))]} />
     ),
   },
 ]

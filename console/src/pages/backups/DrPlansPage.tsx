@@ -17,7 +17,7 @@ import { useForm } from '../../components/form/useForm'
 import { span } from '../../components/format'
 import { useNow } from '../../components/hooks'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -95,7 +95,7 @@ const COLUMNS: Column<DrPlan>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (plan) => <RowDelete target={refOf('dr-plan', plan)} />,
+    cell: (plan) => <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />,
   },
 ]
 

@@ -14,7 +14,7 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { announce, notifyError } from '../../components/notices'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -44,24 +44,11 @@ const COLUMNS: Column<BackupKey>[] = [
   {
     id: 'actions',
     title: '',
-    width: '8rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (key) => (
-      <span className="flex justify-end">
-        <button
-          type="button"
-          className="btn btn-quiet h-7"
-          onClick={() =>
-            void downloadKey(key).catch((error: unknown) =>
-              notifyError(`Cannot export ${key.meta.name}`, error),
-            )
-          }
-        >
-          Export
-        </button>
-        <RowDelete target={refOf('backup-key', key)} />
-      </span>
+      <RowMenu name={key.meta.name} actions={[{ label: 'Export', onSelect: () => void downloadKey(key).catch((error: unknown) => notifyError(`Cannot export ${key.meta.name}`, error)) }, deleteAction(refOf('backup-key', key))]} />
     ),
   },
 ]

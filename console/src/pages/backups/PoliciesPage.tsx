@@ -8,7 +8,7 @@ import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { dateTime } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -63,7 +63,7 @@ const COLUMNS: Column<BackupPolicy>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (policy) => <RowDelete target={refOf('backup-policy', policy)} />,
+    cell: (policy) => <RowMenu name={policy.meta.name} actions={[deleteAction(refOf('backup-policy', policy))]} />,
   },
 ]
 

@@ -1,6 +1,4 @@
 // The list of backup repositories, with the maintenance of the project's data in each.
-import { Ellipsis } from 'lucide-react'
-import { useState } from 'react'
 import { useList, useSystemRole } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { Schemas } from '../../api/requestTypes'
@@ -10,10 +8,9 @@ import { Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { bytes } from '../../components/format'
-import { Menu, type MenuItem } from '../../components/Menu'
 import { announce } from '../../components/notices'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu, type RowAction } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -66,7 +63,7 @@ const COLUMNS: Column<Repository>[] = [
   {
     id: 'actions',
     title: '',
-    width: '5rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (repository) => <Actions repository={repository} />,
@@ -110,49 +107,15 @@ function LastJob({ name }: { name: string }) {
 }
 
 function Actions({ repository }: { repository: Repository }) {
-  const [project, system] = [useProject(), useSystemRole()]
-  const [dialog, setDialog] = useState<'prune' | 'sync' | 'repair' | 'edit'>()
+  const project = useProject()
+  const system = useSystemRole()
   const { name } = repository.meta
-  const job = (label: string, operation: Schemas['BackupOperation'], noun: string): MenuItem => ({
+  const job = (label: string, operation: Schemas['BackupOperation'], noun: string): RowAction => ({
     label,
     onSelect: () =>
       announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
   })
-  const items: MenuItem[] = [
-    job('Verify all data', 'verify', 'verification'),
-    job('Scan for backups', 'scan', 'scan'),
-    { label: 'Prune unused data …', onSelect: () => setDialog('prune') },
-    { label: 'Copy backups to …', onSelect: () => setDialog('sync') },
-    { label: 'Repair from a replica …', onSelect: () => setDialog('repair') },
-    ...(system ? [{ label: 'Edit …', onSelect: () => setDialog('edit') }] : []),
-  ]
-  return (
-    <span className="flex justify-end">
-      <Menu
-        label={`More for ${name}`}
-        className="btn btn-quiet btn-icon h-7 w-7"
-        button={<Ellipsis size={14} aria-hidden="true" />}
-        items={items}
-      />
-      {system && <RowDelete target={refOf('repository', repository)} />}
-      {dialog === 'prune' && (
-        <PruneRepositoryDialog
-          project={project}
-          repository={name}
-          onClose={() => setDialog(undefined)}
-        />
-      )}
-      {dialog === 'sync' && (
-        <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />
-      )}
-      {dialog === 'repair' && (
-        <RepairDialog project={project} repository={name} onClose={() => setDialog(undefined)} />
-      )}
-      {dialog === 'edit' && (
-        <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />
-      )}
-    </span>
-  )
+  return (<RowMenu name={name} actions={[job('Verify all data', 'verify', 'verification'), job('Scan for backups', 'scan', 'scan'), { label: 'Prune unused data', dialog: (close) => <PruneRepositoryDialog project={project} repository={name} onClose={close} /> }, { label: 'Copy backups to', dialog: (close) => <SyncDialog project={project} from={name} onClose={close} /> }, { label: 'Repair from a replica', dialog: (close) => <RepairDialog project={project} repository={name} onClose={close} /> }, system && { label: 'Edit', dialog: (close) => <RepositoryDialog repository={repository} onClose={close} /> }, system && deleteAction(refOf('repository', repository))]} />)
 }
 
 export function RepositoriesPage() {

@@ -12,7 +12,8 @@ import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -95,7 +96,7 @@ const COLUMNS: Column<LoadBalancer>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (balancer) => <RowDelete target={refOf('load-balancer', balancer)} />,
+    cell: (balancer) => <RowMenu name={balancer.meta.name} actions={[deleteAction(refOf('load-balancer', balancer))]} />,
   },
 ]
 

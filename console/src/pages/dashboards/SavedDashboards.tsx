@@ -14,7 +14,7 @@ import { useMarks } from '../../components/chart/useMarks'
 import { CommandLine } from '../../components/Copy'
 import { notifyError } from '../../components/notices'
 import { Empty, Loaded, Page, Panel } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { AddPanel } from './AddPanel'
@@ -58,7 +58,7 @@ const COLUMNS: Column<Dashboard>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (row) => <RowDelete target={refOf('dashboard', row)} />,
+    cell: (row) => <RowMenu name={row.meta.name} actions={[deleteAction(refOf('dashboard', row))]} />,
   },
 ]
 

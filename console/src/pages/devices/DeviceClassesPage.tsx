@@ -6,7 +6,7 @@ import type { DeviceClass } from '../../api/types'
 import { nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { DeviceClassDialog } from './DeviceClassDialog'
@@ -14,21 +14,7 @@ import { DeviceClassDialog } from './DeviceClassDialog'
 const patternsOf = ({ spec }: DeviceClass): string => spec.match.join(', ')
 
 function Actions({ item }: { item: DeviceClass }) {
-  const [editing, setEditing] = useState(false)
-  return (
-    <span className="inline-flex items-center gap-1">
-      <button
-        type="button"
-        className="btn btn-quiet h-7 px-2"
-        aria-label={`Edit ${item.meta.name}`}
-        onClick={() => setEditing(true)}
-      >
-        Edit
-      </button>
-      <RowDelete target={refOf('device-class', item)} />
-      {editing && <DeviceClassDialog existing={item} onClose={() => setEditing(false)} />}
-    </span>
-  )
+  return (<RowMenu name={item.meta.name} actions={[{ label: 'Edit', dialog: (close) => <DeviceClassDialog existing={item} onClose={close} /> }, deleteAction(refOf('device-class', item))]} />)
 }
 
 const COLUMNS: Column<DeviceClass>[] = [
@@ -53,7 +39,7 @@ const COLUMNS: Column<DeviceClass>[] = [
   {
     id: 'actions',
     title: '',
-    width: '7rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (item) => <Actions item={item} />,

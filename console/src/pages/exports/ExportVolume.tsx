@@ -1,5 +1,4 @@
 // Exports a volume or one of its snapshots as a disk file.
-import { Download } from 'lucide-react'
 import { useState } from 'react'
 import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
@@ -10,26 +9,8 @@ import { SelectField } from '../../components/form/Field'
 import { ExportDialog } from './ExportDialog'
 import { exportSources } from './exportSources'
 
-export function ExportVolumeButton({ volume }: { volume: Volume }) {
-  const [open, setOpen] = useState(false)
-  const { name } = volume.meta
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Export ${name}`}
-        title="Export"
-        onClick={() => setOpen(true)}
-      >
-        <Download size={14} aria-hidden="true" />
-      </button>
-      {open && <ExportVolume volume={volume} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
-function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+export function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = projectOf(volume)
   const holder = volume.status.attachment?.vm
   const vm = useList('vm', project).data?.items.find((item) => item.meta.name === holder)

@@ -7,8 +7,8 @@ import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { RowRename } from '../../components/RenameDialog'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, renameAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { ruleOf } from '../../components/vm/groupRule'
@@ -44,14 +44,11 @@ const COLUMNS: Column<Group>[] = [
   {
     id: 'actions',
     title: '',
-    width: '5rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (group) => (
-      <span className="flex justify-end">
-        <RowRename target={refOf('group', group)} />
-        <RowDelete target={refOf('group', group)} />
-      </span>
+      <RowMenu name={group.meta.name} actions={[renameAction(refOf('group', group)), deleteAction(refOf('group', group))]} />
     ),
   },
 ]

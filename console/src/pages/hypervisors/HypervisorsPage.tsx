@@ -7,7 +7,7 @@ import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -79,7 +79,7 @@ const COLUMNS: Column<Hypervisor>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (item) => <RowDelete target={refOf('hypervisor', item)} />,
+    cell: (item) => <RowMenu name={item.meta.name} actions={[deleteAction(refOf('hypervisor', item))]} />,
   },
 ]
 

@@ -1,5 +1,5 @@
 // The list of images: import from the catalogue or a URL, upload a file, delete.
-import { Check, Download, Library, MonitorUp, Upload } from 'lucide-react'
+import { Check, Download, Library, Upload } from 'lucide-react'
 import { useState } from 'react'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
@@ -9,8 +9,8 @@ import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { bytes } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { RowRename } from '../../components/RenameDialog'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, renameAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -150,40 +150,16 @@ function columns(users: (image: string) => Users): Column<Image>[] {
     {
       id: 'actions',
       title: '',
-      width: '6.75rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (image) => (
-        <span className="flex justify-end">
-          <CreateVmButton image={image} />
-          <RowRename target={refOf('image', image)} />
-          <RowDelete target={refOf('image', image)} />
-        </span>
+        <RowMenu name={image.meta.name} actions={[image.status.state === 'ready' && Boolean(image.status.content?.machine) && { label: 'Create a VM', dialog: (close) => <CreateVmFromImage image={image} onClose={close} /> }, renameAction(refOf('image', image)), deleteAction(refOf('image', image))]} />
       ),
     },
   ]
 }
 
-/** Shown only for an exported VM. */
-function CreateVmButton({ image }: { image: Image }) {
-  const [open, setOpen] = useState(false)
-  if (image.status.state !== 'ready' || !image.status.content?.machine) return null
-  const label = `Create a VM from ${image.meta.name}`
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={label}
-        title={label}
-        onClick={() => setOpen(true)}
-      >
-        <MonitorUp size={14} aria-hidden="true" />
-      </button>
-      {open && <CreateVmFromImage image={image} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
 export function ImagesPage() {
   const project = useProject()

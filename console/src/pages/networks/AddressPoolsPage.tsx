@@ -6,12 +6,11 @@ import { refOf } from '../../api/refs'
 import type { AddressPool } from '../../api/types'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { EditButton } from '../../components/form/EditButton'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { flags, rangeText, readRanges } from './syntax'
@@ -38,14 +37,11 @@ function columns(edit: (pool: AddressPool) => void): Column<AddressPool>[] {
     {
       id: 'actions',
       title: '',
-      width: '5rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (pool) => (
-        <span className="flex justify-end">
-          <EditButton name={pool.meta.name} onClick={() => edit(pool)} />
-          <RowDelete target={refOf('address-pool', pool)} />
-        </span>
+        <RowMenu name={pool.meta.name} actions={[{ label: 'Edit …', onSelect: () => edit(pool) }, deleteAction(refOf('address-pool', pool))]} />
       ),
     },
   ]

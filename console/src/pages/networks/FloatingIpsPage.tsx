@@ -9,12 +9,12 @@ import type { FloatingIp } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
-import { EditButton } from '../../components/form/EditButton'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { flags, FORWARD_FORM, forwardText, readForwards } from './syntax'
@@ -69,15 +69,12 @@ function columns(edit: (floating: FloatingIp) => void): Column<FloatingIp>[] {
     {
       id: 'actions',
       title: '',
-      width: '5rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (ip) =>
         !ip.status.holder && (
-          <span className="flex justify-end">
-            <EditButton name={ip.meta.name} onClick={() => edit(ip)} />
-            <RowDelete target={refOf('floating-ip', ip)} />
-          </span>
+          <RowMenu name={ip.meta.name} actions={[{ label: 'Edit …', onSelect: () => edit(ip) }, deleteAction(refOf('floating-ip', ip))]} />
         ),
     },
   ]

@@ -6,10 +6,9 @@ import type { Network, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { EditButton } from '../../components/form/EditButton'
 import { Empty } from '../../components/Page'
-import { RowRename } from '../../components/RenameDialog'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, renameAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -125,18 +124,12 @@ function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[]
     {
       id: 'actions',
       title: '',
-      width: '7rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (network) =>
         network.meta.name !== DEFAULT_NAME && (
-          <span className="flex justify-end">
-            {network.spec.kind === 'managed' && (
-              <EditButton name={network.meta.name} onClick={() => edit(network)} />
-            )}
-            <RowRename target={refOf('network', network)} />
-            <RowDelete target={refOf('network', network)} />
-          </span>
+          <RowMenu name={network.meta.name} actions={[network.spec.kind === 'managed' && { label: 'Edit …', onSelect: () => edit(network) }, renameAction(refOf('network', network)), deleteAction(refOf('network', network))]} />
         ),
     },
   ]

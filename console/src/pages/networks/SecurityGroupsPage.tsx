@@ -7,12 +7,12 @@ import type { Port, SecurityGroup } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { EditButton } from '../../components/form/EditButton'
 import { TextArea, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { readRules, ruleText, ruleWords } from './syntax'
@@ -67,14 +67,11 @@ function columns(ports: Port[], edit: (group: SecurityGroup) => void): Column<Se
     {
       id: 'actions',
       title: '',
-      width: '5rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (group) => (
-        <span className="flex justify-end">
-          <EditButton name={group.meta.name} onClick={() => edit(group)} />
-          <RowDelete target={refOf('security-group', group)} />
-        </span>
+        <RowMenu name={group.meta.name} actions={[{ label: 'Edit …', onSelect: () => edit(group) }, deleteAction(refOf('security-group', group))]} />
       ),
     },
   ]

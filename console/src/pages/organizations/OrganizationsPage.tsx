@@ -6,7 +6,8 @@ import type { Organization } from '../../api/types'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateOrganization } from './CreateOrganization'
@@ -41,10 +42,10 @@ function columns(projects: string[]): Column<Organization>[] {
     {
       id: 'actions',
       title: '',
-      width: '3.5rem',
+      width: '3rem',
       narrow: true,
       right: true,
-      cell: (item) => !isFirst(item) && <RowDelete target={refOf('organization', item)} />,
+      cell: (item) => !isFirst(item) && <RowMenu name={item.meta.name} actions={[deleteAction(refOf('organization', item))]} />,
     },
   ]
 }

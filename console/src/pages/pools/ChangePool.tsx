@@ -1,31 +1,12 @@
 // Changes a pool's tier, cost and access to Ceph.
-import { SlidersHorizontal } from 'lucide-react'
-import { useState } from 'react'
 import { patchLatestSpec } from '../../api/objects'
 import type { Pool } from '../../api/types'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
-export function ChangePoolButton({ pool }: { pool: Pool }) {
-  const [open, setOpen] = useState(false)
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Change ${pool.meta.name}`}
-        title="Change"
-        onClick={() => setOpen(true)}
-      >
-        <SlidersHorizontal size={14} aria-hidden="true" />
-      </button>
-      {open && <ChangePool pool={pool} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
-function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
+export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { tier, cost, rbd } = pool.spec
   const monitors = rbd?.monitors ?? []
   const { values, set } = useForm<PoolSettings>({

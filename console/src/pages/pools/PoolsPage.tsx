@@ -9,11 +9,12 @@ import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { bytes, percent } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { ChangePoolButton } from './ChangePool'
+import { ChangePool } from './ChangePool'
 import { CreatePool } from './CreatePool'
 
 /** Built in; cannot be deleted. */
@@ -127,14 +128,11 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
     {
       id: 'actions',
       title: '',
-      width: '5rem',
+      width: '3rem',
       narrow: true,
       right: true,
       cell: (pool) => (
-        <span className="flex justify-end">
-          <ChangePoolButton pool={pool} />
-          {pool.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('pool', pool)} />}
-        </span>
+        <RowMenu name={pool.meta.name} actions={[{ label: 'Edit', dialog: (close) => <ChangePool pool={pool} onClose={close} /> }, pool.meta.name !== DEFAULT_NAME && deleteAction(refOf('pool', pool))]} />
       ),
     },
   ]

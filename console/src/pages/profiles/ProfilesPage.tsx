@@ -6,7 +6,7 @@ import type { Profile } from '../../api/types'
 import { nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { ProfileDialog, SWITCHES } from './ProfileDialog'
@@ -34,22 +34,7 @@ function numberColumn(
 }
 
 function Actions({ profile }: { profile: Profile }) {
-  const [editing, setEditing] = useState(false)
-  const verb = profile.status.built_in ? 'Copy' : 'Edit'
-  return (
-    <span className="inline-flex items-center gap-1">
-      <button
-        type="button"
-        className="btn btn-quiet h-7 px-2"
-        aria-label={`${verb} ${profile.meta.name}`}
-        onClick={() => setEditing(true)}
-      >
-        {verb}
-      </button>
-      {!profile.status.built_in && <RowDelete target={refOf('profile', profile)} />}
-      {editing && <ProfileDialog profile={profile} onClose={() => setEditing(false)} />}
-    </span>
-  )
+  return (<RowMenu name={profile.meta.name} actions={[{ label: profile.status.built_in ? 'Copy' : 'Edit', dialog: (close) => <ProfileDialog profile={profile} onClose={close} /> }, !profile.status.built_in && deleteAction(refOf('profile', profile))]} />)
 }
 
 const COLUMNS: Column<Profile>[] = [
@@ -61,7 +46,7 @@ const COLUMNS: Column<Profile>[] = [
   {
     id: 'actions',
     title: '',
-    width: '7rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (profile) => <Actions profile={profile} />,

@@ -6,7 +6,7 @@ import type { GroupRole, Provider } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { Empty, DetailList, Loaded, Page, Panel } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { called, GrantGroupRole, RevokeGroupRole } from './GroupRoles'
 import { ProviderForm } from './ProviderForm'
 
@@ -53,7 +53,7 @@ function ProviderPanel({ provider }: { provider: Provider }) {
     (user) => user.status.identity?.provider === meta.name,
   ).length
   return (
-    <Panel title={meta.name} actions={<RowDelete target={refOf('provider', provider)} />}>
+    <Panel title={meta.name} actions={<RowMenu name={provider.meta.name} actions={[deleteAction(refOf('provider', provider))]} />}>
       <DetailList
         details={[
           ['Issuer', spec.issuer],

@@ -7,7 +7,8 @@ import { ageColumn, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { bytes, count, percent } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { isBytes } from './resources'
@@ -53,10 +54,10 @@ const COLUMNS: Column<Quota>[] = [
   {
     id: 'actions',
     title: '',
-    width: '3.5rem',
+    width: '3rem',
     narrow: true,
     right: true,
-    cell: (quota) => <RowDelete target={refOf('quota', quota)} />,
+    cell: (quota) => <RowMenu name={quota.meta.name} actions={[deleteAction(refOf('quota', quota))]} />,
   },
 ]
 

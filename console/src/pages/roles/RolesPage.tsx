@@ -6,7 +6,8 @@ import type { Role } from '../../api/types'
 import { ageColumn, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateRole } from './CreateRole'
@@ -34,10 +35,10 @@ const COLUMNS: Column<Role>[] = [
   {
     id: 'actions',
     title: '',
-    width: '3.5rem',
+    width: '3rem',
     narrow: true,
     right: true,
-    cell: (role) => isOwn(role) && <RowDelete target={refOf('role', role)} />,
+    cell: (role) => isOwn(role) && <RowMenu name={role.meta.name} actions={[deleteAction(refOf('role', role))]} />,
   },
 ]
 

@@ -9,7 +9,7 @@ import { CommandLine } from '../../components/Copy'
 import { DialogButton } from '../../components/form/DialogButton'
 import { bytes, count } from '../../components/format'
 import { Empty, Loaded, Meter, Page, Panel } from '../../components/Page'
-import { RowDelete } from '../../components/RowDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { HeatMap } from './HeatMap'
@@ -111,12 +111,7 @@ function Tiers({ report: { tiers, monthly_saving: saving } }: { report: TieringR
 
 function Policy({ policy, plan }: { policy: TieringPolicy; plan?: Plan }) {
   const actions = (
-    <span className="inline-flex items-center gap-1">
-      <DialogButton label="Edit" className="btn btn-quiet h-7 px-2">
-        {(close) => <PolicyDialog policy={policy} onClose={close} />}
-      </DialogButton>
-      <RowDelete target={refOf('tiering-policy', policy)} />
-    </span>
+    <RowMenu name={policy.meta.name} actions={[{ label: 'Edit', dialog: (close) => <PolicyDialog policy={policy} onClose={close} /> }, deleteAction(refOf('tiering-policy', policy))]} />
   )
   return (
     <Panel title={`Policy ${policy.meta.name}`} actions={actions}>

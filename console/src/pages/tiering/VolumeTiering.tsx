@@ -1,6 +1,5 @@
 // A volume's heat, and the form that archives or recalls it.
 import { useQuery } from '@tanstack/react-query'
-import { Flame } from 'lucide-react'
 import { useState } from 'react'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
@@ -17,25 +16,8 @@ import { bytes } from '../../components/format'
 import { Loaded } from '../../components/Page'
 import { HeatMap } from './HeatMap'
 
-export function TieringButton({ volume }: { volume: Volume }) {
-  const [open, setOpen] = useState(false)
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Heat and archive of ${volume.meta.name}`}
-        title="Heat and archive"
-        onClick={() => setOpen(true)}
-      >
-        <Flame size={14} aria-hidden="true" />
-      </button>
-      {open && <TieringDialog volume={volume} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
-function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+export function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const [{ name, uid }, project] = [volume.meta, projectOf(volume)]
   const heat = useQuery({
     queryKey: ['volume-heat', uid],

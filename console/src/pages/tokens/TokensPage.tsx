@@ -7,7 +7,8 @@ import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { dateTime } from '../../components/format'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateToken } from './CreateToken'
@@ -63,10 +64,10 @@ const COLUMNS: Column<Token>[] = [
   {
     id: 'actions',
     title: '',
-    width: '3.5rem',
+    width: '3rem',
     narrow: true,
     right: true,
-    cell: (token) => <RowDelete target={refOf('token', token)} verb="Revoke" />,
+    cell: (token) => <RowMenu name={token.meta.name} actions={[deleteAction(refOf('token', token), 'Revoke')]} />,
   },
 ]
 

@@ -1,5 +1,4 @@
 // The list of users: create, disable, delete.
-import { Ellipsis } from 'lucide-react'
 import { useState } from 'react'
 import { disableUser, unlockUser } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -7,10 +6,10 @@ import { refOf } from '../../api/refs'
 import type { User } from '../../api/types'
 import { Age, ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { Menu } from '../../components/Menu'
 import { notifyError } from '../../components/notices'
 import { Empty } from '../../components/Page'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -82,7 +81,7 @@ const COLUMNS: Column<User>[] = [
   {
     id: 'actions',
     title: '',
-    width: '5rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (user) => <Actions user={user} />,
@@ -91,31 +90,10 @@ const COLUMNS: Column<User>[] = [
 
 function Actions({ user }: { user: User }) {
   const { disabled, kind } = user.spec
-  const [resetting, setResetting] = useState(false)
   const change = (done: Promise<void>) => {
     done.catch((error: unknown) => notifyError(`${user.meta.name} was not changed`, error))
   }
-  const items = [
-    {
-      label: disabled ? 'Enable' : 'Disable',
-      onSelect: () => change(disableUser(user, !disabled)),
-    },
-  ]
-  if (kind === 'person' && !user.status.identity)
-    items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
-  if (user.status.lock) items.push({ label: 'Unlock', onSelect: () => change(unlockUser(user)) })
-  return (
-    <span className="flex justify-end">
-      <Menu
-        label={`More for ${user.meta.name}`}
-        className="btn btn-quiet btn-icon h-7 w-7"
-        button={<Ellipsis size={14} aria-hidden="true" />}
-        items={items}
-      />
-      <RowDelete target={refOf('user', user)} />
-      {resetting && <ResetPassword user={user} onClose={() => setResetting(false)} />}
-    </span>
-  )
+  return (<RowMenu name={user.meta.name} actions={[{ label: disabled ? 'Enable' : 'Disable', onSelect: () => change(disableUser(user, !disabled)) }, kind === 'person' && !user.status.identity && { label: 'Reset password', dialog: (close) => <ResetPassword user={user} onClose={close} /> }, Boolean(user.status.lock) && { label: 'Unlock', onSelect: () => change(unlockUser(user)) }, deleteAction(refOf('user', user))]} />)
 }
 
 export function UsersPage() {

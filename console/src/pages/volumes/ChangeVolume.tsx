@@ -1,5 +1,4 @@
 // Resizes a volume and sets its I/O limits, also while its VM is running.
-import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
 import { patchLatestSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
@@ -11,24 +10,6 @@ import { quantityField, validationError } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
 import { driverOf } from '../../components/vm/driver'
 
-export function ChangeButton({ volume }: { volume: Volume }) {
-  const [open, setOpen] = useState(false)
-  const { name } = volume.meta
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Change ${name}`}
-        title="Change"
-        onClick={() => setOpen(true)}
-      >
-        <SlidersHorizontal size={14} aria-hidden="true" />
-      </button>
-      {open && <ChangeDialog volume={volume} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
 /** Only QEMU applies I/O limits. A detached volume can have them. */
 function useSupportsLimits({ meta, status }: Volume): boolean {
@@ -38,7 +19,7 @@ function useSupportsLimits({ meta, status }: Volume): boolean {
   return !vm || driverOf(vm) === 'qemu'
 }
 
-function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+export function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const hasLimits = useSupportsLimits(volume)
   const { size: had, limits } = volume.spec
   const now = bytesFlag(had)

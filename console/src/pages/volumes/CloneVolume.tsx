@@ -1,5 +1,4 @@
 // Clones a volume from its current state or from a snapshot of its VM.
-import { Copy } from 'lucide-react'
 import { useState } from 'react'
 import { createVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -9,26 +8,8 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readyOf } from '../../components/vm/snapshots'
 
-export function CloneButton({ volume }: { volume: Volume }) {
-  const [open, setOpen] = useState(false)
-  const { name } = volume.meta
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Clone ${name}`}
-        title="Clone"
-        onClick={() => setOpen(true)}
-      >
-        <Copy size={14} aria-hidden="true" />
-      </button>
-      {open && <CloneDialog volume={volume} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
-function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = projectOf(volume)
   const vm = volume.status.attachment?.vm
   const snapshots = readyOf(vm, useList('snapshot', project).data?.items ?? [])

@@ -1,5 +1,4 @@
 // Moves a volume to another pool, also while its VM is running.
-import { ArrowRightLeft } from 'lucide-react'
 import { useState } from 'react'
 import { moveVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -10,30 +9,11 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
 
-export function MoveButton({ volume }: { volume: Volume }) {
-  const [open, setOpen] = useState(false)
-  const busy = volume.status.state !== 'ready' || Boolean(volume.status.moving)
-  return (
-    <>
-      <button
-        type="button"
-        className="btn btn-quiet btn-icon h-7 w-7"
-        aria-label={`Move ${volume.meta.name}`}
-        title="Move to another pool"
-        disabled={busy}
-        onClick={() => setOpen(true)}
-      >
-        <ArrowRightLeft size={14} aria-hidden="true" />
-      </button>
-      {open && <MoveDialog volume={volume} onClose={() => setOpen(false)} />}
-    </>
-  )
-}
 
 const labelOf = ({ meta, spec }: Pool): string =>
   `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
 
-function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+export function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const { name } = volume.meta
   const pools = (useList('pool', '').data?.items ?? []).filter(
     (pool) => pool.meta.name !== volume.spec.pool,

@@ -1,6 +1,5 @@
 // The list of volumes: create, clone, change, move, delete, attach, detach.
 import { Link } from '@tanstack/react-router'
-import { Link2, Unlink } from 'lucide-react'
 import { useState } from 'react'
 import { detach } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -12,18 +11,18 @@ import { CommandLine } from '../../components/Copy'
 import { bytes } from '../../components/format'
 import { notifyError } from '../../components/notices'
 import { Empty } from '../../components/Page'
-import { RowRename } from '../../components/RenameDialog'
-import { BulkDelete, RowDelete } from '../../components/RowDelete'
+import { BulkDelete } from '../../components/BulkDelete'
+import { deleteAction, renameAction, RowMenu, type RowAction } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { ExportVolumeButton } from '../exports/ExportVolume'
-import { TieringButton } from '../tiering/VolumeTiering'
+import { ExportVolume } from '../exports/ExportVolume'
+import { TieringDialog } from '../tiering/VolumeTiering'
 import { AttachDialog } from './AttachDialog'
-import { ChangeButton } from './ChangeVolume'
-import { CloneButton } from './CloneVolume'
+import { ChangeDialog } from './ChangeVolume'
+import { CloneDialog } from './CloneVolume'
 import { CreateVolume } from './CreateVolume'
-import { MoveButton } from './MoveVolume'
+import { MoveDialog } from './MoveVolume'
 import { snapshotCounts } from './snapshots'
 
 const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
@@ -105,7 +104,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   {
     id: 'actions',
     title: '',
-    width: '15.25rem',
+    width: '3rem',
     narrow: true,
     right: true,
     cell: (volume) => <Actions volume={volume} />,
@@ -137,50 +136,17 @@ function AttachedTo({ volume }: { volume: Volume }) {
 }
 
 function Actions({ volume }: { volume: Volume }) {
-  const [attaching, setAttaching] = useState(false)
   const { name } = volume.meta
-  const project = projectOf(volume)
-  const vm = volume.status.attachment?.vm
-  const button = 'btn btn-quiet btn-icon h-7 w-7'
-  const detachFrom = (from: string) => {
-    detach(project, from, name).catch((error: unknown) =>
-      notifyError(`Cannot detach ${name} from ${from}`, error),
-    )
-  }
-  return (
-    <span className="flex justify-end">
-      {vm ? (
-        <button
-          type="button"
-          className={button}
-          aria-label={`Detach ${name} from ${vm}`}
-          title={`Detach from ${vm}`}
-          onClick={() => detachFrom(vm)}
-        >
-          <Unlink size={14} aria-hidden="true" />
-        </button>
-      ) : (
-        <button
-          type="button"
-          className={button}
-          aria-label={`Attach ${name}`}
-          title="Attach"
-          disabled={!['ready', 'archived'].includes(volume.status.state)}
-          onClick={() => setAttaching(true)}
-        >
-          <Link2 size={14} aria-hidden="true" />
-        </button>
-      )}
-      <CloneButton volume={volume} />
-      <ChangeButton volume={volume} />
-      <MoveButton volume={volume} />
-      <ExportVolumeButton volume={volume} />
-      <TieringButton volume={volume} />
-      <RowRename target={refOf('volume', volume)} />
-      <RowDelete target={refOf('volume', volume)} />
-      {attaching && <AttachDialog volume={volume} onClose={() => setAttaching(false)} />}
-    </span>
-  )
+  const { attachment, state, moving } = volume.status
+  const detachFrom = (vm: string): RowAction => ({
+    label: `Detach from ${vm}`,
+    onSelect: () =>
+      void detach(projectOf(volume), vm, name).catch((error: unknown) =>
+        notifyError(`Cannot detach ${name} from ${vm}`, error),
+      ),
+  })
+  const attach: RowAction = { label: 'Attach', disabled: !['ready', 'archived'].includes(state), dialog: (close) => <AttachDialog volume={volume} onClose={close} /> }
+  return (<RowMenu name={name} actions={[attachment ? detachFrom(attachment.vm) : attach, { label: 'Resize or limit', dialog: (close) => <ChangeDialog volume={volume} onClose={close} /> }, { label: 'Clone', dialog: (close) => <CloneDialog volume={volume} onClose={close} /> }, { label: 'Move to another pool', disabled: state !== 'ready' || Boolean(moving), dialog: (close) => <MoveDialog volume={volume} onClose={close} /> }, { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> }, { label: 'Heat and archive', dialog: (close) => <TieringDialog volume={volume} onClose={close} /> }, renameAction(refOf('volume', volume)), deleteAction(refOf('volume', volume))]} />)
 }
 
 export function VolumesPage() {

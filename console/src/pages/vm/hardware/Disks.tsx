@@ -1,6 +1,6 @@
 // A VM's disks: list, attach, detach.
 import { Link } from '@tanstack/react-router'
-import { Link2, Unlink } from 'lucide-react'
+import { Link2 } from 'lucide-react'
 import { useState } from 'react'
 import { attach, detach } from '../../../api/actions'
 import { useList } from '../../../api/queries'
@@ -11,10 +11,11 @@ import { errorAt, FormDialog } from '../../../components/form/FormDialog'
 import { bytes } from '../../../components/format'
 import { notifyError } from '../../../components/notices'
 import { Panel } from '../../../components/Page'
+import { RowMenu } from '../../../components/RowMenu'
 import { StateMark } from '../../../components/StateMark'
 import { BusField } from '../../../components/vm/BusField'
 import { supports } from '../../../components/vm/driver'
-import { ChangeButton } from '../../volumes/ChangeVolume'
+import { ChangeDialog } from '../../volumes/ChangeVolume'
 
 export function Disks({ vm }: { vm: Vm }) {
   const [attaching, setAttaching] = useState(false)
@@ -92,18 +93,7 @@ function DiskLine({
         <StateMark state={volume.status.state} title={volume.status.reason} />
       )}
       {disk.owned && <span className="chip">deleted with the VM</span>}
-      <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
-      {name && supports(vm, 'attach_volumes') && (
-        <button
-          type="button"
-          className="btn btn-quiet btn-icon h-7 w-7"
-          aria-label={`Detach ${name}`}
-          title="Detach"
-          onClick={detachDisk}
-        >
-          <Unlink size={14} aria-hidden="true" />
-        </button>
-      )}
+      <span className="ml-auto"><RowMenu name={name ?? disk.name} actions={[volume !== undefined && { label: 'Resize or limit', dialog: (close) => <ChangeDialog volume={volume} onClose={close} /> }, Boolean(name) && supports(vm, 'attach_volumes') && { label: 'Detach', onSelect: detachDisk }]} /></span>
     </li>
   )
 }

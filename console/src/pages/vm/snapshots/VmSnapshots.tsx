@@ -8,8 +8,7 @@ import { Age, Labels } from '../../../components/cells'
 import { CommandLine } from '../../../components/Copy'
 import { bytes, count, dateTime } from '../../../components/format'
 import { Empty, Loaded } from '../../../components/Page'
-import { RowRename } from '../../../components/RenameDialog'
-import { RowDelete } from '../../../components/RowDelete'
+import { deleteAction, renameAction, RowMenu } from '../../../components/RowMenu'
 import { StateMark } from '../../../components/StateMark'
 import { consistencyText, shortName, snapshotsOf, takenAt } from '../../../components/vm/snapshots'
 import { RestoreDialog } from './RestoreDialog'
@@ -121,8 +120,7 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
         >
           <History size={14} aria-hidden="true" /> <span className="max-sm:hidden">Restore</span>
         </button>
-        <RowRename target={refOf('snapshot', snapshot)} />
-        <RowDelete target={refOf('snapshot', snapshot)} />
+        <RowMenu name={name} actions={[renameAction(refOf('snapshot', snapshot)), deleteAction(refOf('snapshot', snapshot))]} />
       </span>
       {restoring && (
         <RestoreDialog vm={vm} snapshot={snapshot} onClose={() => setRestoring(false)} />

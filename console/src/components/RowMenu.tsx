@@ -1,0 +1,54 @@
+// The menu of a row's actions, and the dialogs that they open.
+import { Ellipsis } from 'lucide-react'
+import { useState, type ReactNode } from 'react'
+import type { ObjectRef } from '../api/types'
+import { DeleteDialog } from './DeleteDialog'
+import { Menu, type MenuItem } from './Menu'
+import { RenameDialog } from './RenameDialog'
+
+export type RowAction =
+  MenuItem | (Omit<MenuItem, 'onSelect'> & { dialog: (close: () => void) => ReactNode })
+
+interface Props {
+  /** What the row shows. */
+  name: string
+  /** `false` stands for an action that this row does not have. */
+  actions: (RowAction | false)[]
+}
+
+export function RowMenu({ name, actions }: Props) {
+  const [opened, setOpened] = useState<string>()
+  const offered = actions.filter((action) => action !== false)
+  if (offered.length === 0) return null
+  const items = offered.map((action) =>
+    'dialog' in action
+      ? { ...action, label: `${action.label} …`, onSelect: () => setOpened(action.label) }
+      : action,
+  )
+  const open = offered.find((action) => action.label === opened)
+  return (
+    <>
+      <Menu
+        label={`More for ${name}`}
+        className="btn btn-quiet btn-icon h-7 w-7 align-middle"
+        button={<Ellipsis size={16} aria-hidden="true" />}
+        items={items}
+      />
+      {open && 'dialog' in open && open.dialog(() => setOpened(undefined))}
+    </>
+  )
+}
+
+/** `called` replaces the object's name in the dialog. */
+export const deleteAction = (target: ObjectRef, verb = 'Delete', called?: string): RowAction => ({
+  label: verb,
+  danger: true,
+  dialog: (close) => (
+    <DeleteDialog targets={[target]} verb={verb} called={called} onClose={close} />
+  ),
+})
+
+export const renameAction = (target: ObjectRef): RowAction => ({
+  label: 'Rename',
+  dialog: (close) => <RenameDialog target={target} onClose={close} />,
+})
