@@ -1,8 +1,7 @@
 // Real daemons form a cluster with the join command from the page, which shows the failure tolerance. No guests run.
 import assert from 'node:assert/strict'
-import net from 'node:net'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, TestServer } from '../support/server.mjs'
+import { nodeArgs, saveScreenshot, TestServer } from '../support/server.mjs'
 
 let page
 const nodes = {}
@@ -15,15 +14,6 @@ after(async () => {
   for (const node of Object.values(nodes)) await node.end()
 })
 afterEach(() => nodes.a.checkConsoleErrors())
-
-/** The server arguments for a node's name and a free cluster port. */
-async function nodeArgs(name) {
-  const listener = net.createServer()
-  await new Promise((resolve) => listener.listen(0, '127.0.0.1', resolve))
-  const { port } = listener.address()
-  await new Promise((resolve) => listener.close(resolve))
-  return ['--name', name, '--cluster-listen', `127.0.0.1:${port}`]
-}
 
 const main = () => page.getByRole('main')
 const waitForHeading = (text) => main().getByRole('heading', { name: text }).waitFor()

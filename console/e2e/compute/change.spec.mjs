@@ -1,7 +1,7 @@
 // Changing a VM through the hardware sections and the YAML editor.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { rowAction, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -89,9 +89,9 @@ test('a volume is attached and detached', async () => {
   await page.getByRole('button', { name: 'Attach a volume' }).click()
   await page.getByLabel('Volume', { exact: true }).selectOption('data')
   await page.getByRole('dialog').getByRole('button', { name: 'Attach' }).click()
-  await page.getByRole('button', { name: 'Detach data' }).waitFor()
+  await page.getByRole('button', { name: 'More for data' }).waitFor()
   await saveScreenshot(page, 'hardware')
-  await page.getByRole('button', { name: 'Detach data' }).click()
+  await rowAction(page, 'data', 'Detach')
   await until('it is detached', async () => (await read()).spec.disks.length === 1)
 })
 

@@ -61,7 +61,10 @@ test('the screen shows a picture', async () => {
       return new Set(new Uint32Array(data.buffer)).size > 2
     }),
   )
-  await page.getByRole('button', { name: 'Ctrl-Alt-Del' }).click()
+  await page.getByRole('button', { name: 'Send keys' }).click()
+  const sent = page.waitForResponse('**/keys')
+  await page.getByRole('menuitem', { name: 'Ctrl-Alt-F2' }).click()
+  assert.ok((await sent).ok())
   await saveScreenshot(page, 'screen')
 })
 

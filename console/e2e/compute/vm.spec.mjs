@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import http from 'node:http'
 import { after, afterEach, before, test } from 'node:test'
-import { diskContent, saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { rowAction, diskContent, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -244,12 +244,15 @@ test('a volume is created, attached to a running VM, detached, changed and clone
   await page.getByRole('textbox', { name: 'Size' }).fill('1GiB')
   await page.getByRole('button', { name: 'Create', exact: true }).click()
   await state('data').and(page.locator('[data-state=ready]')).waitFor()
-  await page.getByRole('button', { name: 'Attach data' }).click()
+  await rowAction(page, 'data', 'Attach')
   await page.getByLabel('VM').selectOption('web')
   await page.getByRole('dialog').getByRole('button', { name: 'Attach' }).click()
-  await page.getByRole('button', { name: 'Detach data from web' }).click()
-  await page.getByRole('button', { name: 'Attach data' }).waitFor()
-  await page.getByRole('button', { name: 'Change data' }).click()
+  await rowAction(page, 'data', 'Detach from web')
+  await page
+    .locator('tr[data-name=data]')
+    .getByRole('link', { name: 'web' })
+    .waitFor({ state: 'detached' })
+  await rowAction(page, 'data', 'Resize')
   await page.getByRole('textbox', { name: 'Size' }).fill('512MiB')
   await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click()
   await page.getByRole('dialog').getByText('cannot shrink').first().waitFor()
@@ -258,7 +261,7 @@ test('a volume is created, attached to a running VM, detached, changed and clone
   await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click()
   await page.locator('tr[data-name="data"]').getByText('3 GiB').waitFor()
   assert.match(await server.cli('volume', 'show', 'data'), /500 IO\/s/)
-  await page.getByRole('button', { name: 'Clone data' }).click()
+  await rowAction(page, 'data', 'Clone')
   await page.getByRole('textbox', { name: 'Name' }).fill('data')
   await page.getByRole('dialog').getByRole('button', { name: 'Clone' }).click()
   await page.getByRole('dialog').getByText('exists already').first().waitFor()
@@ -314,8 +317,13 @@ for (const [kind, route, first] of [
     await page.getByLabel(/\bname\b/i).fill('second')
     await page.getByRole('button', { name: 'Create', exact: true }).click()
     await page.locator('tr[data-name=second]').waitFor()
-    assert.equal(await page.getByRole('button', { name: `Delete ${first}` }).count(), 0)
-    await page.getByRole('button', { name: 'Delete second' }).click()
+    const menu = page.getByRole('button', { name: `More for ${first}` })
+    if (await menu.count()) {
+      await menu.click()
+      assert.deepEqual(await page.getByRole('menuitem').allInnerTexts(), ['Edit …'])
+      await page.keyboard.press('Escape')
+    }
+    await rowAction(page, 'second', 'Delete')
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()
     await page.mouse.move(5, 5) // rows stay while the pointer is over them
     await until(

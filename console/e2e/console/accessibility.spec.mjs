@@ -33,6 +33,8 @@ const PAGES = [
   '/p/default/groups',
   '/p/default/tasks',
   '/p/default/events',
+  '/inventory',
+  '/inventory?q=hello',
   '/nodes',
   '/nodes/n1',
   '/nodes/n1/vms',

@@ -66,13 +66,15 @@ test('s starts the VM of the row', async () => {
 
 test('a volume is attached', async () => {
   await open('volumes', 'data')
-  await tabTo('Attach data')
+  await tabTo('More for data')
+  await page.keyboard.press('Enter')
+  await page.getByRole('menuitem', { name: 'Attach' }).waitFor()
   await page.keyboard.press('Enter')
   await page.getByRole('dialog').waitFor()
   await page.keyboard.type('web') // typing chooses an option
   await tabTo('Attach')
   await page.keyboard.press('Enter')
-  await page.getByRole('button', { name: 'Detach data from web' }).waitFor()
+  await page.locator('tr[data-name=data]').getByRole('link', { name: 'web' }).waitFor()
   await closed()
 })
 

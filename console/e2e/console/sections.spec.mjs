@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import { navigate, TestServer, until } from '../support/server.mjs'
+import { fill, navigate, rowAction, TestServer, until } from '../support/server.mjs'
 
 /** The sections that other files of `make test` cover. */
 const COVERED_ELSEWHERE = ['VMs', 'Images', 'Volumes', 'Networks', 'Nodes', 'Projects and quotas']
@@ -37,14 +37,10 @@ function sectionTest([section, tab], title, body) {
   })
 }
 
-/** Opens a dialog, sets its fields by label, and submits it. */
+/** Opens a dialog with a button or a row's action, sets its fields by label, and submits it. */
 async function submit(opener, fields, verb = 'Create') {
-  await click(opener)
-  for (const [label, value] of Object.entries(fields)) {
-    const field = dialog().getByLabel(label, { exact: true })
-    const isSelect = await field.evaluate((element) => element.tagName === 'SELECT')
-    await (isSelect ? field.selectOption(value) : field.fill(value))
-  }
+  await (Array.isArray(opener) ? rowAction(page, ...opener) : click(opener))
+  await fill(dialog(), fields)
   await click(verb, dialog())
   await dialog().waitFor({ state: 'detached' })
 }
@@ -53,6 +49,12 @@ sectionTest(['Overview'], 'the allocated CPUs are shown', async () => {
   await main()
     .getByText(/^[\d.]+ allocated \/ 64 allocatable \/ 16 physical$/)
     .waitFor()
+})
+
+sectionTest(['Inventory'], 'a VM is listed under its node and its project', async () => {
+  await main().locator('details[data-name=n1]').getByRole('link', { name: 'web' }).waitFor()
+  await main().getByLabel('Group by').selectOption('project')
+  await main().locator('details[data-name=default]').getByRole('link', { name: 'web' }).waitFor()
 })
 
 sectionTest(['Auto-scaling', 'Templates'], 'a group starts a member from a template', async () => {
@@ -76,7 +78,7 @@ sectionTest(['Groups and profiles'], 'a placement group is created', async () =>
 sectionTest(['Pools and tiering'], 'a pool is created, and its tier is removed', async () => {
   await submit('Create a pool', { Name: 'fast', Tier: 'hot' })
   await row('fast').filter({ hasText: 'hot' }).waitFor()
-  await submit('Change fast', { Tier: '' }, 'Save')
+  await submit(['fast', 'Edit'], { Tier: '' }, 'Save')
   await row('fast').filter({ hasNotText: 'hot' }).waitFor()
 })
 
@@ -123,7 +125,7 @@ sectionTest(['Alerts', 'Alert rules'], 'a rule is created, and its label is repl
     'Fires after': '1h30m',
     'Labels to add': 'team=db',
   })
-  await submit('Change large', { 'Labels to add': 'site=a' }, 'Save')
+  await submit(['large', 'Edit'], { 'Labels to add': 'site=a' }, 'Save')
   const spec = await specOf('/v1/projects/default/alert-rules/large')
   assert.equal(spec.for, 5400)
   assert.deepEqual(spec.labels, { site: 'a' })

@@ -1,7 +1,7 @@
 // The container form, and the parts of the VM page that a container lacks. The engine's socket does not exist, so nothing runs.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, TestServer, until } from '../support/server.mjs'
+import { rowAction, saveScreenshot, TestServer, until } from '../support/server.mjs'
 
 let server
 let page
@@ -28,9 +28,12 @@ test('the form creates a container and shows the same command line', async () =>
     Image: image,
     Name: 'web',
     Environment: 'GREETING=hello world',
-    Volumes: 'data:/srv:64MiB',
+    'Volume name': 'data',
+    Path: '/srv',
+    Size: '64MiB',
     Command: 'serve\n--verbose',
   }
+  await dialog.getByRole('button', { name: 'Add a volume' }).click()
   for (const [label, value] of Object.entries(fields))
     await dialog.getByLabel(label, { exact: true }).fill(value)
   assert.match(
@@ -75,7 +78,7 @@ test('editing the environment leaves the other settings alone', async () => {
 
 test("a container's volume has no I/O limits", async () => {
   await page.goto(`${server.base}/p/default/volumes`)
-  await page.getByRole('button', { name: 'Change web-data' }).click()
+  await rowAction(page, 'web-data', 'Resize')
   await page.getByLabel('Size', { exact: true }).waitFor()
   await page.getByLabel('IOPS limit').waitFor({ state: 'hidden' })
 })

@@ -4,7 +4,7 @@ import { after, afterEach, before, test } from 'node:test'
 import { auditVariants } from '../support/audit.mjs'
 import { CLIENT, SECRET, signIn } from '../support/providers/client.mjs'
 import { startOidc } from '../support/providers/oidc.mjs'
-import { navigate, TestServer } from '../support/server.mjs'
+import { rowAction, navigate, TestServer } from '../support/server.mjs'
 
 let server, staff, page, dialog
 before(async () => {
@@ -87,7 +87,7 @@ test('its users are not invited, and have no password to reset', async () => {
 })
 
 test('a role is revoked from only one group', async () => {
-  await button('Revoke dev: member in project default').click()
+  await rowAction(page, 'dev: member in project default', 'Revoke')
   await submit('Revoke')
   assert.deepEqual((await server.list('provider'))[0].spec.roles, [{ group: 'ops', role: 'admin' }])
   assert.deepEqual(await server.list('grant'), [])

@@ -145,7 +145,8 @@ test('a rule raises an alert that a route sends and a silence hides', async (con
 
   await navigate(page, 'Alerts')
   const row = page.getByRole('row').filter({ hasText: 'db has 2 CPUs' })
-  await row.getByRole('button', { name: /^Silence/ }).click()
+  await row.getByRole('button', { name: /^More for/ }).click()
+  await page.getByRole('menuitem', { name: 'Silence' }).click()
   await submit('Silence')
   await row.getByText('silenced').waitFor()
   await saveScreenshot(page, 'alerts')

@@ -1,7 +1,7 @@
 // Managed networks: the forms, the topology and the connection check.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { TestServer } from '../support/server.mjs'
+import { fill, rowAction, saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -15,12 +15,18 @@ afterEach(() => server.checkConsoleErrors())
 /** Opens a page's form, sets its fields by label, and submits it. */
 async function submit(path, opener, fields, verb = 'Create') {
   await page.goto(server.base + path)
-  await page.getByRole('button', { name: opener }).first().click()
+  const edited = /^Edit (.*)/.exec(opener)?.[1]
+  if (edited) await rowAction(page, edited, 'Edit')
+  else await page.getByRole('button', { name: opener }).first().click()
   const dialog = page.getByRole('dialog')
-  for (const [label, value] of Object.entries(fields)) {
-    const field = dialog.getByLabel(label, { exact: true })
-    await (['Kind', 'VM'].includes(label) ? field.selectOption(value) : field.fill(value))
+  const { rules = [], ...others } = fields
+  await fill(dialog, others)
+  for (const [index, rule] of rules.entries()) {
+    const row = dialog.getByRole('group', { name: `rule ${index + 1}` })
+    if ((await row.count()) === 0) await dialog.getByRole('button', { name: 'Add a rule' }).click()
+    await fill(row, rule)
   }
+  await saveScreenshot(page, `${path.split('/').at(-1)}-form`)
   await dialog.getByRole('button', { name: verb, exact: true }).click()
   await dialog.waitFor({ state: 'detached' })
 }
@@ -31,7 +37,7 @@ async function launch(name, address) {
   await page.getByLabel(/\bname\b/i).fill(name)
   await page.getByRole('combobox', { name: 'Network', exact: true }).selectOption('app')
   await page.getByLabel('IP address').fill(address)
-  await page.getByRole('textbox', { name: 'Security groups' }).fill(name)
+  await page.getByRole('combobox', { name: 'Security groups' }).selectOption(name)
   assert.match(await page.getByLabel('Summary').locator('code').innerText(), /--security-group/)
   await page.getByRole('button', { name: `Launch ${name}` }).click()
   await page.waitForURL(`**/vms/${name}`)
@@ -45,11 +51,11 @@ test('a two-tier application is built with the forms and shown in the topology',
   })
   await submit('/p/default/security-groups', 'Create a security group', {
     Name: 'web',
-    'Allowed traffic': 'tcp:80',
+    rules: [{ Ports: '80' }],
   })
   await submit('/p/default/security-groups', 'Create a security group', {
     Name: 'db',
-    'Allowed traffic': 'tcp:5432:from=group:web',
+    rules: [{ Ports: '5432', From: 'Group web' }],
   })
   await launch('web', '10.10.0.5')
   await launch('db', '10.10.0.6')
@@ -84,7 +90,7 @@ test('the check names the deciding rule, and follows an edit', async () => {
   await submit(
     '/p/default/security-groups',
     'Edit db',
-    { 'Allowed traffic': 'tcp:22:from=10.10.0.0/24' },
+    { rules: [{ Ports: '22', From: 'Addresses', 'Address or prefix': '10.10.0.0/24' }] },
     'Save',
   )
   await check('22')
@@ -108,14 +114,14 @@ test('a network is changed and routed, and a floating IP leads to a virtual addr
   await submit(
     '/p/default/security-groups',
     'Edit web',
-    { 'Allowed traffic': 'tcp:80,443\nvrrp' },
+    { rules: [{}, { Ports: '443' }, { Protocol: 'Other', Number: '112' }] },
     'Save',
   )
   await page.getByText(/tcp:80\s+tcp:443\s+vrrp/).waitFor()
   await submit(
     '/p/default/floating-ips',
     'Edit shop',
-    { VM: '', 'Virtual address': 'app:10.10.0.9' },
+    { VM: '', 'Network of a virtual address': 'app', 'Virtual address': '10.10.0.9' },
     'Save',
   )
   await page.getByText('10.10.0.9 (not in effect)').waitFor()

@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import { promisify } from 'node:util'
-import { diskContent, saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { rowAction, diskContent, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const run = promisify(execFile)
 
@@ -80,8 +80,11 @@ const file = (name, buffer) => ({ name, mimeType: 'application/x-tar', buffer })
 test('an image of a whole VM is marked as such and can create a VM', async () => {
   await page.goto(`${server.base}/p/default/images`)
   await page.locator('tr[data-name="web-copy"]').getByText('VM', { exact: true }).waitFor()
-  assert.equal(await page.getByRole('button', { name: 'Create a VM from tiny' }).count(), 0)
-  await page.getByRole('button', { name: 'Create a VM from web-copy' }).click()
+  await page.getByRole('button', { name: 'More for tiny' }).click()
+  await page.getByRole('menuitem', { name: 'Rename' }).waitFor()
+  assert.equal(await page.getByRole('menuitem', { name: 'Create a VM' }).count(), 0)
+  await page.keyboard.press('Escape')
+  await rowAction(page, 'web-copy', 'Create a VM')
   const dialog = page.getByRole('dialog')
   await dialog.getByText('768 MiB').waitFor()
   await dialog.getByText('VM web already exists').waitFor()
@@ -164,7 +167,7 @@ test('a file without a VM is reported and kept as an image', async () => {
 test('a volume is exported in the chosen format', async () => {
   await server.cli('stop', 'web', '--force')
   await page.goto(`${server.base}/p/default/volumes`)
-  await page.getByRole('button', { name: 'Export web-root' }).click()
+  await rowAction(page, 'web-root', 'Export')
   await page.getByLabel('Format').selectOption('raw')
   const { name, content } = await downloaded()
   assert.equal(name, 'web-root.raw')

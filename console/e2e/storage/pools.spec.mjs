@@ -1,7 +1,7 @@
 // Pools of each kind, their tiers, and moving a volume between them.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, TestServer } from '../support/server.mjs'
+import { rowAction, saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -25,7 +25,7 @@ test('an RBD pool is created with a key that is never shown, and its tier is cha
   await dialog.getByLabel('Tier').selectOption('warm')
   await saveScreenshot(page, 'pool-create')
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
-  await page.getByRole('button', { name: 'Change ceph' }).click()
+  await rowAction(page, 'ceph', 'Edit')
   await dialog.getByLabel('Tier').selectOption('cold')
   await dialog.getByLabel('Cost').fill('0.02')
   await dialog.getByRole('button', { name: 'Save' }).click()
@@ -45,7 +45,7 @@ test('an RBD pool is created with a key that is never shown, and its tier is cha
 
 test('a volume is moved to another pool', async () => {
   await page.goto(`${server.base}/p/default/volumes`)
-  await page.getByRole('button', { name: 'Move data' }).click()
+  await rowAction(page, 'data', 'Move')
   await page.getByRole('dialog').getByText('novacron volume move data --pool ceph').waitFor()
   await saveScreenshot(page, 'volume-move')
   await page.getByRole('dialog').getByRole('button', { name: 'Move', exact: true }).click()

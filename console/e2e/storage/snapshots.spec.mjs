@@ -1,7 +1,7 @@
 // Creating, restoring and deleting snapshots, for one VM and in bulk.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { rowAction, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -145,7 +145,7 @@ test('snapshots are nested under their parents', async () => {
       .locator('[data-state]')
       .evaluate((mark) => mark.getBoundingClientRect().x)
   assert.ok((await left('web.other')) > (await left('web.before')), 'a child is indented')
-  await page.getByRole('button', { name: 'Delete web.other' }).click()
+  await rowAction(page, 'other', 'Delete')
   await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()
   await until('it is gone', async () => (await row('web.other').count()) === 0)
 })
@@ -154,7 +154,7 @@ test('a snapshot is deleted after confirmation', async () => {
   await page.goto(`${server.base}/p/default/vms/web/snapshots`)
   await ready('web.both').waitFor()
   await saveScreenshot(page, 'snapshots')
-  await page.getByRole('button', { name: 'Delete web.both' }).click()
+  await rowAction(page, 'both', 'Delete')
   await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()
   await until('it is gone', async () => (await row('web.both').count()) === 0)
   await row('web.before').waitFor()

@@ -1,7 +1,7 @@
 // Tiering policies, their plans and the heat of volumes.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { rowAction, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -41,7 +41,10 @@ test('a new policy is a dry run, and moves volumes once it is applied', async ()
     'default',
   )
 
-  await main().getByRole('button', { name: 'Edit' }).click()
+  await main()
+    .getByRole('button', { name: /^More for/ })
+    .click()
+  await page.getByRole('menuitem', { name: 'Edit' }).click()
   await page.getByLabel('Run the moves').check()
   await page.getByRole('button', { name: 'Save' }).click()
   await until(
@@ -59,7 +62,7 @@ test('a new policy is a dry run, and moves volumes once it is applied', async ()
 test('a volume shows its heat', async () => {
   await server.cli('tiering', 'policy', 'set', 'auto', '--step', '2s')
   await page.goto(`${server.base}/p/default/volumes`)
-  await main().getByRole('button', { name: 'Heat and archive of data' }).click()
+  await rowAction(page, 'data', 'Heat and archive')
   await page.getByRole('img', { name: /^default\/data: 0 operations/ }).waitFor()
   await saveScreenshot(page, 'volume-heat')
 })

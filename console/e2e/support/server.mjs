@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { spawn, execFile } from 'node:child_process'
 import { mkdtemp, rm, mkdir, open, readFile, writeFile } from 'node:fs/promises'
+import net from 'node:net'
 import os from 'node:os'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -171,6 +172,15 @@ export class TestServer {
   }
 }
 
+/** The server arguments for a node's name and a free cluster port. */
+export async function nodeArgs(name) {
+  const listener = net.createServer()
+  await new Promise((resolve) => listener.listen(0, '127.0.0.1', resolve))
+  const { port } = listener.address()
+  await new Promise((resolve) => listener.close(resolve))
+  return ['--name', name, '--cluster-listen', `127.0.0.1:${port}`]
+}
+
 /** A raw 1 MiB disk with a boot signature. */
 export function diskContent() {
   const disk = Buffer.alloc(1 << 20)
@@ -231,4 +241,19 @@ export async function navigate(page, entry, tab) {
       .getByRole('navigation', { name: entry })
       .getByRole('link', { name: tab, exact: true })
       .click()
+}
+
+/** Chooses an action in the menu of the row that shows `name`. */
+export async function rowAction(page, name, action) {
+  await page.getByRole('button', { name: `More for ${name}`, exact: true }).click()
+  await page.getByRole('menuitem', { name: action }).click()
+}
+
+/** Sets the text and select fields inside `scope` by their labels. */
+export async function fill(scope, fields) {
+  for (const [label, value] of Object.entries(fields)) {
+    const field = scope.getByLabel(label, { exact: true })
+    const isSelect = await field.evaluate((element) => element.tagName === 'SELECT')
+    await (isSelect ? field.selectOption(value) : field.fill(value))
+  }
 }

@@ -267,6 +267,11 @@ export function openTicket(
   return request<Ticket>('POST', `${objectPath('vm', project, vm)}/tickets`, { body: { stream } })
 }
 
+/** Presses key combinations such as `ctrl-alt-delete`. */
+export async function sendKeys({ meta }: Vm, keys: string[]): Promise<void> {
+  await send('POST', `${objectPath('vm', meta.project ?? '', meta.name)}/keys`, { body: { keys } })
+}
+
 /** `object` is the API path of the VM or node. */
 export function logPath(
   object: string,

@@ -304,6 +304,24 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/settings": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows the settings of the whole cluster. */
+        get: operations["get_cluster_settings"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        /** Changes settings of the whole cluster. */
+        patch: operations["patch_cluster_settings"];
+        trace?: never;
+    };
     "/v1/cluster/tiering-plan": {
         parameters: {
             query?: never;
@@ -3030,6 +3048,26 @@ export interface paths {
         patch: operations["patch_template"];
         trace?: never;
     };
+    "/v1/projects/{project}/templates/{name}/launch": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Creates one VM from the template. */
+        post: operations["launch_template"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/usage": {
         parameters: {
             query?: never;
@@ -3138,6 +3176,26 @@ export interface paths {
         patch: operations["patch_vm"];
         trace?: never;
     };
+    "/v1/projects/{project}/vms/{name}/add-disk": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Creates an empty volume on the VM's node and attaches it. */
+        post: operations["add_disk_vm"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/vms/{name}/attach": {
         parameters: {
             query?: never;
@@ -3231,7 +3289,7 @@ export interface paths {
         };
         /**
          * Runs a program in a Linux guest, with streamed input and output.
-         * @description A WebSocket. Text frames are JSON objects with a `type`. The client sends `start` (`argv`, `env`, and `timeout` and `idle_timeout` in seconds), then binary frames of input, `eof` and `signal` (`number`). The server sends `started`, binary frames of output whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input that was taken, and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames unacknowledged. A disconnect sends SIGHUP to the program.
+         * @description A WebSocket. Text frames are JSON objects with a `type`. The client sends `start` (`argv`, `env`, `user`, and `timeout` and `idle_timeout` in seconds), then binary frames of input, `eof` and `signal` (`number`). The server sends `started`, binary frames of output whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input that was taken, and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames unacknowledged. A disconnect sends SIGHUP to the program.
          */
         get: operations["open_exec"];
         put?: never;
@@ -3328,6 +3386,26 @@ export interface paths {
         /** Creates or replaces a file in the guest. */
         put: operations["push_file"];
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/vms/{name}/keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Presses key combinations on the guest's keyboard. */
+        post: operations["send_keys"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3979,6 +4057,23 @@ export interface paths {
         patch: operations["patch_role"];
         trace?: never;
     };
+    "/v1/search": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Finds VMs in all projects in which the caller may read them. */
+        get: operations["search_vms"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/session": {
         parameters: {
             query?: never;
@@ -4422,6 +4517,13 @@ export interface components {
         };
         /** @enum {string} */
         Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall";
+        /** @description Body of `add-disk`. */
+        AddDiskRequest: {
+            bus?: components["schemas"]["DiskBus"] | null;
+            name?: components["schemas"]["Name"] | null;
+            pool?: components["schemas"]["Name"] | null;
+            size: components["schemas"]["Bytes"];
+        };
         AddressPool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["AddressPoolSpec"];
@@ -5185,10 +5287,15 @@ export interface components {
             scrub?: boolean;
             /** @description The time between scrubs. Defaults to 7 days. */
             scrub_interval?: components["schemas"]["Seconds"];
-            /** @description Selects the VMs that have all these labels; all VMs of the project if empty. */
+            /**
+             * @description Selects the VMs that have all these labels. Without labels and `vms`, the policy selects all
+             *     VMs of the project.
+             */
             selector?: {
                 [key: string]: string;
             };
+            /** @description Selects these VMs too. A deleted VM leaves the list. */
+            vms?: components["schemas"]["Name"][] | null;
         };
         BackupPolicySpecPatch: {
             bandwidth?: components["schemas"]["Bytes"] | null;
@@ -5210,6 +5317,7 @@ export interface components {
             selector?: {
                 [key: string]: string | null;
             } | null;
+            vms?: (components["schemas"]["Name"][] | null) | null;
         };
         /** @enum {string} */
         BackupPolicyState: "scheduled" | "running" | "paused" | "failed" | "overdue";
@@ -5721,7 +5829,7 @@ export interface components {
             provider: components["schemas"]["Name"];
         };
         /**
-         * @description An in-progress change of a medium or of port forwards, recorded so that an agent that missed its
+         * @description An in-progress change of a medium, of port forwards or of a link, recorded so that an agent that missed its
          *     completion can reconcile the affected device.
          */
         BegunChange: {
@@ -5737,6 +5845,11 @@ export interface components {
         } | {
             /** @description The guest may have its old or its new CPUs and memory. */
             size: Record<string, never>;
+        } | {
+            /** @description The NIC at this index may be connected or not. */
+            link: {
+                nic: number;
+            };
         };
         BlockedSource: {
             /** @description `deny_list`, or the violation that caused the ban. */
@@ -5984,6 +6097,19 @@ export interface components {
             ssh_keys?: string[] | null;
             user_data?: (string | null) | null;
         };
+        /** @description Response of `GET /v1/cluster/settings`. */
+        ClusterSettings: {
+            /**
+             * @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster,
+             *     and on in one that was created before cluster version 5.
+             */
+            reserve_stopped_vms: boolean;
+        };
+        /** @description Body of `PATCH /v1/cluster/settings`. An omitted setting is unchanged. */
+        ClusterSettingsPatch: {
+            /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
+            reserve_stopped_vms?: boolean | null;
+        };
         /** @description The cluster version: the format of stored data and of messages between members. */
         ClusterVersion: {
             /**
@@ -6072,6 +6198,11 @@ export interface components {
              *     arguments.
              */
             command?: string[];
+            /**
+             * @description Replaces the image's entry point; an empty list removes it. The image's command is then not
+             *     used either.
+             */
+            entrypoint?: string[] | null;
             /** @description `NAME=value` pairs, added to the image's environment. */
             env?: string[];
             /**
@@ -6082,16 +6213,22 @@ export interface components {
             /** @description Where each of the VM's disks is mounted. */
             mounts?: components["schemas"]["ContainerMount"][];
             password?: components["schemas"]["Secret"] | null;
+            shm_size?: components["schemas"]["Bytes"] | null;
+            /** @description Replaces the image's user: `USER` or `USER:GROUP`, each a name in the image or a number. */
+            user?: string | null;
             /** @description The user name for the registry. */
             username?: string | null;
         };
         /** @description A container's workload. Changes take effect at the next start. */
         ContainerSpecPatch: {
             command?: string[] | null;
+            entrypoint?: (string[] | null) | null;
             env?: string[] | null;
             image?: (string | null) | null;
             mounts?: components["schemas"]["ContainerMount"][] | null;
             password?: components["schemas"]["Secret"] | null;
+            shm_size?: components["schemas"]["Bytes"] | null;
+            user?: (string | null) | null;
             username?: (string | null) | null;
         };
         /** @description The source of a copy in progress. */
@@ -6571,6 +6708,11 @@ export interface components {
             /** @description Standard input of the program, in base64. */
             stdin?: string | null;
             timeout?: components["schemas"]["Seconds"] | null;
+            /**
+             * @description `USER[:GROUP]` in a container; by default the container's own. A VM's guest agent runs every
+             *     program as root.
+             */
+            user?: string | null;
         };
         ExecResult: {
             /**
@@ -7482,6 +7624,8 @@ export interface components {
             format: components["schemas"]["ImportFormat"];
             name: components["schemas"]["Name"];
             refusal?: components["schemas"]["Error"] | null;
+            /** @description The networks that the definition names, sorted. */
+            source_networks?: string[];
             spec: components["schemas"]["VmSpec"];
         };
         ImportRequest: {
@@ -7594,6 +7738,22 @@ export interface components {
             /** Format: ip */
             address?: string | null;
             at: components["schemas"]["Time"];
+        };
+        /** @description Body of `launch`. */
+        LaunchRequest: {
+            /** @description Labels in addition to those of the template's members. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description Name of the new VM. */
+            name: components["schemas"]["Name"];
+            node?: components["schemas"]["Name"] | null;
+            run?: components["schemas"]["Run"] | null;
+            /**
+             * Format: int64
+             * @description Defaults to the latest version.
+             */
+            version?: number | null;
         };
         /**
          * @description A node that still has to clean up after a migration of the VM. Writer: the migration controller;
@@ -8443,6 +8603,8 @@ export interface components {
              *     network it restricts the guest to this source address.
              */
             ip?: string | null;
+            /** @description The NIC is disconnected, as if its cable were pulled. It keeps its addresses. */
+            link_down?: boolean;
             mac?: components["schemas"]["MacAddress"] | null;
             model?: components["schemas"]["NicModel"] | null;
             network?: components["schemas"]["Name"] | null;
@@ -8505,6 +8667,8 @@ export interface components {
             addresses?: string[];
             /** @description Changes with every boot of the host. */
             boot_id: string;
+            /** @description The host's Linux bridges, sorted; at most 256. Absent before cluster version 5. */
+            bridges?: string[];
             /** @description NUMA cells, sorted by number. */
             cells?: components["schemas"]["Cell"][];
             cpu_model: string;
@@ -8749,6 +8913,8 @@ export interface components {
             node?: components["schemas"]["Name"] | null;
             /** @description Why the VM has no node, or that its node is lost. */
             reason?: string | null;
+            /** @description The VM is stopped and has no CPUs or memory reserved. It gets them again when it starts. */
+            released?: boolean;
         };
         /** @enum {string} */
         PlacementPolicy: "spread" | "binpack";
@@ -9844,7 +10010,10 @@ export interface components {
             /** @description Persisted driver handle: the driver and the data that it needs to reattach to the guest. */
             handle?: Record<string, never> | null;
             hardware?: components["schemas"]["Hardware"] | null;
-            /** @description The guest is stopped only because its node has stopped all guests. */
+            /**
+             * @description The guest is stopped only because its node has stopped all guests, or because others start
+             *     before it.
+             */
             held?: boolean;
             /**
              * @description Any process of the VM is killed when the node's lease expires, so the VM may be started
@@ -10295,10 +10464,30 @@ export interface components {
             /** Format: int32 */
             points: number;
         };
+        /** @enum {string} */
+        SearchField: "name" | "address" | "mac" | "label" | "notes";
+        SearchHit: {
+            /** @description Where the first word of the query was found. */
+            field: components["schemas"]["SearchField"];
+            node?: components["schemas"]["Name"] | null;
+            state: components["schemas"]["VmState"];
+            /** @description The value that holds the word; of notes, the start of that line. */
+            value: string;
+            vm: components["schemas"]["ObjectRef"];
+        };
         /** @description Where a node has found a volume. Without `found` and `error`, the volume has no data yet. */
         SearchResult: {
             error?: components["schemas"]["Error"] | null;
             found?: components["schemas"]["FoundVolume"] | null;
+        };
+        SearchResults: {
+            /** @description Exact matches first, then by project and name. */
+            items: components["schemas"]["SearchHit"][];
+            /**
+             * Format: int64
+             * @description The number of VMs that match, including those beyond the limit.
+             */
+            total: number;
         };
         /** @description Body of `PUT /v1/session/second-factor`. */
         SecondFactorChoice: {
@@ -10411,6 +10600,11 @@ export interface components {
              * @description For protocol `ip`: the IP protocol, such as 47 for GRE.
              */
             protocol_number?: number | null;
+        };
+        /** @description Body of `keys`. */
+        SendKeysRequest: {
+            /** @description Combinations such as `ctrl-alt-delete` or `f8`, pressed one after another. */
+            keys: string[];
         };
         /**
          * @description The unit of a series.
@@ -11486,6 +11680,7 @@ export interface components {
             /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"];
             image?: components["schemas"]["ImageName"] | null;
+            initial_node?: components["schemas"]["Name"] | null;
             /**
              * Format: int32
              * @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at
@@ -11508,10 +11703,13 @@ export interface components {
             /** @description Protects the VM from deletion. */
             protected?: boolean;
             remote?: components["schemas"]["RemoteSpec"] | null;
+            /** @description Keep the CPUs and memory reserved while the VM is stopped, so that it can always start. */
+            reserve_when_stopped?: boolean;
             restart?: components["schemas"]["RestartPolicy"];
             /**
              * Format: int32
-             * @description Failover priority: VMs of a lost node start in ascending order of this number.
+             * @description The start order, lowest first: of a project's VMs when their host boots, and of all VMs of a
+             *     lost node. A host shuts its guests down in reverse.
              */
             restart_order?: number;
             run?: components["schemas"]["Run"];
@@ -11522,9 +11720,15 @@ export interface components {
              */
             smbios_uuid?: string | null;
             snapshots?: components["schemas"]["SnapshotSchedule"] | null;
+            start_delay?: components["schemas"]["Seconds"] | null;
             /** @description Adds a TPM 2.0, emulated by swtpm. */
             tpm?: boolean;
             tuning?: components["schemas"]["ProfileSpec"] | null;
+            /**
+             * @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent
+             *     answers, for at most five minutes.
+             */
+            wait_for_agent?: boolean;
         };
         VmSpecPatch: {
             boot?: string[] | null;
@@ -11540,6 +11744,7 @@ export interface components {
             groups?: components["schemas"]["Name"][] | null;
             ha?: components["schemas"]["Ha"] | null;
             image?: components["schemas"]["ImageName"] | null;
+            initial_node?: components["schemas"]["Name"] | null;
             max_cpus?: (number | null) | null;
             max_memory?: components["schemas"]["Bytes"] | null;
             memory?: components["schemas"]["Bytes"] | null;
@@ -11552,13 +11757,16 @@ export interface components {
             profile?: components["schemas"]["Name"] | null;
             protected?: boolean | null;
             remote?: components["schemas"]["RemoteSpecPatch"] | null;
+            reserve_when_stopped?: boolean | null;
             restart?: components["schemas"]["RestartPolicy"] | null;
             restart_order?: number | null;
             run?: components["schemas"]["Run"] | null;
             smbios_uuid?: (string | null) | null;
             snapshots?: components["schemas"]["SnapshotSchedulePatch"] | null;
+            start_delay?: components["schemas"]["Seconds"] | null;
             tpm?: boolean | null;
             tuning?: components["schemas"]["ProfileSpecPatch"] | null;
+            wait_for_agent?: boolean | null;
         };
         /** @enum {string} */
         VmState: "pending" | "creating" | "starting" | "running" | "paused" | "stopping" | "stopped" | "failed" | "deleting" | "unknown";
@@ -12609,6 +12817,65 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Rebalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_cluster_settings: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The settings. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterSettings"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    patch_cluster_settings: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ClusterSettingsPatch"];
+            };
+        };
+        responses: {
+            /** @description The new settings. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterSettings"];
                 };
             };
             400: components["responses"]["Malformed"];
@@ -22219,6 +22486,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    launch_template: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["LaunchRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     get_project_usage: {
         parameters: {
             query?: {
@@ -22569,6 +22875,45 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    add_disk_vm: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AddDiskRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
@@ -23010,6 +23355,45 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
+    send_keys: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SendKeysRequest"];
+            };
+        };
+        responses: {
+            /** @description The keys that were pressed, by QEMU's names. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SendKeysRequest"];
+                };
             };
             400: components["responses"]["Malformed"];
             401: components["responses"]["Unauthenticated"];
@@ -25018,6 +25402,37 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    search_vms: {
+        parameters: {
+            query: {
+                /** @description Up to 8 words. Each must occur in a VM's name, addresses, MAC addresses, labels or notes. */
+                query: string;
+                /** @description The most VMs to return. Default: 100. */
+                limit?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The VMs that match. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SearchResults"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     get_session: {

@@ -10,6 +10,7 @@ import {
   Gauge,
   Group,
   HardDrive,
+  ListTree,
   Monitor,
   Network,
   Scaling,
@@ -64,6 +65,11 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         label: 'Overview',
         key: 'o',
         keywords: 'dashboard capacity metrics',
+      }),
+      single(ListTree, {
+        to: '/inventory',
+        label: 'Inventory',
+        keywords: 'all projects tree find',
       }),
     ),
     group(

@@ -307,6 +307,10 @@ const routes = root.addChildren([
       page('/$', NotFound),
     ]),
     systemPage(
+      '/inventory',
+      lazyRouteComponent(() => import('../pages/inventory/InventoryPage'), 'InventoryPage'),
+    ),
+    systemPage(
       '/nodes',
       lazyRouteComponent(() => import('../pages/nodes/NodesPage'), 'NodesPage'),
     ),

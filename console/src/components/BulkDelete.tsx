@@ -4,7 +4,6 @@ import { useState } from 'react'
 import type { ObjectRef } from '../api/types'
 import { DeleteDialog } from './DeleteDialog'
 
-
 export function BulkDelete({
   targets,
   verb = 'Delete',

@@ -22,7 +22,6 @@ export function Notices() {
           <div className="min-w-0 flex-1">
             <p className="font-medium break-words">{notice.title}</p>
             {notice.text && <p className="break-words text-dim">{notice.text}</p>}
-            {notice.code && <p className="font-mono text-xs text-dim">{notice.code}</p>}
           </div>
           <button
             type="button"

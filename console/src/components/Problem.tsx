@@ -1,20 +1,24 @@
-// Shows a failed request: message, field, hint, code and a retry button.
-import { asProblem } from '../api/client'
+// Shows a failed request: message, hint and a retry button.
+import { asProblem, type Problem } from '../api/client'
 import { AlertIcon } from './StateMark'
 
 export function ProblemBox({
   error,
   retry,
   compact,
+  showField,
 }: {
   error: unknown
   retry?: () => void
   compact?: boolean
+  /** Names the API field, where the user edits the spec as text. */
+  showField?: boolean
 }) {
   const problem = asProblem(error)
   return (
     <div
       role="alert"
+      data-code={problem.code}
       className={`flex gap-2 rounded-md bg-bad-soft px-3 py-2 text-ink ${compact ? '' : 'my-3'}`}
     >
       <span className="mt-0.5 text-bad">
@@ -22,15 +26,12 @@ export function ProblemBox({
       </span>
       <div className="min-w-0 flex-1">
         <p className="font-medium break-words">{sentence(problem.message)}</p>
-        {problem.field && (
+        {showField && problem.field && (
           <p className="text-dim">
             Field <code className="font-mono">{problem.field}</code>
           </p>
         )}
         {problem.hint && <p className="text-dim break-words">{sentence(problem.hint)}</p>}
-        <p className="text-xs text-dim">
-          Code <code className="font-mono">{problem.code}</code>
-        </p>
       </div>
       {retry && (
         <button type="button" className="btn" onClick={retry}>
@@ -45,6 +46,10 @@ export function sentence(text: string): string {
   const first = text.charAt(0).toUpperCase() + text.slice(1)
   return /[.!?]$/.test(first) ? first : `${first}.`
 }
+
+/** The message and the hint, as sentences. */
+export const problemText = ({ message, hint }: Problem): string =>
+  hint ? `${sentence(message)} ${sentence(hint)}` : sentence(message)
 
 /** Why an object has failed or is waiting. */
 export function Reason({ text, failed }: { text?: string | null; failed: boolean }) {

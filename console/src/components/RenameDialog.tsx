@@ -41,4 +41,3 @@ export function RenameDialog({ target, hint, onClose, onRenamed }: Props) {
     </FormDialog>
   )
 }
-

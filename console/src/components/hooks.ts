@@ -39,6 +39,16 @@ export function useFlash(value: string): string {
   return count % 2 === 0 ? 'flash-even' : 'flash-odd'
 }
 
+/** Follows `value` once it has stopped changing, so that typing does not send a request for each key. */
+export function useDebounced<T>(value: T): T {
+  const [settled, setSettled] = useState(value)
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(value), 250)
+    return () => clearTimeout(timer)
+  }, [value])
+  return settled
+}
+
 const narrow = typeof matchMedia === 'undefined' ? undefined : matchMedia('(max-width: 47.99rem)')
 
 /** Whether the window is narrower than the `md:` breakpoint. */

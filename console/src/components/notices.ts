@@ -1,13 +1,13 @@
 // The store of toast notifications, which `Notices` renders.
 import { useSyncExternalStore } from 'react'
 import { asProblem } from '../api/client'
+import { problemText } from './Problem'
 
 export interface Notice {
   id: number
   tone: 'ok' | 'bad'
   title: string
   text?: string
-  code?: string
 }
 
 let notices: Notice[] = []
@@ -29,13 +29,7 @@ export function notify(notice: Omit<Notice, 'id'>): void {
 
 /** Failures stay until dismissed. */
 export function notifyError(what: string, error: unknown): void {
-  const problem = asProblem(error)
-  const text = [
-    problem.message,
-    problem.field && `(field ${problem.field})`,
-    problem.hint && `– ${problem.hint}`,
-  ]
-  notify({ tone: 'bad', title: what, text: text.filter(Boolean).join(' '), code: problem.code })
+  notify({ tone: 'bad', title: what, text: problemText(asProblem(error)) })
 }
 
 export function dismiss(id: number): void {

@@ -1,12 +1,7 @@
 import { expect, test } from 'vitest'
 import type { ClusterEvent, Node, Snapshot, Task, Vm, Volume } from '../api/types'
 import { nameFromFile } from '../components/image/names'
-import {
-  allocationOf,
-  allocationText,
-  capacityOf,
-  capacityShortfall,
-} from '../components/node/capacity'
+import { allocationOf, allocationText, capacityOf } from '../components/node/capacity'
 import { eventsDuring, taskLog, timeLeft } from '../components/task/progress'
 import { eventMatches } from './events/filter'
 import { changeText, difference } from './history/change'
@@ -112,20 +107,6 @@ test('allocatable memory excludes the host reserve', () => {
     status: { report: { cpus: 2, memory: 4 * 2 ** 30 } },
   } as unknown as Node
   expect(capacityOf(node)).toEqual({ cpu: 8000, memory: 3 * 2 ** 30 })
-})
-
-test('a node has capacity until its memory or CPUs are allocated', () => {
-  const node = {
-    spec: { cpu_overcommit: 1, memory_overcommit: 1, memory_reserved: 0 },
-    status: {
-      state: 'ready',
-      report: { cpus: 2, memory: 4 * 2 ** 30 },
-      allocated: { cpu: 1000, memory: 2 ** 30 },
-    },
-  } as unknown as Node
-  expect(capacityShortfall(node, 1000, 3 * 2 ** 30)).toBeUndefined()
-  expect(capacityShortfall(node, 1000, 4 * 2 ** 30)).toBe('3 GiB of memory free')
-  expect(capacityShortfall(node, 2000, 2 ** 30)).toBe('1 CPUs free')
 })
 
 test('a change shows both values, or only the one added or removed', () => {

@@ -31,6 +31,11 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// floating IPs. Empty if they cannot be read.
     async fn node_addresses(&self) -> Vec<Ipv4Addr>;
 
+    /// The names of the host's bridges, sorted. Empty if they cannot be read.
+    async fn host_bridges(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
     /// With `repair`, it also rewrites the parts that it believes to be current.
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures;

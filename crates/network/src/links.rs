@@ -231,6 +231,13 @@ async fn watch_bridges(
     }
 }
 
+/// The names of the host's bridges, sorted.
+pub(crate) async fn host_bridges() -> io::Result<Vec<String>> {
+    let (connection, handle, _) = new_connection()?;
+    let _stop = spawn_until_dropped(connection);
+    Ok(list_bridges(&handle).await.map_err(io::Error::other)?.into_keys().collect())
+}
+
 async fn list_bridges(handle: &Handle) -> Result<BTreeMap<String, u32>, rtnetlink::Error> {
     let mut request = handle.link().get();
     // Ask the kernel to list only bridges. It is harmless if the kernel ignores the filter.

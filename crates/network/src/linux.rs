@@ -186,6 +186,10 @@ impl NetworkDriver for LinuxNetworks {
         listed.ok().and_then(Result::ok).unwrap_or_default()
     }
 
+    async fn host_bridges(&self) -> Vec<String> {
+        crate::links::host_bridges().await.unwrap_or_default()
+    }
+
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();

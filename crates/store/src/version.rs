@@ -83,6 +83,8 @@ pub const RULE_PROTOCOLS: u32 = 5;
 pub const VIRTUAL_ADDRESSES: u32 = 5;
 /// Added the exclusion of nodes without a packet filter from the overlay.
 pub const OVERLAY_EXCLUSION: u32 = 5;
+/// Added the host's bridges to a node's report.
+pub const REPORTED_BRIDGES: u32 = 5;
 /// Added the cluster's settings, and stopped VMs without a reservation.
 pub const CLUSTER_SETTINGS: u32 = 5;
 /// Added a VM's initial node, start delay and reservation while stopped, disconnected NICs, and a

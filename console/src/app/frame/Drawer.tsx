@@ -7,6 +7,7 @@ import type { Task } from '../../api/types'
 import { useNow, useStored } from '../../components/hooks'
 import { Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
+import { actionBeforeTarget } from '../../components/task/progress'
 import {
   CancelTask,
   taskMark,
@@ -152,7 +153,7 @@ function DrawerRow({ task, onDismiss }: { task: Task; onDismiss?: () => void }) 
         </button>
         <span className="shrink-0 md:w-28">{taskMark(task)}</span>
         <span className="min-w-0 truncate max-md:flex-1 md:w-64 md:shrink-0">
-          {task.spec.action}{' '}
+          {actionBeforeTarget(task)}{' '}
           <span className="relative">
             <TaskTarget task={task} />
           </span>

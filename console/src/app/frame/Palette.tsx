@@ -3,6 +3,7 @@ import { useNavigate } from '@tanstack/react-router'
 import { useEffect, useId, useRef, useState, type ReactNode } from 'react'
 import { Dialog } from '../../components/Dialog'
 import { StateMark } from '../../components/StateMark'
+import { useClusterResults } from './clusterResults'
 import { useSearchResults } from './searchResults'
 import { Kbd } from './Kbd'
 import { rank, type SearchResult } from './rank'
@@ -22,7 +23,8 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
   const listId = useId()
   const [text, setText] = useState('')
   const [at, setAt] = useState(0)
-  const hits = rank(useSearchResults(project, text, { help: onHelp, signOut: leave }), text)
+  const local = rank(useSearchResults(project, text, { help: onHelp, signOut: leave }), text)
+  const hits = [...local, ...useClusterResults(project, text, local)]
   const chosen = hits[Math.min(at, hits.length - 1)]
 
   const open = (hit: SearchResult | undefined) => {
@@ -51,7 +53,8 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
       <input
         data-autofocus=""
         className="input h-10"
-        placeholder="Search pages, resources and actions"
+        placeholder="Search pages, resources, addresses and actions"
+        maxLength={200}
         value={text}
         role="combobox"
         aria-label="Search"

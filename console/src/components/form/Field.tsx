@@ -34,7 +34,11 @@ function Field({ label, hint, error, children }: Frame & { children: (ids: Ids) 
         'aria-invalid': error ? true : undefined,
       })}
       {note && (
-        <p id={`${id}-note`} className={`mt-1 text-xs ${error ? 'text-bad' : 'text-dim'}`}>
+        <p
+          id={`${id}-note`}
+          role={error ? 'alert' : undefined}
+          className={`mt-1 text-xs ${error ? 'text-bad' : 'text-dim'}`}
+        >
           {note}
         </p>
       )}
@@ -46,12 +50,29 @@ export function TextField({
   label,
   hint,
   error,
+  suggestions,
   ...input
-}: Frame & InputHTMLAttributes<HTMLInputElement>) {
+}: Frame & { suggestions?: string[] } & InputHTMLAttributes<HTMLInputElement>) {
   return (
     <Field label={label} hint={hint} error={error}>
       {(ids) => (
-        <input className="input" autoComplete="off" spellCheck={false} {...input} {...ids} />
+        <>
+          <input
+            className="input"
+            autoComplete="off"
+            spellCheck={false}
+            list={suggestions && `${ids.id}-list`}
+            {...input}
+            {...ids}
+          />
+          {suggestions && (
+            <datalist id={`${ids.id}-list`}>
+              {suggestions.map((value) => (
+                <option key={value} value={value} />
+              ))}
+            </datalist>
+          )}
+        </>
       )}
     </Field>
   )

@@ -1,8 +1,9 @@
 // A form in a dialog. It prevents double submission and shows server errors at their fields.
-import { useId, useState, type ReactNode } from 'react'
+import { useId, useRef, useState, type ReactNode } from 'react'
 import { asProblem, type Problem } from '../../api/client'
 import { Dialog } from '../Dialog'
-import { ProblemBox } from '../Problem'
+import { ProblemBox, problemText } from '../Problem'
+import { useShownAtField } from './useShownAtField'
 
 interface Props {
   title: string
@@ -16,6 +17,7 @@ interface Props {
   danger?: boolean
   /** Keeps the dialog open after a successful submit. */
   stays?: boolean
+  wide?: boolean
 }
 
 export function FormDialog({
@@ -27,10 +29,13 @@ export function FormDialog({
   disabled,
   danger,
   stays,
+  wide,
 }: Props) {
   const id = useId()
   const [problem, setProblem] = useState<Problem>()
   const [busy, setBusy] = useState(false)
+  const form = useRef<HTMLFormElement>(null)
+  const isAtField = useShownAtField(form, problem)
   const send = async () => {
     setBusy(true)
     setProblem(undefined)
@@ -46,6 +51,7 @@ export function FormDialog({
   return (
     <Dialog
       title={title}
+      wide={wide}
       onClose={onClose}
       footer={
         <>
@@ -69,25 +75,31 @@ export function FormDialog({
       }
     >
       <form
+        ref={form}
         id={id}
         className="space-y-4"
         noValidate
         onSubmit={(event) => {
           event.preventDefault()
+          event.stopPropagation() // the dialog may belong to another form
           void send()
         }}
       >
-        {problem && <ProblemBox error={problem} compact />}
+        {problem && !isAtField && <ProblemBox error={problem} compact />}
         {children(problem)}
       </form>
     </Dialog>
   )
 }
 
-/** The message of a problem when it is about one of these fields. */
+/** The text of a problem that is about one of these fields, or about a part of one. */
 export function errorAt(problem: Problem | undefined, ...fields: string[]): string | undefined {
-  return problem?.field &&
-    fields.some((field) => problem.field === field || problem.field?.startsWith(`${field}.`))
-    ? problem.message
-    : undefined
+  const path = `${problem?.field ?? ''}.`.replaceAll('[', '.[')
+  const isAbout = (field: string) => path.startsWith(`${field}.`.replaceAll('[', '.['))
+  return problem && fields.some(isAbout) ? problemText(problem) : undefined
+}
+
+/** The text of a problem that is about a list or a whole row, rather than about a row's field. */
+export function errorOfList(problem: Problem | undefined, list: string): string | undefined {
+  return problem?.field?.replace(/\[\d+\]$/, '') === list ? problemText(problem) : undefined
 }

@@ -49,6 +49,9 @@ export function wholeNumberField(field: string, text: string): number | undefine
   return numberField(field, text)
 }
 
+export const pairsText = (pairs: [string, string][]): string =>
+  pairs.map((pair) => pair.join('=')).join(', ')
+
 /** Parses `a=b, c=d`. */
 export function readPairs(field: string, text: string): [string, string][] {
   return splitList(text.replace(/\s*=\s*/g, '=')).map((item) => {

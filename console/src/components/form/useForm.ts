@@ -31,3 +31,17 @@ export function useForm<T extends object>(initial: T): Form<T> {
     }),
   }
 }
+
+/** Binds the fields of one row of a list. `path` is the row's API field, such as `spec.rules[0]`. */
+export function bindRow<T>(
+  row: T,
+  set: (change: Partial<T>) => void,
+  problem: Problem | undefined,
+  path: string,
+) {
+  return (key: TextKey<T> & string, field: string = key): Binding => ({
+    value: row[key] as string,
+    error: errorAt(problem, `${path}.${field}`),
+    onChange: ({ target: { value } }) => set({ [key]: value } as Partial<T>),
+  })
+}

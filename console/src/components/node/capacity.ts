@@ -1,4 +1,4 @@
-// A node's allocatable capacity, computed the same way as in the scheduler.
+// A node's allocatable capacity, for display.
 import type { Node } from '../../api/types'
 import { bytes, cpus } from '../format'
 
@@ -50,19 +50,6 @@ export function allocationText(
 ): string {
   const format = FORMATS[resource]
   return `${format(allocated)} allocated / ${format(allocatable)} allocatable / ${format(physical)} physical`
-}
-
-/** Why the node cannot fit a guest of this size, or `undefined` if it can. */
-export function capacityShortfall(node: Node, cpu: number, memory: number): string | undefined {
-  if (node.status.state !== 'ready') return `is ${node.status.state}`
-  const all = capacityOf(node)
-  const free = {
-    cpu: Math.max(0, all.cpu - node.status.allocated.cpu),
-    memory: Math.max(0, all.memory - node.status.allocated.memory),
-  }
-  if (memory > free.memory) return `${bytes(free.memory)} of memory free`
-  if (cpu > free.cpu) return `${cpus(free.cpu)} CPUs free`
-  return undefined
 }
 
 const ACCELERATOR_LABELS: Record<string, string> = {

@@ -66,7 +66,7 @@ export function SpecTab<K extends KindName>({ kind, object, command, save: send 
           onDrop={again(drop)}
         />
       ) : (
-        problem && <ProblemBox error={problem} compact />
+        problem && <ProblemBox error={problem} compact showField />
       )}
       <div className="flex flex-wrap items-center gap-2">
         <p

@@ -37,3 +37,7 @@ export function timeLeft(live: Live, now: number): number | undefined {
   const elapsed = now - Date.parse(stepStart.time)
   return elapsed < TRUSTED_AFTER ? undefined : (elapsed * (live.total - live.done)) / live.done
 }
+
+/** The action, for use before the target's kind and name. The task that creates a backup has the action `backup`. */
+export const actionBeforeTarget = ({ spec }: Task): string =>
+  spec.action === spec.target.kind ? 'create' : spec.action

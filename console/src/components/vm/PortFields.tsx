@@ -1,19 +1,24 @@
 // The settings of a NIC on a managed or filtered network: address, security groups and limits.
 import type { Network, Nic } from '../../api/types'
+import { useNames } from '../form/choices'
 import { TextField } from '../form/Field'
+import { splitList } from '../form/parse'
+import { PickList } from '../form/PickList'
 import type { PortForm } from './portForm'
 
 export const isFiltered = (network: Network | undefined): boolean =>
   network?.spec.kind === 'managed' || network?.spec.filter === true
 
 interface Props {
+  project: string
   form: PortForm
   set: (form: PortForm) => void
   /** The error of a NIC's field. */
   errorOf: (field: keyof Nic) => string | undefined
 }
 
-export function PortFields({ form, set, errorOf }: Props) {
+export function PortFields({ project, form, set, errorOf }: Props) {
+  const groups = useNames('security-group', project)
   const field = (name: keyof PortForm) => ({
     value: form[name],
     error: errorOf(name),
@@ -23,11 +28,13 @@ export function PortFields({ form, set, errorOf }: Props) {
   return (
     <div className="col-span-full grid gap-3 sm:grid-cols-2">
       <TextField label="IP address" hint="Empty for any free address" {...field('ip')} />
-      <TextField
+      <PickList
         label="Security groups"
-        placeholder="web admin"
         hint="Without any, all traffic passes"
-        {...field('security_groups')}
+        names={groups}
+        picked={splitList(form.security_groups)}
+        error={errorOf('security_groups')}
+        onChange={(picked) => set({ ...form, security_groups: picked.join(' ') })}
       />
       <TextField
         label="Further source addresses"

@@ -52,7 +52,10 @@ const COLUMNS: Column<Grant>[] = [
     narrow: true,
     right: true,
     cell: (grant) => (
-      <RowMenu name={called(grant)} actions={[deleteAction(refOf('grant', grant), 'Revoke', called(grant))]} />
+      <RowMenu
+        name={called(grant)}
+        actions={[deleteAction(refOf('grant', grant), 'Revoke', called(grant))]}
+      />
     ),
   },
 ]

@@ -3,12 +3,14 @@ import { useState } from 'react'
 import { createGrant } from '../../api/actions'
 import { RoleFields } from '../../components/access/RoleFields'
 import { parseScope } from '../../components/access/scope'
+import { useNames } from '../../components/form/choices'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
 export function GrantRole({ project, onClose }: { project: string; onClose: () => void }) {
   const [user, setUser] = useState('')
   const [choice, setChoice] = useState({ role: 'member', place: `project ${project}` })
+  const users = useNames('user')
   const submit = () =>
     createGrant({ role: choice.role, user: { name: user }, ...parseScope(choice.place) })
   return (
@@ -26,6 +28,7 @@ export function GrantRole({ project, onClose }: { project: string; onClose: () =
             data-autofocus=""
             value={user}
             placeholder="ana"
+            suggestions={users}
             error={errorAt(problem, 'spec.user')}
             onChange={(event) => setUser(event.target.value)}
           />

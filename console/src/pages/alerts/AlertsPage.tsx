@@ -119,5 +119,17 @@ function Summary({ alert }: { alert: Alert }) {
 }
 
 function Actions({ alert }: { alert: Alert }) {
-  return (<RowMenu name={alert.meta.name} actions={[{ label: 'Silence', dialog: (close) => <SilenceForm project={projectOf(alert)} alert={alert} onClose={close} /> }]} />)
+  return (
+    <RowMenu
+      name={alert.meta.name}
+      actions={[
+        {
+          label: 'Silence',
+          dialog: (close) => (
+            <SilenceForm project={projectOf(alert)} alert={alert} onClose={close} />
+          ),
+        },
+      ]}
+    />
+  )
 }

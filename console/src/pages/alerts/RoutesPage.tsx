@@ -96,6 +96,19 @@ function Delivery({ route }: { route: AlertRoute }) {
 }
 
 function Actions({ route }: { route: AlertRoute }) {
-  const test = () => void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error))
-  return (<RowMenu name={route.meta.name} actions={[{ label: 'Send a test', onSelect: test }, { label: 'Edit', dialog: (close) => <RouteForm project={projectOf(route)} route={route} onClose={close} /> }, deleteAction(refOf('alert-route', route))]} />)
+  const test = () =>
+    void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error))
+  return (
+    <RowMenu
+      name={route.meta.name}
+      actions={[
+        { label: 'Send a test', onSelect: test },
+        {
+          label: 'Edit',
+          dialog: (close) => <RouteForm project={projectOf(route)} route={route} onClose={close} />,
+        },
+        deleteAction(refOf('alert-route', route)),
+      ]}
+    />
+  )
 }

@@ -109,5 +109,16 @@ function Condition({ rule: { spec, status } }: { rule: AlertRule }) {
 }
 
 function Actions({ rule }: { rule: AlertRule }) {
-  return (<RowMenu name={rule.meta.name} actions={[{ label: 'Edit', dialog: (close) => <RuleForm project={projectOf(rule)} rule={rule} onClose={close} /> }, !rule.status.built_in && deleteAction(refOf('alert-rule', rule))]} />)
+  return (
+    <RowMenu
+      name={rule.meta.name}
+      actions={[
+        {
+          label: 'Edit',
+          dialog: (close) => <RuleForm project={projectOf(rule)} rule={rule} onClose={close} />,
+        },
+        !rule.status.built_in && deleteAction(refOf('alert-rule', rule)),
+      ]}
+    />
+  )
 }

@@ -45,7 +45,12 @@ const COLUMNS: Column<Silence>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (silence) => <RowMenu name={silence.meta.name} actions={[deleteAction(refOf('silence', silence), 'End')]} />,
+    cell: (silence) => (
+      <RowMenu
+        name={silence.meta.name}
+        actions={[deleteAction(refOf('silence', silence), 'End')]}
+      />
+    ),
   },
 ]
 

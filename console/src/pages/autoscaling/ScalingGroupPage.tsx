@@ -10,7 +10,7 @@ import { QueryChart } from '../../components/chart/QueryChart'
 import { RangePicker, useRange } from '../../components/chart/RangePicker'
 import { formatValue } from '../../components/chart/units'
 import { DialogButton } from '../../components/form/DialogButton'
-import { bytes, dateTime, span, words } from '../../components/format'
+import { bytes, count, dateTime, span, words } from '../../components/format'
 import { announce } from '../../components/notices'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { Reason, sentence } from '../../components/Problem'
@@ -100,7 +100,7 @@ function Settings({ group }: Props) {
   const { policy } = spec
   const { vertical } = policy
   const bounds = [
-    vertical?.max_cpus && `${vertical.max_cpus} CPUs`,
+    vertical?.max_cpus && count(vertical.max_cpus, 'CPU'),
     vertical?.max_memory && bytes(vertical.max_memory),
   ].filter(Boolean)
   const base = `/p/${projectOf(group)}`

@@ -82,7 +82,9 @@ const COLUMNS: Column<ScalingGroup>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (group) => <RowMenu name={group.meta.name} actions={[deleteAction(refOf('scaling-group', group))]} />,
+    cell: (group) => (
+      <RowMenu name={group.meta.name} actions={[deleteAction(refOf('scaling-group', group))]} />
+    ),
   },
 ]
 

@@ -15,7 +15,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { numberField, quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { bytes, dateTime } from '../../components/format'
+import { bytes, count, dateTime } from '../../components/format'
 import { Empty } from '../../components/Page'
 import { Reason } from '../../components/Problem'
 import { deleteAction, RowMenu } from '../../components/RowMenu'
@@ -23,6 +23,7 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { Rows } from '../../components/table/Rows'
+import { LaunchFromTemplate } from './LaunchFromTemplate'
 import { patchUnlessEdited } from './requests'
 
 const COLUMNS: Column<Template>[] = [
@@ -76,26 +77,35 @@ const COLUMNS: Column<Template>[] = [
   },
   ageColumn(),
   {
-    id: 'edit',
-    title: '',
-    width: '7rem',
-    narrow: true,
-    right: true,
-    cell: (template) => (
-      <DialogButton label="Versions">
-        {(close) => (
-          <TemplateDialog project={projectOf(template)} template={template} onClose={close} />
-        )}
-      </DialogButton>
-    ),
-  },
-  {
     id: 'actions',
     title: '',
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (template) => <RowMenu name={template.meta.name} actions={[deleteAction(refOf('template', template))]} />,
+    cell: (template) => (
+      <RowMenu
+        name={template.meta.name}
+        actions={[
+          {
+            label: 'Launch a VM',
+            dialog: (close) => (
+              <LaunchFromTemplate
+                project={projectOf(template)}
+                template={template.meta.name}
+                onClose={close}
+              />
+            ),
+          },
+          {
+            label: 'Versions',
+            dialog: (close) => (
+              <TemplateDialog project={projectOf(template)} template={template} onClose={close} />
+            ),
+          },
+          deleteAction(refOf('template', template)),
+        ]}
+      />
+    ),
   },
 ]
 
@@ -233,7 +243,12 @@ function Versions({ template: { status } }: { template: Template }) {
         titles={['Version', 'Created', 'Size', 'Image']}
         rows={status.versions.map(({ version, created, cpus, memory, image }) => [
           String(version),
-          [version, dateTime(created), `${cpus} CPUs, ${bytes(memory)}`, image ?? <Dash />],
+          [
+            version,
+            dateTime(created),
+            `${count(cpus, 'CPU')}, ${bytes(memory)}`,
+            image ?? <Dash />,
+          ],
         ])}
       />
       <p className="text-dim">

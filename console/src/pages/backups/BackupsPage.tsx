@@ -25,7 +25,8 @@ const stateOf = ({ status }: Backup) => <StateMark state={status.state} title={s
 const bootTestOf = ({ status: { boot_test: test } }: Backup) =>
   test ? <StateMark state={test.state} title={test.reason} /> : <Dash />
 
-const canRestore = ({ status }: Backup): boolean => Boolean(status.data) && status.state !== 'deleting'
+const canRestore = ({ status }: Backup): boolean =>
+  Boolean(status.data) && status.state !== 'deleting'
 
 export function RestoreButton({
   backup,
@@ -35,11 +36,7 @@ export function RestoreButton({
   className?: string
 }) {
   return (
-    <DialogButton
-      label="Restore"
-      className={className}
-      disabled={!canRestore(backup)}
-    >
+    <DialogButton label="Restore" className={className} disabled={!canRestore(backup)}>
       {(close) => <RestoreBackup backup={backup} onClose={close} />}
     </DialogButton>
   )
@@ -127,7 +124,17 @@ const COLUMNS: Column<Backup>[] = [
     narrow: true,
     right: true,
     cell: (backup) => (
-      <RowMenu name={backup.meta.name} actions={[{ label: 'Restore', disabled: !canRestore(backup), dialog: (close) => <RestoreBackup backup={backup} onClose={close} /> }, deleteAction(refOf('backup', backup))]} />
+      <RowMenu
+        name={backup.meta.name}
+        actions={[
+          {
+            label: 'Restore',
+            disabled: !canRestore(backup),
+            dialog: (close) => <RestoreBackup backup={backup} onClose={close} />,
+          },
+          deleteAction(refOf('backup', backup)),
+        ]}
+      />
     ),
   },
 ]

@@ -11,8 +11,11 @@ import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { choices, useNames } from '../../components/form/choices'
 import { DialogButton } from '../../components/form/DialogButton'
-import { SelectField, TextArea, TextField } from '../../components/form/Field'
-import { FormDialog } from '../../components/form/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { NetworkMapping } from '../../components/form/NetworkMapping'
+import { PickList } from '../../components/form/PickList'
+import { RowsField } from '../../components/form/RowsField'
 import { useForm } from '../../components/form/useForm'
 import { span } from '../../components/format'
 import { useNow } from '../../components/hooks'
@@ -95,7 +98,9 @@ const COLUMNS: Column<DrPlan>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (plan) => <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />,
+    cell: (plan) => (
+      <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />
+    ),
   },
 ]
 
@@ -116,7 +121,11 @@ export function PlanDialog({
   const backups = (useList('backup', project).data?.items ?? []).filter(
     ({ spec }) => spec.repository === form.repository,
   )
-  const known = [...new Set(backups.map(({ spec }) => spec.vm))].sort().slice(0, 20)
+  // At the recovery site a VM exists only as backups.
+  const known = new Set([...useNames('vm', project), ...backups.map(({ spec }) => spec.vm)])
+  const unused = [...known]
+    .filter((name) => !form.steps.some(({ vms }) => vms.includes(name)))
+    .sort()
   const submit = () =>
     old
       ? patchSpec('dr-plan', old, resetUndefined(planSpec(form)))
@@ -143,17 +152,30 @@ export function PlanDialog({
               {...bind('repository', problem, 'spec.repository')}
               value={form.repository}
             />
-            <TextArea
-              label="VMs in start order"
-              placeholder={'db\nweb1, web2'}
-              {...bind('vms', problem, 'spec.vms')}
-              hint={`The VMs of one line start together.${known.length > 0 ? ` With backups: ${known.join(', ')}` : ''}`}
-            />
-            <TextField
-              label="Network mapping"
-              placeholder="lan=dr-lan"
-              hint="Other networks keep their names"
-              {...bind('networks', problem, 'spec.networks')}
+            <RowsField
+              label="Start order"
+              noun="step"
+              hint="The VMs of one step start together"
+              rows={form.steps}
+              blank={{ vms: [] }}
+              onChange={(steps) => set({ steps })}
+              columns="*:col-span-full"
+              error={errorAt(problem, 'spec.vms')}
+            >
+              {(step, setStep, index) => (
+                <PickList
+                  label={`VMs of step ${index + 1}`}
+                  names={unused}
+                  picked={step.vms}
+                  onChange={(picked) => setStep({ vms: picked })}
+                />
+              )}
+            </RowsField>
+            <NetworkMapping
+              project={project}
+              mappings={form.networks}
+              onChange={(networks) => set({ networks })}
+              error={errorAt(problem, 'spec.networks')}
             />
             <div className="grid grid-cols-3 gap-3">
               <SelectField

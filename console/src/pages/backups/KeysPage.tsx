@@ -48,7 +48,19 @@ const COLUMNS: Column<BackupKey>[] = [
     narrow: true,
     right: true,
     cell: (key) => (
-      <RowMenu name={key.meta.name} actions={[{ label: 'Export', onSelect: () => void downloadKey(key).catch((error: unknown) => notifyError(`Cannot export ${key.meta.name}`, error)) }, deleteAction(refOf('backup-key', key))]} />
+      <RowMenu
+        name={key.meta.name}
+        actions={[
+          {
+            label: 'Export',
+            onSelect: () =>
+              void downloadKey(key).catch((error: unknown) =>
+                notifyError(`Cannot export ${key.meta.name}`, error),
+              ),
+          },
+          deleteAction(refOf('backup-key', key)),
+        ]}
+      />
     ),
   },
 ]

@@ -14,6 +14,7 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { retentionText, scheduleText } from './forms'
 import { PolicyDialog } from './PolicyDialog'
+import { UncoveredVms } from './UncoveredVms'
 
 const href = (policy: BackupPolicy): string =>
   `/p/${projectOf(policy)}/backup-policies/${policy.meta.name}`
@@ -63,7 +64,20 @@ const COLUMNS: Column<BackupPolicy>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (policy) => <RowMenu name={policy.meta.name} actions={[deleteAction(refOf('backup-policy', policy))]} />,
+    cell: (policy) => (
+      <RowMenu
+        name={policy.meta.name}
+        actions={[
+          {
+            label: 'Edit',
+            dialog: (close) => (
+              <PolicyDialog project={projectOf(policy)} policy={policy} onClose={close} />
+            ),
+          },
+          deleteAction(refOf('backup-policy', policy)),
+        ]}
+      />
+    ),
   },
 ]
 
@@ -76,6 +90,7 @@ export function PoliciesPage() {
       query={useList('backup-policy', project)}
       columns={COLUMNS}
       href={href}
+      notice={<UncoveredVms project={project} />}
       texts={({ spec, status }) => [status.state, spec.repository]}
       signature={({ status }) => status.state}
       actions={
@@ -87,7 +102,7 @@ export function PoliciesPage() {
         <Empty
           text="No backup policies. A policy backs up VMs on a schedule, checks that the backups boot, and deletes old ones."
           command={
-            <CommandLine text="novacron backup policy create nightly --label tier=db --at 02:00 --keep-daily 7 --keep-weekly 4" />
+            <CommandLine text="novacron backup policy create nightly --selector tier=db --at 02:00 --keep-daily 7 --keep-weekly 4" />
           }
         />
       }

@@ -10,6 +10,7 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { NoRepository } from './CreateBackup'
 import { DAYS, policyCommand, policyForm, policyPatch, policySpec, RULES } from './forms'
+import { PolicyScope } from './PolicyScope'
 
 const capitalized = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1)
 
@@ -25,7 +26,8 @@ export function PolicyDialog({
   // Saving fails if another client changes the policy while the form is open.
   const [old] = useState(policy)
   const repositories = useNames('repository')
-  const { values, set, bind } = useForm(policyForm(old))
+  const state = useForm(policyForm(old))
+  const { values, set, bind } = state
   const form = { ...values, repository: values.repository || (repositories[0] ?? '') }
   const submit = () =>
     old
@@ -49,12 +51,7 @@ export function PolicyDialog({
             {!old && (
               <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
             )}
-            <TextField
-              label="VM labels"
-              placeholder="tier=db"
-              hint="Selects the VMs with all these labels; all VMs if empty"
-              {...bind('labels', problem, 'spec.selector')}
-            />
+            <PolicyScope project={project} form={state} problem={problem} />
             <div className="grid grid-cols-2 gap-3">
               <SelectField
                 label="Repository"

@@ -13,7 +13,7 @@ import { Reason, sentence } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { POLICY_LABEL } from './BackupsPage'
-import { listText, pairsText, retentionText, scheduleText } from './forms'
+import { listText, retentionText, scheduleText, selectionText } from './forms'
 import { PolicyDialog } from './PolicyDialog'
 import { PruneDialog } from './PruneDialog'
 import { Timeline } from './Timeline'
@@ -88,7 +88,7 @@ function Settings({ policy }: { policy: BackupPolicy }) {
     <Panel title="Settings" className="space-y-3">
       <DetailList
         details={[
-          ['Selects', pairsText(Object.entries(spec.selector)) || 'all VMs'],
+          ['Selects', selectionText(policy)],
           ['Excluded disks', listText(spec.exclude_disks) || 'none'],
           ['Schedule', scheduleText(policy)],
           ['Next run', status.coverage?.next ? dateTime(status.coverage.next) : <Dash />],

@@ -115,7 +115,34 @@ function Actions({ repository }: { repository: Repository }) {
     onSelect: () =>
       announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
   })
-  return (<RowMenu name={name} actions={[job('Verify all data', 'verify', 'verification'), job('Scan for backups', 'scan', 'scan'), { label: 'Prune unused data', dialog: (close) => <PruneRepositoryDialog project={project} repository={name} onClose={close} /> }, { label: 'Copy backups to', dialog: (close) => <SyncDialog project={project} from={name} onClose={close} /> }, { label: 'Repair from a replica', dialog: (close) => <RepairDialog project={project} repository={name} onClose={close} /> }, system && { label: 'Edit', dialog: (close) => <RepositoryDialog repository={repository} onClose={close} /> }, system && deleteAction(refOf('repository', repository))]} />)
+  return (
+    <RowMenu
+      name={name}
+      actions={[
+        job('Verify all data', 'verify', 'verification'),
+        job('Scan for backups', 'scan', 'scan'),
+        {
+          label: 'Prune unused data',
+          dialog: (close) => (
+            <PruneRepositoryDialog project={project} repository={name} onClose={close} />
+          ),
+        },
+        {
+          label: 'Copy backups to',
+          dialog: (close) => <SyncDialog project={project} from={name} onClose={close} />,
+        },
+        {
+          label: 'Repair from a replica',
+          dialog: (close) => <RepairDialog project={project} repository={name} onClose={close} />,
+        },
+        system && {
+          label: 'Edit',
+          dialog: (close) => <RepositoryDialog repository={repository} onClose={close} />,
+        },
+        system && deleteAction(refOf('repository', repository)),
+      ]}
+    />
+  )
 }
 
 export function RepositoriesPage() {

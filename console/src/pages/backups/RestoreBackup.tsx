@@ -3,13 +3,13 @@ import { startVerb } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { projectOf } from '../../api/refs'
 import type { Backup } from '../../api/types'
-import { commandLine, repeated } from '../../components/command'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { choices, useNames } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
-import { FormDialog } from '../../components/form/FormDialog'
-import { readPairs } from '../../components/form/parse'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { mappingOptions, NetworkMapping, type Mapping } from '../../components/form/NetworkMapping'
 import { NoLabels, SkipDamaged } from '../../components/form/restoreOptions'
 import { useForm } from '../../components/form/useForm'
 import { dateTime } from '../../components/format'
@@ -37,7 +37,7 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
     target: '',
     disk: '',
     pool: '',
-    networks: '',
+    networks: [] as Mapping[],
     start: true,
     instant: false,
     disconnected: false,
@@ -73,8 +73,7 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
         pool: pool || undefined,
         skip_damaged: skipDamaged,
       })
-    const networks = readPairs('networks', values.networks).map(([from, to]) => ({ from, to }))
-    const { start, instant, disconnected } = values
+    const { networks, start, instant, disconnected } = values
     return startVerb('backup', backup, 'restore', {
       name,
       pool: pool || undefined,
@@ -98,14 +97,14 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
     : commandLine(
         ['backup', 'restore', backup.meta.name],
         [
-          ['as', named ?? ''],
+          ['name', named ?? ''],
           ['disk', disk],
           ['in-place', inPlace],
           ['pool', !inPlace && pool],
           ['start', isVm && values.start],
           ['instant', isVm && values.instant],
           ['disconnected', isVm && values.disconnected],
-          ...repeated('network', isVm ? values.networks : ''),
+          ...mappingOptions(isVm ? values.networks : []),
           ['keep-identity', isVm && keepIdentity],
           ['no-labels', isVm && noLabels],
           ['skip-damaged', !inPlace && skipDamaged],
@@ -150,11 +149,11 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
           )}
           {isVm && (
             <>
-              <TextField
-                label="Network mapping"
-                placeholder="lan=lab"
-                hint="Other NICs keep their networks"
-                {...bind('networks', problem, 'networks')}
+              <NetworkMapping
+                project={projectOf(backup)}
+                mappings={values.networks}
+                onChange={(networks) => set({ networks })}
+                error={errorAt(problem, 'networks')}
               />
               <Checkbox
                 label="Without NICs"

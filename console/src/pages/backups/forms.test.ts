@@ -15,13 +15,14 @@ test('a policy form gives the same settings as its CLI line', () => {
   const form = {
     ...policyForm(),
     name: 'nightly',
+    scope: 'chosen' as const,
     labels: 'tier = db',
     repository: 'vault',
     timeZone: 'UTC',
     quota: '1 TiB',
   }
   expect(policyCommand(form)).toBe(
-    "novacron backup policy create nightly --label tier=db --repository vault --at 02:00 --keep-daily 7 --keep-weekly 4 --quota '1 TiB'",
+    "novacron backup policy create nightly --selector tier=db --repository vault --at 02:00 --keep-daily 7 --keep-weekly 4 --quota '1 TiB'",
   )
   expect(policySpec(form)).toMatchObject({
     selector: { tier: 'db' },
@@ -34,15 +35,25 @@ test('a policy form gives the same settings as its CLI line', () => {
 
 test('editing a policy removes the labels and limits that were cleared', () => {
   const old = { spec: { selector: { tier: 'db', site: 'a' } } } as unknown as BackupPolicy
-  expect(policyPatch({ ...policyForm(), labels: 'site=b' }, old)).toMatchObject({
+  expect(policyPatch({ ...policyForm(), scope: 'chosen', labels: 'site=b' }, old)).toMatchObject({
     selector: { tier: null, site: 'b' },
     quota: null,
     replicate_to: null,
   })
 })
 
-test('each line of a DR plan is one step of the start order', () => {
-  const form = { ...planForm(), name: 'shop', repository: 'offsite', vms: 'db\n\nweb1, web2\n' }
+test('an empty choice selects no VM rather than every VM', () => {
+  expect(policySpec({ ...policyForm(), scope: 'chosen' }).vms).toEqual([])
+  expect(policySpec({ ...policyForm(), vms: ['db'] }).vms).toBeUndefined()
+})
+
+test('a DR plan skips empty steps', () => {
+  const form = {
+    ...planForm(),
+    name: 'shop',
+    repository: 'offsite',
+    steps: [{ vms: ['db'] }, { vms: [] }, { vms: ['web1', 'web2'] }],
+  }
   expect(planSpec(form)).toMatchObject({
     vms: [
       { name: 'db', order: 1 },

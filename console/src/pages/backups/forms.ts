@@ -3,7 +3,14 @@ import { replaceEntries, resetUndefined } from '../../api/mergePatch'
 import type { Schemas, Spec, SpecPatch } from '../../api/requestTypes'
 import type { BackupPolicy, DrPlan } from '../../api/types'
 import { commandLine, repeated } from '../../components/command'
-import { quantityField, readPairs, splitList, validationError } from '../../components/form/parse'
+import { mappingOptions, type Mapping } from '../../components/form/NetworkMapping'
+import {
+  pairsText,
+  quantityField,
+  readPairs,
+  splitList,
+  validationError,
+} from '../../components/form/parse'
 import { bytesFlag, interval } from '../../components/format'
 
 export const DAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'] as const
@@ -11,6 +18,8 @@ export const RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] 
 
 export interface PolicyForm extends Record<(typeof RULES)[number], string> {
   name: string
+  scope: 'all' | 'chosen'
+  vms: string[]
   labels: string
   repository: string
   replica: string
@@ -29,9 +38,9 @@ export interface PolicyForm extends Record<(typeof RULES)[number], string> {
 export interface PlanForm {
   name: string
   repository: string
-  /** One line for each step of the start order. */
-  vms: string
-  networks: string
+  /** The VMs of each step of the start order. */
+  steps: { vms: string[] }[]
+  networks: Mapping[]
   pool: string
   rpoTarget: string
   bootTimeout: string
@@ -41,8 +50,23 @@ export interface PlanForm {
 /** The API leaves an empty list out. */
 export const listText = (names: string[] | undefined): string => names?.join(', ') ?? ''
 
-export const pairsText = (pairs: [string, string][]): string =>
-  pairs.map((pair) => pair.join('=')).join(', ')
+const selectsAll = ({ spec }: BackupPolicy): boolean =>
+  !spec.vms && Object.keys(spec.selector).length === 0
+
+export function selectionText(policy: BackupPolicy): string {
+  const { vms, selector } = policy.spec
+  const labels = pairsText(Object.entries(selector))
+  const parts = [listText(vms ?? []), labels && `VMs labelled ${labels}`].filter(Boolean)
+  return selectsAll(policy) ? 'all VMs' : parts.join('; ') || 'no VMs'
+}
+
+function selection(form: PolicyForm): Pick<Spec<'backup-policy'>, 'selector' | 'vms'> {
+  if (form.scope === 'all') return { selector: {}, vms: undefined }
+  const labels = readPairs('spec.selector', form.labels)
+  // Without labels and without a list, a policy would select every VM.
+  const needsList = form.vms.length > 0 || labels.length === 0
+  return { selector: Object.fromEntries(labels), vms: needsList ? form.vms : undefined }
+}
 
 export function policyForm(policy?: BackupPolicy): PolicyForm {
   const spec = policy?.spec
@@ -50,6 +74,8 @@ export function policyForm(policy?: BackupPolicy): PolicyForm {
     spec ? String(spec.keep[rule] || '') : initial
   return {
     name: policy?.meta.name ?? '',
+    scope: !policy || selectsAll(policy) ? 'all' : 'chosen',
+    vms: spec?.vms ?? [],
     labels: pairsText(Object.entries(spec?.selector ?? {})),
     repository: spec?.repository ?? '',
     replica: spec?.replicate_to ?? '',
@@ -79,7 +105,7 @@ export function policySpec(form: PolicyForm): Spec<'backup-policy'> {
     return [rule, Number(form[rule])]
   }
   return {
-    selector: Object.fromEntries(readPairs('spec.selector', form.labels)),
+    ...selection(form),
     repository: form.repository,
     replicate_to: form.replica || undefined,
     exclude_disks: splitList(form.excludeDisks),
@@ -108,7 +134,9 @@ export function policyCommand(form: PolicyForm): string {
   return commandLine(
     ['backup', 'policy', 'create', form.name || 'NAME'],
     [
-      ...repeated('label', form.labels),
+      ...(form.scope === 'all'
+        ? []
+        : [...repeated('vm', form.vms.join()), ...repeated('selector', form.labels)]),
       ['repository', form.repository],
       ['replicate-to', form.replica],
       ['at', form.at],
@@ -150,8 +178,8 @@ export function planForm(plan?: DrPlan): PlanForm {
   return {
     name: plan?.meta.name ?? '',
     repository: spec?.repository ?? '',
-    vms: steps.map(([, vms]) => vms.map((vm) => vm.name).join(', ')).join('\n'),
-    networks: pairsText((spec?.networks ?? []).map(({ from, to }) => [from, to])),
+    steps: plan ? steps.map(([, vms]) => ({ vms: vms.map((vm) => vm.name) })) : [{ vms: [] }],
+    networks: spec?.networks ?? [],
     pool: spec?.pool ?? '',
     rpoTarget: interval(spec?.rpo_target),
     bootTimeout: interval(spec?.boot_timeout),
@@ -160,10 +188,7 @@ export function planForm(plan?: DrPlan): PlanForm {
 }
 
 const startSteps = (form: PlanForm): string[][] =>
-  form.vms
-    .split('\n')
-    .map(splitList)
-    .filter((names) => names.length > 0)
+  form.steps.map((step) => step.vms).filter((names) => names.length > 0)
 
 export function planSpec(form: PlanForm): Spec<'dr-plan'> {
   return {
@@ -171,7 +196,7 @@ export function planSpec(form: PlanForm): Spec<'dr-plan'> {
     vms: startSteps(form).flatMap((names, step) =>
       names.map((name) => ({ name, order: step + 1 })),
     ),
-    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })),
+    networks: form.networks,
     pool: form.pool || undefined,
     instant: form.instant,
     rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration'),
@@ -185,7 +210,7 @@ export function planCommand(form: PlanForm): string {
     [
       ['repository', form.repository],
       ...startSteps(form).map((names): [string, string] => ['vm', names.join(',')]),
-      ...repeated('network', form.networks),
+      ...mappingOptions(form.networks),
       ['pool', form.pool],
       ['rpo-target', form.rpoTarget],
       ['boot-timeout', form.bootTimeout],

@@ -10,6 +10,7 @@ import { Dash } from '../../components/cells'
 import { QueryChart } from '../../components/chart/QueryChart'
 import { RangePicker, useRange } from '../../components/chart/RangePicker'
 import { CommandLine } from '../../components/Copy'
+import { DialogButton } from '../../components/form/DialogButton'
 import { bytes, clock } from '../../components/format'
 import { Empty, Loaded, Page, Panel } from '../../components/Page'
 import { Reason } from '../../components/Problem'
@@ -18,6 +19,7 @@ import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { Tabs } from '../../components/Tabs'
 import { Overview } from './Overview'
+import { SettingsDialog } from './SettingsDialog'
 import { useTraffic } from './traffic'
 
 const TABS: [string, string][] = [
@@ -35,6 +37,13 @@ export function BalancerPage() {
       title={name}
       fill={tab === 'spec'}
       extra={query.data && <StateMark state={query.data.status.state} />}
+      actions={
+        query.data && (
+          <DialogButton label="Edit">
+            {(close) => <SettingsDialog balancer={query.data} onClose={close} />}
+          </DialogButton>
+        )
+      }
     >
       <Loaded query={query}>
         {(balancer) => (

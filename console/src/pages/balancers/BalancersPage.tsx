@@ -1,4 +1,4 @@
-// The list of load balancers: create, delete.
+// The list of load balancers: create, edit, delete.
 import type { ReactNode } from 'react'
 import { createObject } from '../../api/objects'
 import { useList } from '../../api/queries'
@@ -7,6 +7,7 @@ import type { LoadBalancer } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
+import { choices, useNames, useVmLabels } from '../../components/form/choices'
 import { DialogButton } from '../../components/form/DialogButton'
 import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
@@ -25,23 +26,8 @@ import {
   isHttp,
   needsCertificate,
 } from './forms'
-
-const PROTOCOLS = [
-  { value: 'http', label: 'HTTP' },
-  { value: 'https', label: 'HTTPS' },
-  { value: 'tcp', label: 'TCP' },
-  { value: 'tls', label: 'TCP over TLS' },
-  { value: 'tls_passthrough', label: 'TLS passthrough' },
-  { value: 'udp', label: 'UDP' },
-]
-const ALGORITHMS = [
-  { value: 'round_robin', label: 'Round robin' },
-  { value: 'least_connections', label: 'Least connections' },
-  { value: 'random', label: 'Random' },
-  { value: 'source_hash', label: 'Source hash' },
-  { value: 'url_hash', label: 'URL hash' },
-  { value: 'consistent_hash', label: 'Consistent hash' },
-]
+import { ALGORITHMS, PROTOCOLS } from './options'
+import { SettingsDialog } from './SettingsDialog'
 
 const href = (balancer: LoadBalancer): string =>
   `/p/${projectOf(balancer)}/load-balancers/${balancer.meta.name}`
@@ -96,7 +82,18 @@ const COLUMNS: Column<LoadBalancer>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (balancer) => <RowMenu name={balancer.meta.name} actions={[deleteAction(refOf('load-balancer', balancer))]} />,
+    cell: (balancer) => (
+      <RowMenu
+        name={balancer.meta.name}
+        actions={[
+          {
+            label: 'Edit',
+            dialog: (close) => <SettingsDialog balancer={balancer} onClose={close} />,
+          },
+          deleteAction(refOf('load-balancer', balancer)),
+        ]}
+      />
+    ),
   },
 ]
 
@@ -133,6 +130,8 @@ export function BalancersPage() {
 
 function CreateBalancer({ project, onClose }: { project: string; onClose: () => void }) {
   const { values, bind } = useForm(EMPTY_FORM)
+  const labels = useVmLabels(project)
+  const floatingIps = useNames('floating-ip', project)
   const submit = async (): Promise<void> =>
     createObject('load-balancer', project, values.name, balancerSpec(values))
   return (
@@ -160,6 +159,7 @@ function CreateBalancer({ project, onClose }: { project: string; onClose: () => 
             <TextField
               label="Target labels"
               placeholder="tier=web"
+              suggestions={labels}
               {...bind('labels', problem, 'spec.backends[0].labels')}
             />
             <TextField
@@ -172,9 +172,9 @@ function CreateBalancer({ project, onClose }: { project: string; onClose: () => 
               options={ALGORITHMS}
               {...bind('algorithm', problem, 'spec.backends[0].algorithm')}
             />
-            <TextField
+            <SelectField
               label="Floating IP"
-              placeholder="None: a node’s address"
+              options={choices(floatingIps, 'None: a node’s address')}
               {...bind('floatingIp', problem, 'spec.floating_ip')}
             />
           </div>

@@ -58,7 +58,9 @@ const COLUMNS: Column<Dashboard>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (row) => <RowMenu name={row.meta.name} actions={[deleteAction(refOf('dashboard', row))]} />,
+    cell: (row) => (
+      <RowMenu name={row.meta.name} actions={[deleteAction(refOf('dashboard', row))]} />
+    ),
   },
 ]
 

@@ -14,7 +14,15 @@ import { DeviceClassDialog } from './DeviceClassDialog'
 const patternsOf = ({ spec }: DeviceClass): string => spec.match.join(', ')
 
 function Actions({ item }: { item: DeviceClass }) {
-  return (<RowMenu name={item.meta.name} actions={[{ label: 'Edit', dialog: (close) => <DeviceClassDialog existing={item} onClose={close} /> }, deleteAction(refOf('device-class', item))]} />)
+  return (
+    <RowMenu
+      name={item.meta.name}
+      actions={[
+        { label: 'Edit', dialog: (close) => <DeviceClassDialog existing={item} onClose={close} /> },
+        deleteAction(refOf('device-class', item)),
+      ]}
+    />
+  )
 }
 
 const COLUMNS: Column<DeviceClass>[] = [

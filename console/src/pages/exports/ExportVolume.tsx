@@ -9,7 +9,6 @@ import { SelectField } from '../../components/form/Field'
 import { ExportDialog } from './ExportDialog'
 import { exportSources } from './exportSources'
 
-
 export function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = projectOf(volume)
   const holder = volume.status.attachment?.vm

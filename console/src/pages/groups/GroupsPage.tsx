@@ -48,7 +48,10 @@ const COLUMNS: Column<Group>[] = [
     narrow: true,
     right: true,
     cell: (group) => (
-      <RowMenu name={group.meta.name} actions={[renameAction(refOf('group', group)), deleteAction(refOf('group', group))]} />
+      <RowMenu
+        name={group.meta.name}
+        actions={[renameAction(refOf('group', group)), deleteAction(refOf('group', group))]}
+      />
     ),
   },
 ]

@@ -1,6 +1,7 @@
 // Finished tasks, newest first, with their errors.
 import type { Task } from '../../api/types'
 import { dateTime } from '../../components/format'
+import { actionBeforeTarget } from '../../components/task/progress'
 import { taskMark, TaskTarget, took } from '../../components/task/TaskSummary'
 
 export function FinishedTasks({ tasks }: { tasks: Task[] }) {
@@ -16,7 +17,7 @@ export function FinishedTasks({ tasks }: { tasks: Task[] }) {
             {dateTime(task.status.outcome?.finished ?? task.meta.created)}
           </time>
           <span className="w-28 shrink-0">{taskMark(task)}</span>
-          <span className="w-24 shrink-0">{task.spec.action}</span>
+          <span className="w-24 shrink-0">{actionBeforeTarget(task)}</span>
           <span className="w-40 shrink-0 truncate">
             <TaskTarget task={task} />
           </span>

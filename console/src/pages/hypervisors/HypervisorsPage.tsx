@@ -79,7 +79,9 @@ const COLUMNS: Column<Hypervisor>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (item) => <RowMenu name={item.meta.name} actions={[deleteAction(refOf('hypervisor', item))]} />,
+    cell: (item) => (
+      <RowMenu name={item.meta.name} actions={[deleteAction(refOf('hypervisor', item))]} />
+    ),
   },
 ]
 

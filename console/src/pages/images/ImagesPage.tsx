@@ -154,12 +154,22 @@ function columns(users: (image: string) => Users): Column<Image>[] {
       narrow: true,
       right: true,
       cell: (image) => (
-        <RowMenu name={image.meta.name} actions={[image.status.state === 'ready' && Boolean(image.status.content?.machine) && { label: 'Create a VM', dialog: (close) => <CreateVmFromImage image={image} onClose={close} /> }, renameAction(refOf('image', image)), deleteAction(refOf('image', image))]} />
+        <RowMenu
+          name={image.meta.name}
+          actions={[
+            image.status.state === 'ready' &&
+              Boolean(image.status.content?.machine) && {
+                label: 'Create a VM',
+                dialog: (close) => <CreateVmFromImage image={image} onClose={close} />,
+              },
+            renameAction(refOf('image', image)),
+            deleteAction(refOf('image', image)),
+          ]}
+        />
       ),
     },
   ]
 }
-
 
 export function ImagesPage() {
   const project = useProject()

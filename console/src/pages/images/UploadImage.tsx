@@ -9,7 +9,14 @@ import { formatOfName } from '../../components/image/formats'
 import { nameFromFile } from '../../components/image/names'
 import { sendImage } from '../../components/image/sendImage'
 
-export function UploadImage({ project, onClose }: { project: string; onClose: () => void }) {
+interface Props {
+  project: string
+  onClose: () => void
+  /** Receives the image's name. Its import may still be running. */
+  onUploaded?: (name: string) => void
+}
+
+export function UploadImage({ project, onClose, onUploaded }: Props) {
   const [file, setFile] = useState<File>()
   const [name, setName] = useState('')
   const [os, setOs] = useState('')
@@ -31,6 +38,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
       format: isRaw ? 'raw' : formatOfName(file.name)?.match(/^raw_.*/)?.[0],
     }
     await sendImage(project, proposed, file, about, setSending, abort.current.signal)
+    onUploaded?.(proposed)
   }
   return (
     <FormDialog

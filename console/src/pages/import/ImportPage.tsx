@@ -33,6 +33,7 @@ import {
   type ImportForm,
   type Upload,
 } from './importPlan'
+import { NetworkFields } from './NetworkFields'
 
 export function ImportPage() {
   const project = useProject()
@@ -40,7 +41,7 @@ export function ImportPage() {
   const [chosen, setChosen] = useState<{ files: File[]; id: string }>({ files: [], id: '' })
   const { values, set, bind } = useForm<ImportForm>({
     name: '',
-    networks: '',
+    networks: [],
     bus: '',
     model: '',
     pool: '',
@@ -57,7 +58,7 @@ export function ImportPage() {
         const defaults = await planImport(
           project,
           definition.text,
-          { ...values, configuration: '', networks: '' },
+          { ...values, configuration: '', networks: [] },
           signal,
         )
         requireDefaultDisks(plan.disks, defaults.disks)
@@ -78,17 +79,18 @@ export function ImportPage() {
             type="file"
             multiple
             className="block w-full"
-            onChange={(event) =>
+            onChange={(event) => {
               setChosen({ files: Array.from(event.target.files ?? []), id: crypto.randomUUID() })
-            }
+              set({ networks: [] })
+            }}
             hint="An OVA, or an .ovf, .vmx, libvirt .xml or Proxmox .conf file with its disks. The definition alone shows the result"
           />
           <TextField label="Name" placeholder={data?.plan.name} {...bind('name')} />
-          <TextField
-            label="Networks"
-            placeholder="VM Network=lan, vmbr1=dmz"
-            hint="SOURCE=NETWORK, or one network for all NICs"
-            {...bind('networks')}
+          <NetworkFields
+            project={project}
+            sources={data?.plan.source_networks ?? []}
+            mappings={values.networks}
+            onChange={(networks) => set({ networks })}
           />
           <div className="grid grid-cols-3 gap-3">
             <SelectField

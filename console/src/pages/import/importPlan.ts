@@ -10,8 +10,8 @@ import { untilReady } from '../../components/image/untilReady'
 
 export interface ImportForm {
   name: string
-  /** `[SOURCE=]NETWORK`, separated by commas. */
-  networks: string
+  /** A mapping without `from` applies to the NICs that no other one names. */
+  networks: { from?: string; to: string }[]
   bus: string
   model: string
   pool: string
@@ -29,22 +29,12 @@ export interface Upload {
   expected?: Expected
 }
 
-const mappings = (form: ImportForm): string[] =>
-  form.networks
-    .split(',')
-    .map((item) => item.trim())
-    .filter(Boolean)
-
 export function planImport(
   project: string,
   definition: string,
   form: ImportForm,
   signal: AbortSignal,
 ): Promise<ImportPlan> {
-  const networks = mappings(form).map((item) => {
-    const at = item.lastIndexOf('=')
-    return at < 0 ? { to: item } : { from: item.slice(0, at).trim(), to: item.slice(at + 1).trim() }
-  })
   const given = Object.entries({
     name: form.name,
     disk_bus: form.bus,
@@ -55,7 +45,7 @@ export function planImport(
   })
   const body = {
     definition,
-    networks,
+    networks: form.networks,
     new_macs: form.newMacs,
     ...Object.fromEntries(given.filter(([, value]) => value)),
   }
@@ -70,7 +60,10 @@ export function importCommand(file: string, form: ImportForm): string {
   return commandLine(
     ['import', file, form.name],
     [
-      ...mappings(form).map((item): [string, string] => ['network', item]),
+      ...form.networks.map(({ from, to }): [string, string] => [
+        'network',
+        from ? `${from}=${to}` : to,
+      ]),
       ['disk-bus', form.bus],
       ['nic-model', form.model],
       ['new-macs', form.newMacs],

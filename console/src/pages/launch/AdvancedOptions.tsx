@@ -1,10 +1,11 @@
-// Advanced options of a new VM: pool, machine, boot order, restart policy, high availability, labels.
+// Advanced options of a new VM: node, pool, machine, boot order, restart policy, high availability, labels.
 import { useList } from '../../api/queries'
 import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { DeviceCounts } from '../../components/vm/DeviceCounts'
+import { NodeField } from '../../components/vm/NodeField'
 import {
   CPU_MODELS,
   FIRMWARES,
@@ -38,9 +39,14 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
   return (
     <details>
       <summary className="text-base font-semibold">
-        Advanced: pool, machine, high availability, labels
+        Advanced: node, pool, machine, high availability, labels
       </summary>
       <div className="mt-3 grid max-w-2xl gap-3 sm:grid-cols-2">
+        <NodeField
+          value={form.node}
+          error={errors['spec.initial_node']}
+          onChange={(event) => set({ node: event.target.value })}
+        />
         <SelectField
           label="Storage pool"
           value={form.pool}

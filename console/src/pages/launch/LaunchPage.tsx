@@ -9,20 +9,23 @@ import type { CatalogueEntry, Image } from '../../api/types'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
 import type { FieldErrors } from '../../components/form/parse'
+import { useShownAtField } from '../../components/form/useShownAtField'
 import { useDraft } from '../../components/hooks'
 import { nameFromEntry } from '../../components/image/names'
 import { Loaded, Page } from '../../components/Page'
-import { ProblemBox } from '../../components/Problem'
+import { ProblemBox, problemText } from '../../components/Problem'
 import { useListState } from '../../components/table/listState'
 import { Access } from './Access'
 import { AdvancedOptions } from './AdvancedOptions'
-import { CapacityCheck } from './CapacityCheck'
 import { cliLine, EMPTY_FORM, proposeName, readForm, type LaunchForm } from './draft'
 import { ImageCards } from './ImageCards'
+import { IsoOptions } from './IsoOptions'
 import { machineFields } from './machine'
 import { NameAndSize } from './NameAndSize'
 import { Networking } from './Networking'
+import { Placement } from './Placement'
 import { Summary } from './Summary'
+import { usePreview } from './usePreview'
 
 export interface PartProps {
   form: LaunchForm
@@ -105,11 +108,19 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const hasDisk =
     form.empty || iso || (includesDisk(image) && !form.whole) || form.image.includes('/')
   const { draft, errors } = readForm(filled, hasDisk, iso)
+  const preview = usePreview(
+    project,
+    Object.keys(errors).every((field) => field === 'meta.name') && !busy ? draft.spec : undefined,
+  )
+  const network = form.network || (preview.data?.spec.nics?.[0]?.network ?? '')
+  const box = useRef<HTMLFormElement>(null)
+  const isAtField = useShownAtField(box, problem)
   const set = (part: Partial<LaunchForm>) => {
     key.current = ''
     setProblem(undefined)
     change(part)
   }
+  const choose = (name: string) => set({ ...from(name), empty: false })
   const submit = async () => {
     setShown(true)
     if (Object.keys(errors).length > 0) return
@@ -129,6 +140,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const part: PartProps = { form: filled, set, errors: allErrors }
   return (
     <form
+      ref={box}
       className="grid items-start gap-6 lg:grid-cols-[minmax(0,1fr)_22rem]"
       noValidate
       onSubmit={(event) => {
@@ -143,22 +155,21 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
           pending={pending}
           chosen={form.image}
           empty={form.empty}
-          onChoose={(name) => set({ ...from(name), empty: false })}
+          onChoose={choose}
           onEmpty={() => set({ ...from(''), empty: true })}
         />
+        <IsoOptions {...part} project={project} images={images} iso={iso} onChoose={choose} />
         <NameAndSize {...part} name={form.name} hasDisk={hasDisk} />
         {!form.empty && !iso && <Access {...part} />}
-        <Networking {...part} project={project} />
+        <Networking {...part} project={project} network={network} />
         <AdvancedOptions {...part} iso={iso} />
       </div>
       <aside className="panel sticky top-4 space-y-4 p-4" aria-label="Summary">
-        <Summary form={filled} image={image} hasDisk={hasDisk} project={project} />
-        <CapacityCheck form={filled} />
-        {problem && <ProblemBox error={problem} compact />}
+        <Summary form={filled} image={image} hasDisk={hasDisk} network={network} />
+        <Placement preview={preview} />
+        {problem && !isAtField && <ProblemBox error={problem} compact />}
         {shown && Object.keys(errors).length > 0 && (
-          <p className="text-bad" role="alert">
-            {Object.values(errors)[0]}
-          </p>
+          <p className="text-bad">{Object.values(errors)[0]}</p>
         )}
         <button type="submit" className="btn btn-primary h-9 w-full" disabled={busy}>
           {busy ? 'Launching …' : `Launch ${filled.name}`}
@@ -178,7 +189,14 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
         )}
         <div>
           <h2 className="mb-1 text-dim">Equivalent CLI command</h2>
-          <CommandLine text={cliLine(filled, hasDisk, iso)} stacked />
+          <CommandLine
+            text={cliLine(
+              { ...filled, network: filled.moreNetworks ? network : filled.network },
+              hasDisk,
+              iso,
+            )}
+            stacked
+          />
         </div>
       </aside>
     </form>
@@ -212,5 +230,5 @@ function useLaunchForm(
 }
 
 function byField(problem: Problem | undefined): FieldErrors {
-  return problem?.field ? { [problem.field.replace(/\[\d+\]$/, '')]: problem.message } : {}
+  return problem?.field ? { [problem.field.replace(/\[\d+\]$/, '')]: problemText(problem) } : {}
 }

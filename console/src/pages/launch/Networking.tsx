@@ -2,20 +2,26 @@
 import { useList } from '../../api/queries'
 import type { Network } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
+import { splitList } from '../../components/form/parse'
+import { PickList } from '../../components/form/PickList'
 import { isFiltered, PortFields } from '../../components/vm/PortFields'
 import { portForm } from '../../components/vm/portForm'
 import type { PartProps } from './LaunchPage'
-import { useDefaultNetwork } from './useDefaultNetwork'
 
 const isLaterNic = (field: string): boolean => /^spec\.nics\[[1-9]/.test(field)
 
-export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
+interface Props extends PartProps {
+  project: string
+  /** The network of the first NIC, also if the server chooses it. */
+  network: string
+}
+
+export function Networking({ form, set, errors, project, network }: Props) {
   const networks = useList('network', project).data?.items ?? []
-  const fallback = useDefaultNetwork(project)
-  const chosen = networks.find((item) => item.meta.name === (form.network || fallback))
+  const chosen = networks.find((item) => item.meta.name === network)
   const bridge = chosen?.spec.bridge ?? undefined
   const isPortField = (field: string) =>
-    Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))
+    [...Object.keys(portForm()), 'mac'].some((name) => field.endsWith(`.${name}`))
   const nic = Object.entries(errors).find(
     ([field]) => field.startsWith('spec.nics') && !isPortField(field) && !isLaterNic(field),
   )?.[1]
@@ -25,24 +31,18 @@ export function Networking({ form, set, errors, project }: PartProps & { project
       <div className="grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
           label="Network"
-          value={form.network === fallback ? '' : form.network}
+          value={form.network}
           hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
           onChange={(event) =>
             set({
-              network: event.target.value || (form.moreNetworks ? fallback : ''),
+              network: event.target.value,
               port: undefined,
               ...(onBridge(networks, event.target.value) && { ports: '' }),
             })
           }
           options={[
-            {
-              value: '',
-              label:
-                fallback === 'user' ? 'user (NAT with port forwarding)' : `${fallback} (default)`,
-            },
-            ...networks
-              .filter((item) => item.meta.name !== fallback)
-              .map((item) => ({ value: item.meta.name, label: networkLabel(item) })),
+            { value: '', label: 'The project’s default' },
+            ...networks.map((item) => ({ value: item.meta.name, label: networkLabel(item) })),
           ]}
         />
         <TextField
@@ -60,6 +60,7 @@ export function Networking({ form, set, errors, project }: PartProps & { project
         />
         {isFiltered(chosen) && (
           <PortFields
+            project={project}
             form={form.port ?? portForm()}
             set={(port) => set({ port })}
             errorOf={(field) =>
@@ -70,14 +71,20 @@ export function Networking({ form, set, errors, project }: PartProps & { project
           />
         )}
         <TextField
+          label="MAC address"
+          placeholder="Automatic"
+          value={form.mac}
+          error={errors['spec.nics[0].mac']}
+          onChange={(event) => set({ mac: event.target.value.trim() })}
+        />
+        <PickList
           label="Further NICs"
-          value={form.moreNetworks}
-          placeholder="backend storage"
-          hint="One network for each. The first NIC has the default route"
+          repeats
+          names={networks.map((item) => item.meta.name)}
+          picked={splitList(form.moreNetworks)}
+          hint="The first NIC has the default route"
           error={Object.entries(errors).find(([field]) => isLaterNic(field))?.[1]}
-          onChange={(event) =>
-            set({ moreNetworks: event.target.value, network: form.network || fallback })
-          }
+          onChange={(picked) => set({ moreNetworks: picked.join(' ') })}
         />
       </div>
     </section>
@@ -86,6 +93,7 @@ export function Networking({ form, set, errors, project }: PartProps & { project
 
 /** `lan (bridge br0)` */
 function networkLabel(network: Network): string {
+  if (network.spec.kind === 'user') return `${network.meta.name} (NAT with port forwarding)`
   if (network.spec.subnet) return `${network.meta.name} (${network.spec.subnet})`
   return network.spec.bridge
     ? `${network.meta.name} (bridge ${network.spec.bridge})`

@@ -6,20 +6,19 @@ import { DetailList } from '../../components/Page'
 import { parseQuantity } from '../../components/quantity'
 import { FIRMWARES } from '../../components/vm/options'
 import type { LaunchForm } from './draft'
-import { useDefaultNetwork } from './useDefaultNetwork'
 
 export function Summary({
   form,
   image,
   hasDisk,
-  project,
+  network,
 }: {
   form: LaunchForm
   image: Image | undefined
   hasDisk: boolean
-  project: string
+  /** The network of the first NIC; empty while it is unknown. */
+  network: string
 }) {
-  const defaultNetwork = useDefaultNetwork(project)
   const size = (text: string) => {
     const count = parseQuantity(text, 'storage')
     return count ? bytes(count) : '–'
@@ -66,7 +65,7 @@ export function Summary({
           ['Access', form.empty || iso ? 'serial console and screen' : access || noAccess],
           [
             'Network',
-            [form.network || defaultNetwork, form.moreNetworks.trim(), form.ports.trim()]
+            [network || 'the project’s default', form.moreNetworks.trim(), form.ports.trim()]
               .filter(Boolean)
               .join(', '),
           ],

@@ -38,6 +38,11 @@ export interface LaunchForm {
   ports: string
   /** Only on a managed or filtered network. */
   port?: PortForm
+  mac: string
+  /** An ISO in a further CD-ROM drive, such as one with drivers. */
+  secondIso: string
+  /** Empty lets the scheduler choose. */
+  node: string
   pool: string
   restart: RestartPolicy
   ha: Ha
@@ -85,6 +90,9 @@ export const EMPTY_FORM: LaunchForm = {
   network: '',
   moreNetworks: '',
   ports: '',
+  mac: '',
+  secondIso: '',
+  node: '',
   pool: '',
   restart: 'on_failure',
   ha: 'none',
@@ -161,19 +169,22 @@ export function readForm(
   if (requestsOf(form.devices).length > 0) spec.devices = requestsOf(form.devices)
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) spec.boot = order
-  if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
+  if (iso) spec.cdroms = isosOf(form).map((image, index) => ({ name: `cd${index}`, image }))
+  if (form.node) spec.initial_node = form.node
   if (size || (hasDisk && form.pool && !form.empty))
     spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
   const moreNics = splitList(form.moreNetworks).map((network) => ({ network }))
   if (
     form.network ||
     form.port ||
+    form.mac ||
     moreNics.length > 0 ||
     (Array.isArray(ports) && ports.length > 0)
   )
     spec.nics = [
       {
         network: form.network || undefined,
+        mac: form.mac || undefined,
         ports: Array.isArray(ports) ? ports : [],
         ...(form.port && portSettings(form.port)),
       },
@@ -185,6 +196,8 @@ export function readForm(
   if (labels && Object.keys(labels).length > 0) meta.labels = labels
   return { draft: { meta, spec }, errors }
 }
+
+const isosOf = (form: LaunchForm): string[] => [form.image, form.secondIso].filter(Boolean)
 
 /** A private key must not be sent or remembered. */
 export function isPrivateKey(text: string): boolean {
@@ -222,11 +235,13 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   const flag = (name: string, value: string) => parts.push(name, quoted(value))
   flag('--cpus', form.cpus || '2')
   flag('--memory', sizeFlag(form.memory))
-  if (iso) flag('--iso', form.image)
+  if (iso) for (const image of isosOf(form)) flag('--iso', image)
+  if (form.node) flag('--node', form.node)
   if (hasDisk && form.disk.trim()) flag('--disk', sizeFlag(form.disk))
   for (const port of splitList(form.ports)) flag('--port', port)
   for (const network of splitList(`${form.network} ${form.moreNetworks}`))
     flag('--network', network)
+  if (form.mac) flag('--mac', form.mac)
   const port = form.port && portSettings(form.port)
   if (port?.ip) flag('--ip', port.ip)
   for (const group of port?.security_groups ?? []) flag('--security-group', group)

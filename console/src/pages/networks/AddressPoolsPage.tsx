@@ -41,7 +41,13 @@ function columns(edit: (pool: AddressPool) => void): Column<AddressPool>[] {
       narrow: true,
       right: true,
       cell: (pool) => (
-        <RowMenu name={pool.meta.name} actions={[{ label: 'Edit …', onSelect: () => edit(pool) }, deleteAction(refOf('address-pool', pool))]} />
+        <RowMenu
+          name={pool.meta.name}
+          actions={[
+            { label: 'Edit …', onSelect: () => edit(pool) },
+            deleteAction(refOf('address-pool', pool)),
+          ]}
+        />
       ),
     },
   ]

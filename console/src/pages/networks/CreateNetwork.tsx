@@ -7,6 +7,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { splitList, wholeNumberField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
+import { BridgeField } from './BridgeField'
 import { EMPTY_MANAGED, ManagedFields, managedFlags, managedSpec } from './ManagedFields'
 import { flags } from './syntax'
 
@@ -117,12 +118,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
             )}
             {form.kind === 'bridge' && (
               <>
-                <TextField
-                  label="Bridge"
-                  placeholder="br0"
-                  hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server"
-                  {...field('bridge')}
-                />
+                <BridgeField {...field('bridge')} />
                 <TextField
                   label="VLAN tag"
                   inputMode="numeric"

@@ -129,7 +129,14 @@ function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[]
       right: true,
       cell: (network) =>
         network.meta.name !== DEFAULT_NAME && (
-          <RowMenu name={network.meta.name} actions={[network.spec.kind === 'managed' && { label: 'Edit …', onSelect: () => edit(network) }, renameAction(refOf('network', network)), deleteAction(refOf('network', network))]} />
+          <RowMenu
+            name={network.meta.name}
+            actions={[
+              network.spec.kind === 'managed' && { label: 'Edit …', onSelect: () => edit(network) },
+              renameAction(refOf('network', network)),
+              deleteAction(refOf('network', network)),
+            ]}
+          />
         ),
     },
   ]

@@ -1,21 +1,18 @@
-// The list of security groups, and the form for their rules.
+// The list of security groups.
 import { useState } from 'react'
-import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { Port, SecurityGroup } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { TextArea, TextField } from '../../components/form/Field'
-import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
 import { BulkDelete } from '../../components/BulkDelete'
 import { deleteAction, RowMenu } from '../../components/RowMenu'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { readRules, ruleText, ruleWords } from './syntax'
+import { SecurityGroupDialog } from './SecurityGroupDialog'
+import { ruleText } from './syntax'
 
 function rulesOf(group: SecurityGroup, direction: string): string {
   return group.spec.rules
@@ -71,7 +68,13 @@ function columns(ports: Port[], edit: (group: SecurityGroup) => void): Column<Se
       narrow: true,
       right: true,
       cell: (group) => (
-        <RowMenu name={group.meta.name} actions={[{ label: 'Edit …', onSelect: () => edit(group) }, deleteAction(refOf('security-group', group))]} />
+        <RowMenu
+          name={group.meta.name}
+          actions={[
+            { label: 'Edit …', onSelect: () => edit(group) },
+            deleteAction(refOf('security-group', group)),
+          ]}
+        />
       ),
     },
   ]
@@ -107,73 +110,12 @@ export function SecurityGroupsPage() {
         }
       />
       {form && (
-        <GroupForm
+        <SecurityGroupDialog
           project={project}
           group={form === 'new' ? undefined : form}
           onClose={() => setForm(undefined)}
         />
       )}
     </>
-  )
-}
-
-function GroupForm({
-  project,
-  group,
-  onClose,
-}: {
-  project: string
-  group?: SecurityGroup
-  onClose: () => void
-}) {
-  const [name, setName] = useState(group?.meta.name ?? '')
-  const [text, setText] = useState(group?.spec.rules.map(ruleText).join('\n') ?? '')
-  const rules = readRules(text)
-  const submit = () => {
-    const spec = { rules: requireParsed('spec.rules', rules) }
-    return group
-      ? patchSpec('security-group', group, spec)
-      : createObject('security-group', project, name, spec)
-  }
-  return (
-    <FormDialog
-      title={group ? `Edit security group ${name}` : 'Create a security group'}
-      submit={group ? 'Save' : 'Create'}
-      onSubmit={submit}
-      onClose={onClose}
-      disabled={!name || typeof rules === 'string'}
-    >
-      {(problem) => (
-        <>
-          {!group && (
-            <TextField
-              label="Name"
-              data-autofocus=""
-              value={name}
-              error={errorAt(problem, 'meta.name')}
-              onChange={(event) => setName(event.target.value)}
-            />
-          )}
-          <TextArea
-            label="Allowed traffic"
-            rows={7}
-            value={text}
-            placeholder={
-              'tcp:80,443\nicmp:echo-request\ntcp:22:from=group:admin\nudp:53:to=10.0.0.0/8'
-            }
-            onChange={(event) => setText(event.target.value)}
-            error={typeof rules === 'string' ? rules : undefined}
-            hint="One rule per line. Outbound traffic is restricted once a rule has to="
-          />
-          <CommandLine
-            text={`novacron security-group ${group ? 'set' : 'create'} ${name || 'NAME'}${ruleWords(
-              text,
-            )
-              .map((word) => ` --allow ${word}`)
-              .join('')}`}
-          />
-        </>
-      )}
-    </FormDialog>
   )
 }

@@ -1,40 +1,20 @@
 import { expect, test } from 'vitest'
-import { forwardText, readForwards, readRules, ruleText } from './syntax'
+import { ruleText } from './syntax'
 
-test('rules are shown as they are written', () => {
-  const texts = [
-    'tcp:80',
-    'icmp',
+test('rules are shown as the CLI writes them', () => {
+  expect([
+    ruleText({ protocol: 'udp', port: 5000, last_port: 5010, cidr: '10.0.0.0/8' }),
+    ruleText({ protocol: 'tcp', port: 22, group: 'admin' }),
+    ruleText({ protocol: 'icmpv4', icmp_type: 0 }),
+    ruleText({ protocol: 'icmpv6', icmp_type: 1, icmp_code: 0 }),
+    ruleText({ protocol: 'ip', protocol_number: 47, direction: 'egress' }),
+    ruleText({ protocol: 'ip', protocol_number: 253 }),
+  ]).toEqual([
     'udp:5000-5010:from=10.0.0.0/8',
     'tcp:22:from=group:admin',
-    'any:to=any',
-    'tcp:443:to=fd00::/8',
     'icmp:0',
     'icmpv6:1/0',
     'gre:to=any',
     'ip:253',
-  ]
-  const rules = readRules(texts.join('\n'))
-  expect(typeof rules === 'string' ? rules : rules.map(ruleText)).toEqual(texts)
-  for (const bad of ['80', 'tcp:', 'tcp:80,', 'icmp:ping', 'tcp:22:from='])
-    expect(typeof readRules(bad), bad).toBe('string')
-})
-
-test('a list stands for one rule per item', () => {
-  const rules = readRules('tcp:80,8000-8009:to=any, icmp:echo-request')
-  expect(typeof rules === 'string' ? rules : rules.map(ruleText)).toEqual([
-    'tcp:80:to=any',
-    'tcp:8000-8009:to=any',
-    'icmp:8',
-    'icmpv6:128',
   ])
-})
-
-test('forwards are shown as they are written', () => {
-  const forwards = readForwards('2222:web:22, 53:dns:53/udp')
-  expect(typeof forwards === 'string' ? forwards : forwards.map(forwardText)).toEqual([
-    '2222:web:22',
-    '53:dns:53/udp',
-  ])
-  expect(typeof readForwards('2222:22')).toBe('string')
 })

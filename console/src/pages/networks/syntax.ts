@@ -17,8 +17,6 @@ function readAll<T>(
   return items
 }
 
-export const RULE_FORM = 'PROTOCOL[:PORTS][:from=PEER|:to=PEER]'
-
 const PROTOCOL_NUMBERS: Record<string, number> = {
   igmp: 2,
   ipip: 4,
@@ -28,66 +26,6 @@ const PROTOCOL_NUMBERS: Record<string, number> = {
   ospf: 89,
   vrrp: 112,
   sctp: 132,
-}
-/** The numbers in ICMP and in ICMPv6. */
-const ICMP_TYPES = new Map([
-  ['echo-request', [8, 128]],
-  ['echo-reply', [0, 129]],
-  ['destination-unreachable', [3, 1]],
-  ['time-exceeded', [11, 3]],
-  ['parameter-problem', [12, 4]],
-])
-const RULE = new RegExp(
-  `^(tcp|udp|icmp|icmpv4|icmpv6|ip|any|${Object.keys(PROTOCOL_NUMBERS).join('|')})(?::([^:=]+))?(?::(from|to)=(.+))?$`,
-)
-
-/** With `icmp`, a number is a type of IPv4, and a name stands for its type in both versions. */
-function readType({ protocol, cidr }: SecurityRule, item: string): Partial<SecurityRule>[] {
-  const [, name = '', code] = /^([^/]+)(?:\/(\d+))?$/.exec(item) ?? []
-  const named = ICMP_TYPES.get(name)
-  if (!named && !/^\d+$/.test(name)) return []
-  const both = cidr ? [cidr.includes(':')] : [false, true]
-  const versions = protocol === 'icmp' && named && !code ? both : [protocol === 'icmpv6']
-  return versions.map((isIpv6) => ({
-    protocol: isIpv6 ? 'icmpv6' : 'icmpv4',
-    icmp_type: named?.[Number(isIpv6)] ?? Number(name),
-    ...(code && { icmp_code: Number(code) }),
-  }))
-}
-
-/** The fields of the rules for one port range, ICMP type or protocol number; none if it is malformed. */
-function readItem(rule: SecurityRule, item: string): Partial<SecurityRule>[] {
-  if (rule.protocol === 'ip' && !rule.protocol_number)
-    return /^\d+$/.test(item) ? [{ protocol_number: Number(item) }] : []
-  if (rule.protocol.startsWith('icmp')) return readType(rule, item)
-  const [, first, last] = /^(\d+)(?:-(\d+))?$/.exec(item) ?? []
-  return first ? [{ port: Number(first), ...(last && { last_port: Number(last) }) }] : []
-}
-
-/** One rule for each item of the word's list. */
-function readRule(word: string): SecurityRule[] | undefined {
-  const [, name, list, side, peer = 'any'] = RULE.exec(word) ?? []
-  if (!name) return undefined
-  const number = PROTOCOL_NUMBERS[name]
-  const rule: SecurityRule = {
-    protocol: number ? 'ip' : (name as SecurityRule['protocol']),
-    direction: side === 'to' ? 'egress' : 'ingress',
-  }
-  if (number) rule.protocol_number = number
-  if (peer.startsWith('group:')) rule.group = peer.slice('group:'.length)
-  else if (peer !== 'any') rule.cidr = peer
-  const items = list?.split(',').map((item) => readItem(rule, item)) ?? [[{}]]
-  return items.some((item) => item.length === 0)
-    ? undefined
-    : items.flat().map((item) => ({ ...rule, ...item }))
-}
-
-/** A comma belongs to a list, unless a space follows it. */
-export const ruleWords = (text: string): string[] => text.split(/,?\s+/).filter(Boolean)
-
-export function readRules(text: string): SecurityRule[] | string {
-  const rules = readAll(ruleWords(text), readRule, RULE_FORM)
-  return typeof rules === 'string' ? rules : rules.flat()
 }
 
 function trafficText({
@@ -114,24 +52,12 @@ export function ruleText(rule: SecurityRule): string {
   return `${trafficText(rule)}${peer ? `:from=${peer}` : ''}`
 }
 
-export const FORWARD_FORM = 'PORT:VM:GUEST[/udp]'
-
-function readForward(word: string): FloatingIpForward | undefined {
-  const [, port, vm, guest, protocol] = /^(\d+):([^:]+):(\d+)(?:\/(tcp|udp))?$/.exec(word) ?? []
-  return vm
-    ? {
-        port: Number(port),
-        vm,
-        guest_port: Number(guest),
-        protocol: protocol === 'udp' ? 'udp' : 'tcp',
-      }
-    : undefined
-}
-
-export const readForwards = (text: string): FloatingIpForward[] | string =>
-  readAll(splitList(text), readForward, FORWARD_FORM)
-
-export const forwardText = ({ port, vm, guest_port, protocol }: FloatingIpForward): string =>
+export const forwardText = ({
+  port,
+  vm,
+  guest_port,
+  protocol,
+}: Record<keyof FloatingIpForward, string | number>): string =>
   `${port}:${vm}:${guest_port}${protocol === 'udp' ? '/udp' : ''}`
 
 export interface AddressRange {

@@ -3,6 +3,7 @@ import { Link, useParams } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
+import { DialogButton } from '../../components/form/DialogButton'
 import { bytes, count, dateTime, words } from '../../components/format'
 import { MetricCharts } from '../../components/metrics/MetricCharts'
 import { AllocationMeters } from '../../components/node/Allocation'
@@ -14,6 +15,7 @@ import { Maintenance } from './Maintenance'
 import { Held, NodeActions } from './NodeActions'
 import { NodeCells } from './NodeCells'
 import { NodeLogs } from './NodeLogs'
+import { NodeSettings } from './NodeSettings'
 import { NodeVms } from './NodeVms'
 
 const NodeFailureImpact = lazy(() =>
@@ -41,7 +43,7 @@ export function NodePage() {
       ownTabs
       fill={FULL_HEIGHT_TABS.includes(tab)}
       extra={query.data && <StateMark state={query.data.status.state} />}
-      actions={query.data && !query.data.status.remote && <NodeActions node={query.data} />}
+      actions={query.data && !query.data.status.remote && <Actions node={query.data} />}
     >
       <Loaded query={query}>
         {(node) => (
@@ -61,6 +63,17 @@ export function NodePage() {
         )}
       </Loaded>
     </Page>
+  )
+}
+
+function Actions({ node }: { node: Node }) {
+  return (
+    <>
+      <DialogButton label="Settings">
+        {(close) => <NodeSettings node={node} onClose={close} />}
+      </DialogButton>
+      <NodeActions node={node} />
+    </>
   )
 }
 

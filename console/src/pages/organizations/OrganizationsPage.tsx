@@ -45,7 +45,10 @@ function columns(projects: string[]): Column<Organization>[] {
       width: '3rem',
       narrow: true,
       right: true,
-      cell: (item) => !isFirst(item) && <RowMenu name={item.meta.name} actions={[deleteAction(refOf('organization', item))]} />,
+      cell: (item) =>
+        !isFirst(item) && (
+          <RowMenu name={item.meta.name} actions={[deleteAction(refOf('organization', item))]} />
+        ),
     },
   ]
 }

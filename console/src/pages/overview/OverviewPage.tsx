@@ -13,6 +13,7 @@ import { AllocationMeters } from '../../components/node/Allocation'
 import { acceleratorOf } from '../../components/node/capacity'
 import { Empty, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
+import { actionBeforeTarget } from '../../components/task/progress'
 import { taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
 import { NeedsAttention } from './NeedsAttention'
 import { OverviewCharts } from './OverviewCharts'
@@ -228,7 +229,7 @@ function LastTasks({ project }: { project: string }) {
               <li key={task.meta.uid} className="flex gap-3">
                 <span className="w-24 shrink-0">{taskMark(task)}</span>
                 <span className="min-w-0 flex-1 truncate">
-                  {task.spec.action} <TaskTarget task={task} />
+                  {actionBeforeTarget(task)} <TaskTarget task={task} />
                 </span>
                 <TaskProgress task={task} />
                 <span className="text-dim">{took(task, now)}</span>

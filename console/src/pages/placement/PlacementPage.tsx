@@ -13,6 +13,7 @@ import { sentence } from '../../components/Problem'
 import { readListSearch, useListState } from '../../components/table/listState'
 import { Moves } from '../../components/task/Moves'
 import { LOADS, Rebalancer } from './Rebalancer'
+import { StoppedVms } from './StoppedVms'
 
 /** The watch stream does not cover this result, so the page polls. */
 const POLL_MS = 10_000
@@ -39,6 +40,7 @@ export function PlacementPage() {
       </div>
       <Loaded query={query}>{(balance) => <Proposal balance={balance} load={load} />}</Loaded>
       <Rebalancer />
+      <StoppedVms />
     </Page>
   )
 }

@@ -5,7 +5,6 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
-
 export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { tier, cost, rbd } = pool.spec
   const monitors = rbd?.monitors ?? []

@@ -132,7 +132,13 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
       narrow: true,
       right: true,
       cell: (pool) => (
-        <RowMenu name={pool.meta.name} actions={[{ label: 'Edit', dialog: (close) => <ChangePool pool={pool} onClose={close} /> }, pool.meta.name !== DEFAULT_NAME && deleteAction(refOf('pool', pool))]} />
+        <RowMenu
+          name={pool.meta.name}
+          actions={[
+            { label: 'Edit', dialog: (close) => <ChangePool pool={pool} onClose={close} /> },
+            pool.meta.name !== DEFAULT_NAME && deleteAction(refOf('pool', pool)),
+          ]}
+        />
       ),
     },
   ]

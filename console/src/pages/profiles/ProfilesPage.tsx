@@ -34,7 +34,18 @@ function numberColumn(
 }
 
 function Actions({ profile }: { profile: Profile }) {
-  return (<RowMenu name={profile.meta.name} actions={[{ label: profile.status.built_in ? 'Copy' : 'Edit', dialog: (close) => <ProfileDialog profile={profile} onClose={close} /> }, !profile.status.built_in && deleteAction(refOf('profile', profile))]} />)
+  return (
+    <RowMenu
+      name={profile.meta.name}
+      actions={[
+        {
+          label: profile.status.built_in ? 'Copy' : 'Edit',
+          dialog: (close) => <ProfileDialog profile={profile} onClose={close} />,
+        },
+        !profile.status.built_in && deleteAction(refOf('profile', profile)),
+      ]}
+    />
+  )
 }
 
 const COLUMNS: Column<Profile>[] = [

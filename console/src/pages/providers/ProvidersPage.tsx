@@ -53,7 +53,12 @@ function ProviderPanel({ provider }: { provider: Provider }) {
     (user) => user.status.identity?.provider === meta.name,
   ).length
   return (
-    <Panel title={meta.name} actions={<RowMenu name={provider.meta.name} actions={[deleteAction(refOf('provider', provider))]} />}>
+    <Panel
+      title={meta.name}
+      actions={
+        <RowMenu name={provider.meta.name} actions={[deleteAction(refOf('provider', provider))]} />
+      }
+    >
       <DetailList
         details={[
           ['Issuer', spec.issuer],

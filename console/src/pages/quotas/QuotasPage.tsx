@@ -57,7 +57,9 @@ const COLUMNS: Column<Quota>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (quota) => <RowMenu name={quota.meta.name} actions={[deleteAction(refOf('quota', quota))]} />,
+    cell: (quota) => (
+      <RowMenu name={quota.meta.name} actions={[deleteAction(refOf('quota', quota))]} />
+    ),
   },
 ]
 

@@ -38,7 +38,10 @@ const COLUMNS: Column<Role>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (role) => isOwn(role) && <RowMenu name={role.meta.name} actions={[deleteAction(refOf('role', role))]} />,
+    cell: (role) =>
+      isOwn(role) && (
+        <RowMenu name={role.meta.name} actions={[deleteAction(refOf('role', role))]} />
+      ),
   },
 ]
 

@@ -111,7 +111,13 @@ function Tiers({ report: { tiers, monthly_saving: saving } }: { report: TieringR
 
 function Policy({ policy, plan }: { policy: TieringPolicy; plan?: Plan }) {
   const actions = (
-    <RowMenu name={policy.meta.name} actions={[{ label: 'Edit', dialog: (close) => <PolicyDialog policy={policy} onClose={close} /> }, deleteAction(refOf('tiering-policy', policy))]} />
+    <RowMenu
+      name={policy.meta.name}
+      actions={[
+        { label: 'Edit', dialog: (close) => <PolicyDialog policy={policy} onClose={close} /> },
+        deleteAction(refOf('tiering-policy', policy)),
+      ]}
+    />
   )
   return (
     <Panel title={`Policy ${policy.meta.name}`} actions={actions}>

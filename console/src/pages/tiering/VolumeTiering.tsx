@@ -16,7 +16,6 @@ import { bytes } from '../../components/format'
 import { Loaded } from '../../components/Page'
 import { HeatMap } from './HeatMap'
 
-
 export function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const [{ name, uid }, project] = [volume.meta, projectOf(volume)]
   const heat = useQuery({

@@ -67,7 +67,9 @@ const COLUMNS: Column<Token>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (token) => <RowMenu name={token.meta.name} actions={[deleteAction(refOf('token', token), 'Revoke')]} />,
+    cell: (token) => (
+      <RowMenu name={token.meta.name} actions={[deleteAction(refOf('token', token), 'Revoke')]} />
+    ),
   },
 ]
 

@@ -93,7 +93,24 @@ function Actions({ user }: { user: User }) {
   const change = (done: Promise<void>) => {
     done.catch((error: unknown) => notifyError(`${user.meta.name} was not changed`, error))
   }
-  return (<RowMenu name={user.meta.name} actions={[{ label: disabled ? 'Enable' : 'Disable', onSelect: () => change(disableUser(user, !disabled)) }, kind === 'person' && !user.status.identity && { label: 'Reset password', dialog: (close) => <ResetPassword user={user} onClose={close} /> }, Boolean(user.status.lock) && { label: 'Unlock', onSelect: () => change(unlockUser(user)) }, deleteAction(refOf('user', user))]} />)
+  return (
+    <RowMenu
+      name={user.meta.name}
+      actions={[
+        {
+          label: disabled ? 'Enable' : 'Disable',
+          onSelect: () => change(disableUser(user, !disabled)),
+        },
+        kind === 'person' &&
+          !user.status.identity && {
+            label: 'Reset password',
+            dialog: (close) => <ResetPassword user={user} onClose={close} />,
+          },
+        Boolean(user.status.lock) && { label: 'Unlock', onSelect: () => change(unlockUser(user)) },
+        deleteAction(refOf('user', user)),
+      ]}
+    />
+  )
 }
 
 export function UsersPage() {

@@ -1,6 +1,6 @@
 // The graphical screen: noVNC on the VM's display.
 import RFB from '@novnc/novnc'
-import { Keyboard, Maximize2, TextCursorInput } from 'lucide-react'
+import { Maximize2, TextCursorInput } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
 import { asProblem } from '../../api/client'
 import type { Vm } from '../../api/types'
@@ -10,6 +10,7 @@ import { Empty } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { runVerb } from '../vms/actions'
 import { isReachable, retryDelay, streamUrl } from './guestStream'
+import { SendKeys } from './keyboard/SendKeys'
 import { TypeText } from './keyboard/TypeText'
 
 export function Screen({ vm }: { vm: Vm }) {
@@ -61,9 +62,7 @@ function ScreenView({ vm }: { vm: Vm }) {
         <button type="button" className="btn" disabled={!rfb} onClick={() => setTyping(true)}>
           <TextCursorInput size={14} aria-hidden="true" /> Type text …
         </button>
-        <button type="button" className="btn" disabled={!rfb} onClick={() => rfb?.sendCtrlAltDel()}>
-          <Keyboard size={14} aria-hidden="true" /> Ctrl-Alt-Del
-        </button>
+        <SendKeys vm={vm} />
         <button
           type="button"
           className="btn"

@@ -2,7 +2,7 @@
 import { Link } from '@tanstack/react-router'
 import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
-import { bytes } from '../../components/format'
+import { bytes, count } from '../../components/format'
 import { StateMark } from '../../components/StateMark'
 
 /** `beside` is the current project; VMs of other projects are labelled with theirs. */
@@ -23,7 +23,7 @@ export function CompactVmList({ vms, beside }: { vms: Vm[]; beside: string }) {
           </Link>
           {vm.meta.project !== beside && <span className="chip">project {vm.meta.project}</span>}
           <span className="text-dim">
-            {vm.spec.cpus} CPUs, {bytes(vm.spec.memory)}
+            {count(vm.spec.cpus, 'CPU')}, {bytes(vm.spec.memory)}
           </span>
         </li>
       ))}

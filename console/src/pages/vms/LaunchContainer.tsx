@@ -7,6 +7,8 @@ import { CommandLine } from '../../components/Copy'
 import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { validationError } from '../../components/form/parse'
+import { RowsField } from '../../components/form/RowsField'
+import { bindRow } from '../../components/form/useForm'
 import { containerLine, EMPTY_CONTAINER, readContainer, type ContainerForm } from './containerDraft'
 
 const DRIVERS = [
@@ -25,7 +27,7 @@ export function LaunchContainer({ project, onClose }: { project: string; onClose
   const [form, setForm] = useState(EMPTY_CONTAINER)
   const key = useRef('')
   const imported = images.includes(form.image.trim())
-  const bind = (field: keyof ContainerForm) => ({
+  const bind = (field: Exclude<keyof ContainerForm, 'volumes'>) => ({
     value: form[field],
     onChange: (event: { target: { value: string } }) => {
       key.current = ''
@@ -54,17 +56,12 @@ export function LaunchContainer({ project, onClose }: { project: string; onClose
           <TextField
             label="Image"
             data-autofocus=""
-            list="container-images"
+            suggestions={images}
             placeholder="docker.io/library/nginx"
             {...bind('image')}
             hint="A reference in a registry, or the name of an imported image"
             error={errorAt(problem, 'spec.container.image', 'spec.image')}
           />
-          <datalist id="container-images">
-            {images.map((name) => (
-              <option key={name} value={name} />
-            ))}
-          </datalist>
           <div className="grid gap-3 sm:grid-cols-2">
             <TextField label="Name" {...bind('name')} error={errorAt(problem, 'meta.name')} />
             <SelectField
@@ -100,13 +97,6 @@ export function LaunchContainer({ project, onClose }: { project: string; onClose
               hint="One NAME=value per line"
               {...bind('env')}
             />
-            <TextArea
-              label="Volumes"
-              rows={2}
-              hint="One NAME:PATH:SIZE per line"
-              {...bind('volumes')}
-              error={errorAt(problem, 'spec.disks')}
-            />
             {!imported && (
               <TextField
                 label="Registry user"
@@ -123,12 +113,57 @@ export function LaunchContainer({ project, onClose }: { project: string; onClose
               />
             )}
           </div>
+          <RowsField
+            label="Volumes"
+            noun="volume"
+            rows={form.volumes}
+            blank={{ name: '', path: '', size: '10GiB' }}
+            columns="sm:grid-cols-3"
+            error={errorAt(problem, 'spec.disks', 'spec.container.mounts')}
+            onChange={(volumes) => {
+              key.current = ''
+              setForm({ ...form, volumes })
+            }}
+          >
+            {(row, set) => {
+              const field = bindRow(row, set, undefined, '')
+              return (
+                <>
+                  <TextField label="Volume name" {...field('name')} />
+                  <TextField label="Path" placeholder="/data" {...field('path')} />
+                  <TextField label="Size" {...field('size')} />
+                </>
+              )
+            }}
+          </RowsField>
           <TextArea
             label="Command"
             rows={2}
             hint="One argument per line; empty for the image’s own"
             {...bind('command')}
           />
+          <details>
+            <summary>Replace the image’s settings</summary>
+            <div className="mt-3 grid gap-3 sm:grid-cols-3">
+              <TextField
+                label="Entry point"
+                {...bind('entrypoint')}
+                error={errorAt(problem, 'spec.container.entrypoint')}
+              />
+              <TextField
+                label="Run as"
+                placeholder="USER:GROUP"
+                {...bind('user')}
+                error={errorAt(problem, 'spec.container.user')}
+              />
+              <TextField
+                label="Size of /dev/shm"
+                placeholder="64MiB"
+                {...bind('shmSize')}
+                error={errorAt(problem, 'spec.container.shm_size')}
+              />
+            </div>
+          </details>
           <CommandLine text={containerLine(form)} stacked />
         </>
       )}

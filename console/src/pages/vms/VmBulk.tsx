@@ -7,23 +7,23 @@ import { DeleteDialog } from '../../components/DeleteDialog'
 import { verbsFor } from '../../components/state'
 import { supports } from '../../components/vm/driver'
 import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
-import { runVerb } from './actions'
+import { BulkPowerDialog, type PowerVerb } from './BulkPowerDialog'
 import { LabelDialog } from './LabelDialog'
 
-type Overlay = 'snapshot' | 'label' | 'delete' | undefined
+type Overlay = PowerVerb | 'snapshot' | 'label' | 'delete' | undefined
 
 export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
   const [over, setOverlay] = useState<Overlay>()
-  const can = (verb: 'start' | 'stop' | 'restart') => vms.filter((vm) => verbsFor(vm)[verb])
+  const can = (verb: PowerVerb) => vms.filter((vm) => verbsFor(vm)[verb])
   const free = vms.filter((vm) => !vm.spec.protected)
-  const run = (verb: 'start' | 'stop' | 'restart') => () => void runVerb(can(verb), verb)
+  const ask = (verb: PowerVerb) => () => setOverlay(verb)
   return (
     <>
       <button
         type="button"
         className="btn"
         disabled={can('start').length === 0}
-        onClick={run('start')}
+        onClick={ask('start')}
       >
         <Play size={14} aria-hidden="true" /> Start
       </button>
@@ -31,7 +31,7 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
         type="button"
         className="btn"
         disabled={can('stop').length === 0}
-        onClick={run('stop')}
+        onClick={ask('stop')}
       >
         <Square size={13} aria-hidden="true" /> Stop
       </button>
@@ -39,7 +39,7 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
         type="button"
         className="btn"
         disabled={can('restart').length === 0}
-        onClick={run('restart')}
+        onClick={ask('restart')}
       >
         <RotateCcw size={14} aria-hidden="true" /> Restart
       </button>
@@ -63,6 +63,14 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
       >
         <Trash2 size={14} aria-hidden="true" /> Delete
       </button>
+      {(over === 'start' || over === 'stop' || over === 'restart') && (
+        <BulkPowerDialog
+          verb={over}
+          vms={can(over)}
+          skipped={vms.length - can(over).length}
+          onClose={() => setOverlay(undefined)}
+        />
+      )}
       {over === 'snapshot' && <TakeSnapshot vms={vms} onClose={() => setOverlay(undefined)} />}
       {over === 'label' && <LabelDialog vms={vms} onClose={() => setOverlay(undefined)} />}
       {over === 'delete' && (

@@ -9,6 +9,7 @@ import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
+import { DialogButton } from '../../components/form/DialogButton'
 import { Empty } from '../../components/Page'
 import { verbsFor } from '../../components/state'
 import { ListPage } from '../../components/table/ListPage'
@@ -22,6 +23,11 @@ const CreateRemoteVm = lazy(() =>
 )
 const LaunchContainer = lazy(() =>
   import('./LaunchContainer').then((module) => ({ default: module.LaunchContainer })),
+)
+const LaunchFromTemplate = lazy(() =>
+  import('../autoscaling/LaunchFromTemplate').then((module) => ({
+    default: module.LaunchFromTemplate,
+  })),
 )
 
 const STATES = ['running', 'stopped', 'paused', 'failed', 'pending']
@@ -63,6 +69,13 @@ export function VmsPage() {
                 Create a remote VM …
               </button>
             )}
+            <DialogButton label="From template …">
+              {(close) => (
+                <Suspense>
+                  <LaunchFromTemplate project={project} onClose={close} />
+                </Suspense>
+              )}
+            </DialogButton>
             <button type="button" className="btn" onClick={() => setLaunching(true)}>
               <Container size={14} aria-hidden="true" /> Run a container …
             </button>

@@ -12,10 +12,13 @@ export interface ContainerForm {
   memory: string
   network: string
   ports: string
-  /** One argument, variable or volume per line. */
+  entrypoint: string
+  /** One argument or variable per line. */
   command: string
   env: string
-  volumes: string
+  volumes: { name: string; path: string; size: string }[]
+  user: string
+  shmSize: string
   username: string
   password: string
 }
@@ -28,9 +31,12 @@ export const EMPTY_CONTAINER: ContainerForm = {
   memory: '512MiB',
   network: '',
   ports: '',
+  entrypoint: '',
   command: '',
   env: '',
-  volumes: '',
+  volumes: [],
+  user: '',
+  shmSize: '',
   username: '',
   password: '',
 }
@@ -48,10 +54,9 @@ export function readContainer(
     errors[field] = value
     return fallback
   }
-  const volumes = lines(form.volumes).map((line) => {
-    const [name = '', path = '', size = '10GiB'] = line.trim().split(':')
+  const volumes = form.volumes.map(({ name, path, size }) => {
     if (!name || !path.startsWith('/'))
-      errors['spec.disks'] = `Write “${line}” as NAME:PATH or NAME:PATH:SIZE`
+      errors['spec.disks'] = 'Each volume needs a name and an absolute path'
     return { name, path, size: checked<number>('spec.disks', readQuantity(size, 'storage'), 0) }
   })
   const cpus = Number(form.cpus)
@@ -74,6 +79,15 @@ export function readContainer(
     container: {
       ...(!imported && { image }),
       ...(!imported && form.username && { username: form.username, password: form.password }),
+      ...(form.entrypoint.trim() && { entrypoint: [form.entrypoint.trim()] }),
+      ...(form.user.trim() && { user: form.user.trim() }),
+      ...(form.shmSize.trim() && {
+        shm_size: checked<number>(
+          'spec.container.shm_size',
+          readQuantity(form.shmSize, 'memory'),
+          0,
+        ),
+      }),
       command: lines(form.command),
       env: lines(form.env),
       mounts: volumes.map(({ name, path }) => ({ disk: name, path })),
@@ -97,8 +111,14 @@ export function containerLine(form: ContainerForm): string {
     ...flag('memory', [form.memory.replaceAll(' ', '')]),
     ...flag('network', [form.network]),
     ...flag('port', form.ports.split(/[\s,]+/)),
+    ...flag('entrypoint', [form.entrypoint.trim()]),
+    ...flag('user', [form.user.trim()]),
+    ...flag('shm-size', [form.shmSize.replaceAll(' ', '')]),
     ...flag('env', lines(form.env)),
-    ...flag('mount', lines(form.volumes)),
+    ...flag(
+      'mount',
+      form.volumes.map(({ name, path, size }) => `${name}:${path}:${size.replaceAll(' ', '')}`),
+    ),
     ...(form.username ? ['--registry-user', form.username, '--registry-password-stdin'] : []),
     ...(command.length > 0 ? ['--', ...command] : []),
   ]

@@ -10,7 +10,6 @@ import { quantityField, validationError } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
 import { driverOf } from '../../components/vm/driver'
 
-
 /** Only QEMU applies I/O limits. A detached volume can have them. */
 function useSupportsLimits({ meta, status }: Volume): boolean {
   const vm = useList('vm', meta.project ?? 'default').data?.items.find(

@@ -8,7 +8,6 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readyOf } from '../../components/vm/snapshots'
 
-
 export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = projectOf(volume)
   const vm = volume.status.attachment?.vm

@@ -9,7 +9,6 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
 
-
 const labelOf = ({ meta, spec }: Pool): string =>
   `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
 

@@ -145,8 +145,36 @@ function Actions({ volume }: { volume: Volume }) {
         notifyError(`Cannot detach ${name} from ${vm}`, error),
       ),
   })
-  const attach: RowAction = { label: 'Attach', disabled: !['ready', 'archived'].includes(state), dialog: (close) => <AttachDialog volume={volume} onClose={close} /> }
-  return (<RowMenu name={name} actions={[attachment ? detachFrom(attachment.vm) : attach, { label: 'Resize or limit', dialog: (close) => <ChangeDialog volume={volume} onClose={close} /> }, { label: 'Clone', dialog: (close) => <CloneDialog volume={volume} onClose={close} /> }, { label: 'Move to another pool', disabled: state !== 'ready' || Boolean(moving), dialog: (close) => <MoveDialog volume={volume} onClose={close} /> }, { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> }, { label: 'Heat and archive', dialog: (close) => <TieringDialog volume={volume} onClose={close} /> }, renameAction(refOf('volume', volume)), deleteAction(refOf('volume', volume))]} />)
+  const attach: RowAction = {
+    label: 'Attach',
+    disabled: !['ready', 'archived'].includes(state),
+    dialog: (close) => <AttachDialog volume={volume} onClose={close} />,
+  }
+  return (
+    <RowMenu
+      name={name}
+      actions={[
+        attachment ? detachFrom(attachment.vm) : attach,
+        {
+          label: 'Resize or limit',
+          dialog: (close) => <ChangeDialog volume={volume} onClose={close} />,
+        },
+        { label: 'Clone', dialog: (close) => <CloneDialog volume={volume} onClose={close} /> },
+        {
+          label: 'Move to another pool',
+          disabled: state !== 'ready' || Boolean(moving),
+          dialog: (close) => <MoveDialog volume={volume} onClose={close} />,
+        },
+        { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> },
+        {
+          label: 'Heat and archive',
+          dialog: (close) => <TieringDialog volume={volume} onClose={close} />,
+        },
+        renameAction(refOf('volume', volume)),
+        deleteAction(refOf('volume', volume)),
+      ]}
+    />
+  )
 }
 
 export function VolumesPage() {

@@ -10,7 +10,7 @@ use novacron_driver::Hypervisor;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
-use novacron_store::version::{HOST_PORT_POLICY, OVERLAY_EXCLUSION};
+use novacron_store::version::{HOST_PORT_POLICY, OVERLAY_EXCLUSION, REPORTED_BRIDGES};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -29,8 +29,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading the node's addresses runs a program, and every node's changes wake this loop.
 const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The node's addresses, and when they were read.
-type Addresses = Option<(Instant, Vec<Ipv4Addr>)>;
+const BRIDGES_MAX: usize = 256;
+
+/// The node's addresses and bridges, and when they were read.
+struct Interfaces {
+    read: Instant,
+    addresses: Vec<Ipv4Addr>,
+    bridges: Vec<String>,
+}
 
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
 /// at most one.
@@ -41,9 +47,9 @@ pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
     let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
-    let mut addresses = None;
+    let mut interfaces = None;
     while !node.shutdown.is_cancelled() {
-        let result = report(&node, started, &mut queries, &mut addresses).await;
+        let result = report(&node, started, &mut queries, &mut interfaces).await;
         let next = match result {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
@@ -80,24 +86,33 @@ async fn report(
     node: &Arc<Node>,
     started: Time,
     queries: &mut UsageQueries,
-    addresses: &mut Addresses,
+    interfaces: &mut Option<Interfaces>,
 ) -> Result<()> {
-    report_node(node, started, addresses).await?;
+    report_node(node, started, interfaces).await?;
     report_pools(node, queries).await?;
     volume_usage::sample(node).await
 }
 
-async fn report_node(node: &Node, started: Time, addresses: &mut Addresses) -> Result<()> {
+async fn report_node(node: &Node, started: Time, cache: &mut Option<Interfaces>) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
     let mut report = node_report(node, started);
     if let Some(passthrough) = node.config.hypervisor.passthrough() {
         report.devices = passthrough.inventory().await;
     }
-    if addresses.as_ref().is_none_or(|(read, _)| read.elapsed() >= ADDRESSES_MAX_AGE) {
-        *addresses = Some((Instant::now(), node.config.network.node_addresses().await));
+    let interfaces = match cache.take().filter(|known| known.read.elapsed() < ADDRESSES_MAX_AGE) {
+        Some(known) => known,
+        None => Interfaces {
+            read: Instant::now(),
+            addresses: node.config.network.node_addresses().await,
+            bridges: node.config.network.host_bridges().await,
+        },
+    };
+    report.addresses.clone_from(&interfaces.addresses);
+    if node.has_version(REPORTED_BRIDGES) {
+        report.bridges = interfaces.bridges.iter().take(BRIDGES_MAX).cloned().collect();
     }
-    report.addresses = addresses.as_ref().map(|(_, list)| list.clone()).unwrap_or_default();
+    *cache = Some(interfaces);
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
@@ -120,6 +135,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         cells: host.cells.clone(),
         devices: Vec::new(),
         addresses: Vec::new(),
+        bridges: Vec::new(),
         host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
         lacks_packet_filter: !node.config.network.can_filter()
             && node.has_version(OVERLAY_EXCLUSION),

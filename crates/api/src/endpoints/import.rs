@@ -1,6 +1,8 @@
 //! Plans the import of another hypervisor's VM: translates its definition into a spec, maps its
 //! networks, and tries admission. Nothing is changed.
 
+use std::collections::BTreeSet;
+
 use novacron_import as source;
 use novacron_model::compute::import::{
     ImportAction, ImportChange, ImportDisk, ImportFormat, ImportPlan, ImportRequest,
@@ -100,7 +102,9 @@ fn translate(state: &Snapshot, project: &str, request: &ImportRequest) -> Result
         source::Format::Libvirt => ImportFormat::Libvirt,
         source::Format::Proxmox => ImportFormat::Proxmox,
     };
-    Ok(ImportPlan { format, name, spec, disks, changes, refusal: None })
+    let named: BTreeSet<_> = vm.nics.iter().filter_map(|nic| nic.network.clone()).collect();
+    let source_networks = named.into_iter().collect();
+    Ok(ImportPlan { format, name, spec, disks, source_networks, changes, refusal: None })
 }
 
 fn options(request: &ImportRequest) -> source::Options {

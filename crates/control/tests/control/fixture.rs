@@ -91,6 +91,7 @@ impl World {
             cells: vec![],
             devices: vec![],
             addresses: vec![],
+            bridges: vec![],
             host_ports: None,
             lacks_packet_filter: false,
             hypervisors: vec![driver],

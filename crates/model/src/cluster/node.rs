@@ -344,6 +344,9 @@ pub struct NodeReport {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>, format = Ipv4)]
     pub addresses: Vec<Ipv4Addr>,
+    /// The host's Linux bridges, sorted; at most 256. Absent before cluster version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bridges: Vec<String>,
     /// Absent for simulated nodes, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_ports: Option<HostPortPolicy>,

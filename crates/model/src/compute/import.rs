@@ -58,6 +58,9 @@ pub struct ImportPlan {
     pub spec: VmSpec,
     /// One for each of `spec.disks`.
     pub disks: Vec<ImportDisk>,
+    /// The networks that the definition names, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub source_networks: Vec<String>,
     /// Every setting of the definition that is changed or dropped.
     pub changes: Vec<ImportChange>,
     /// Why the VM could not be created now.

@@ -72,6 +72,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         huge_pages: novacron_model::Bytes(0),
         devices: Vec::new(),
         addresses: Vec::new(),
+        bridges: Vec::new(),
         memory: size.memory,
         cells: Vec::new(),
         hypervisors: vec![driver],

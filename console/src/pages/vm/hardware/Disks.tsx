@@ -1,11 +1,11 @@
-// A VM's disks: list, attach, detach.
+// A VM's disks: list, add, attach, detach.
 import { Link } from '@tanstack/react-router'
-import { Link2 } from 'lucide-react'
 import { useState } from 'react'
 import { attach, detach } from '../../../api/actions'
 import { useList } from '../../../api/queries'
 import { projectOf } from '../../../api/refs'
 import type { DiskBus, Vm, Volume } from '../../../api/types'
+import { DialogButton } from '../../../components/form/DialogButton'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt, FormDialog } from '../../../components/form/FormDialog'
 import { bytes } from '../../../components/format'
@@ -16,9 +16,9 @@ import { StateMark } from '../../../components/StateMark'
 import { BusField } from '../../../components/vm/BusField'
 import { supports } from '../../../components/vm/driver'
 import { ChangeDialog } from '../../volumes/ChangeVolume'
+import { AddDisk } from './AddDisk'
 
 export function Disks({ vm }: { vm: Vm }) {
-  const [attaching, setAttaching] = useState(false)
   const volumes = useList('volume', projectOf(vm)).data?.items ?? []
   const disks = vm.spec.disks
   return (
@@ -26,13 +26,14 @@ export function Disks({ vm }: { vm: Vm }) {
       title="Disks"
       actions={
         supports(vm, 'attach_volumes') && (
-          <button
-            type="button"
-            className="btn btn-quiet h-7 px-2"
-            onClick={() => setAttaching(true)}
-          >
-            <Link2 size={14} aria-hidden="true" /> Attach a volume
-          </button>
+          <span className="flex">
+            <DialogButton label="Add a disk" className="btn btn-quiet h-7 px-2">
+              {(close) => <AddDisk vm={vm} onClose={close} />}
+            </DialogButton>
+            <DialogButton label="Attach a volume" className="btn btn-quiet h-7 px-2">
+              {(close) => <AttachVolume vm={vm} volumes={volumes} onClose={close} />}
+            </DialogButton>
+          </span>
         )
       }
     >
@@ -47,7 +48,6 @@ export function Disks({ vm }: { vm: Vm }) {
         ))}
         {disks.length === 0 && <li className="text-dim">None.</li>}
       </ul>
-      {attaching && <AttachVolume vm={vm} volumes={volumes} onClose={() => setAttaching(false)} />}
     </Panel>
   )
 }
@@ -93,7 +93,19 @@ function DiskLine({
         <StateMark state={volume.status.state} title={volume.status.reason} />
       )}
       {disk.owned && <span className="chip">deleted with the VM</span>}
-      <span className="ml-auto"><RowMenu name={name ?? disk.name} actions={[volume !== undefined && { label: 'Resize or limit', dialog: (close) => <ChangeDialog volume={volume} onClose={close} /> }, Boolean(name) && supports(vm, 'attach_volumes') && { label: 'Detach', onSelect: detachDisk }]} /></span>
+      <span className="ml-auto">
+        <RowMenu
+          name={name ?? disk.name}
+          actions={[
+            volume !== undefined && {
+              label: 'Resize or limit',
+              dialog: (close) => <ChangeDialog volume={volume} onClose={close} />,
+            },
+            Boolean(name) &&
+              supports(vm, 'attach_volumes') && { label: 'Detach', onSelect: detachDisk },
+          ]}
+        />
+      </span>
     </li>
   )
 }
@@ -108,13 +120,8 @@ function AttachVolume({
   onClose: () => void
 }) {
   const project = projectOf(vm)
-  const node = vm.status.placement?.node
-  const free = volumes.filter(
-    (volume) =>
-      !volume.status.attachment &&
-      volume.status.state === 'ready' &&
-      (!node || !volume.status.location || volume.status.location.node === node),
-  )
+  // The server decides whether the VM can reach a volume.
+  const free = volumes.filter(({ status }) => !status.attachment)
   const [chosen, setChosen] = useState('')
   const [bus, setBus] = useState<DiskBus | ''>('')
   const name = chosen || (free[0]?.meta.name ?? '')
@@ -145,7 +152,9 @@ function AttachVolume({
               hint="It becomes the last disk"
               options={free.map((item) => ({
                 value: item.meta.name,
-                label: `${item.meta.name}, ${bytes(item.spec.size)}`,
+                label: [item.meta.name, bytes(item.spec.size), item.status.location?.node]
+                  .filter(Boolean)
+                  .join(', '),
               }))}
               onChange={(event) => setChosen(event.target.value)}
             />

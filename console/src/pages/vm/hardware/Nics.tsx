@@ -4,9 +4,11 @@ import { useList } from '../../../api/queries'
 import { projectOf } from '../../../api/refs'
 import type { Nic, Vm } from '../../../api/types'
 import { CopyText } from '../../../components/Copy'
+import { Checkbox } from '../../../components/form/Checkbox'
 import { SelectField, TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { validationError } from '../../../components/form/parse'
+import { StateMark } from '../../../components/StateMark'
 import { isFiltered, PortFields } from '../../../components/vm/PortFields'
 import { portForm, portSettings, type PortForm } from '../../../components/vm/portForm'
 import { readPorts } from '../../../components/vm/portForwards'
@@ -17,6 +19,8 @@ interface NicForm {
   network: string
   ports: string
   port: PortForm
+  mac: string
+  connected: boolean
   /** The original NIC, which preserves fields that the form does not show. */
   was: Nic
 }
@@ -46,6 +50,7 @@ export function Nics({ vm }: { vm: Vm }) {
             {vm.status.runtime?.nics[index] && (
               <CopyText text={vm.status.runtime.nics[index].mac} />
             )}
+            {nic.link_down && <StateMark state="warning" word="disconnected" />}
             {portForm(nic).security_groups && <span>groups {nic.security_groups.join(', ')}</span>}
             {nic.bandwidth_mbps && <span>{nic.bandwidth_mbps} Mbit/s</span>}
             <span className="min-w-0 basis-full pl-17 text-dim empty:hidden">
@@ -65,6 +70,8 @@ function initialForm(vm: Vm): NicsForm {
       network: was.network ?? DEFAULT_NAME,
       ports: was.ports.map(portText).join(' '),
       port: portForm(was),
+      mac: was.mac ?? '',
+      connected: !was.link_down,
       was,
     })),
   }
@@ -75,7 +82,14 @@ function read(form: NicsForm) {
   for (const [index, nic] of form.nics.entries()) {
     const ports = readPorts(nic.ports)
     if (typeof ports === 'string') return validationError(`spec.nics.${index}.ports`, ports)
-    nics.push({ ...nic.was, ...portSettings(nic.port), network: nic.network, ports })
+    nics.push({
+      ...nic.was,
+      ...portSettings(nic.port),
+      network: nic.network,
+      ports,
+      mac: nic.mac.trim() || undefined,
+      link_down: !nic.connected,
+    })
   }
   return { spec: { nics } }
 }
@@ -130,8 +144,24 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
           >
             <Trash2 size={14} aria-hidden="true" />
           </button>
+          <div className="col-span-full grid gap-3 sm:grid-cols-2">
+            <TextField
+              label="MAC address"
+              placeholder="Automatic"
+              value={nic.mac}
+              error={errorAt(problem, `spec.nics[${index}].mac`)}
+              onChange={(event) => change(index, { mac: event.target.value })}
+            />
+            <Checkbox
+              className="sm:mt-6 sm:h-8"
+              label="Connected"
+              checked={nic.connected}
+              onChange={(connected) => change(index, { connected })}
+            />
+          </div>
           {filtered(nic.network) && (
             <PortFields
+              project={project}
               form={nic.port}
               set={(port) => change(index, { port })}
               errorOf={(field) => errorAt(problem, `spec.nics[${index}].${field}`)}
@@ -145,7 +175,17 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
         disabled={form.nics.length >= NICS_MAX}
         onClick={() =>
           set({
-            nics: [...form.nics, { network: DEFAULT_NAME, ports: '', port: portForm(), was: {} }],
+            nics: [
+              ...form.nics,
+              {
+                network: DEFAULT_NAME,
+                ports: '',
+                port: portForm(),
+                mac: '',
+                connected: true,
+                was: {},
+              },
+            ],
           })
         }
       >

@@ -6,6 +6,7 @@ import { cacheObject } from '../../../api/cache'
 import { asProblem, Problem } from '../../../api/client'
 import { patchObject } from '../../../api/objects'
 import type { Vm, VmPatch } from '../../../api/types'
+import { useShownAtField } from '../../../components/form/useShownAtField'
 import { Panel } from '../../../components/Page'
 import { ProblemBox } from '../../../components/Problem'
 
@@ -20,7 +21,7 @@ interface Props<F> {
   vm: Vm
   /** The form's initial values. */
   initial: (vm: Vm) => F
-  /** Returns the patch or a validation error. */
+  /** Returns the patch, or returns or throws a validation error. */
   read: (form: F) => VmPatch | Problem
   fields: (props: FormProps<F>) => ReactNode
   children: ReactNode
@@ -106,14 +107,11 @@ function SectionForm<F extends object>({
     [],
   )
   const save = async () => {
-    const patch = read(form)
-    if (patch instanceof Problem) {
-      setProblem(patch)
-      return
-    }
     setBusy(true)
     setProblem(undefined)
     try {
+      const patch = read(form)
+      if (patch instanceof Problem) throw patch
       cacheObject('vm', await patchObject('vm', base, patch))
       onClose()
     } catch (error) {
@@ -121,6 +119,7 @@ function SectionForm<F extends object>({
       setBusy(false)
     }
   }
+  const isAtField = useShownAtField(box, problem)
   const conflict = problem?.code === 'precondition_failed'
   return (
     // Esc cancels from anywhere in the form.
@@ -140,7 +139,7 @@ function SectionForm<F extends object>({
         onClose()
       }}
     >
-      {problem && <ProblemBox error={problem} compact />}
+      {problem && !isAtField && <ProblemBox error={problem} compact />}
       {conflict && (
         <button
           type="button"

@@ -3,7 +3,7 @@ import type { Vm } from '../../../api/types'
 import { TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { validationError } from '../../../components/form/parse'
-import { bytes, bytesFlag } from '../../../components/format'
+import { bytes, bytesFlag, count } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
 import { readQuantity } from '../../../components/quantity'
 import { supports } from '../../../components/vm/driver'
@@ -21,7 +21,7 @@ export function Size({ vm }: { vm: Vm }) {
   const { max_cpus, max_memory } = vm.spec
   const hotplug =
     max_cpus && max_memory
-      ? `up to ${max_cpus} CPUs and ${bytes(max_memory)}`
+      ? `up to ${count(max_cpus, 'CPU')} and ${bytes(max_memory)}`
       : 'off: changes need a restart'
   return (
     <Section

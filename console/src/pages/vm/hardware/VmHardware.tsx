@@ -13,6 +13,7 @@ import { Numa } from './Numa'
 import { Performance } from './Performance'
 import { Restart } from './Restart'
 import { Size } from './Size'
+import { StartOrder } from './StartOrder'
 
 export function VmHardware({ vm }: { vm: Vm }) {
   return (
@@ -28,6 +29,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       {supports(vm, 'host_devices') && <HostDevices vm={vm} />}
       {supports(vm, 'cdroms') && <Boot vm={vm} />}
       {vm.spec.remote ? <RemoteDevices vm={vm} /> : <Restart vm={vm} />}
+      {!vm.spec.remote && <StartOrder vm={vm} />}
     </div>
   )
 }

@@ -120,7 +120,13 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
         >
           <History size={14} aria-hidden="true" /> <span className="max-sm:hidden">Restore</span>
         </button>
-        <RowMenu name={name} actions={[renameAction(refOf('snapshot', snapshot)), deleteAction(refOf('snapshot', snapshot))]} />
+        <RowMenu
+          name={name}
+          actions={[
+            renameAction(refOf('snapshot', snapshot)),
+            deleteAction(refOf('snapshot', snapshot)),
+          ]}
+        />
       </span>
       {restoring && (
         <RestoreDialog vm={vm} snapshot={snapshot} onClose={() => setRestoring(false)} />

@@ -24,6 +24,9 @@ pub struct AddDiskArgs {
     /// Storage pool of the added disk [default: that of the VM's first disk]
     #[arg(long, requires = "add_disk")]
     pool: Option<String>,
+    /// Bus of the added disk; a SATA disk is attached at the next start [default: the preset's bus]
+    #[arg(long, requires = "add_disk", value_parser = ["virtio", "sata"])]
+    bus: Option<String>,
 }
 
 impl AddDiskArgs {
@@ -37,6 +40,7 @@ impl AddDiskArgs {
         let mut body = json!({"size": size.0});
         put(&mut body, "name", self.disk_name.as_deref());
         put(&mut body, "pool", self.pool.as_deref());
+        put(&mut body, "bus", self.bus.as_deref());
         let path = NOUN.path(&session.project, vm);
         let response =
             session.client.call(ApiRequest::post(format!("{path}/add-disk"), &body)).await?;

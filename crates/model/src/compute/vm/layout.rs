@@ -113,6 +113,7 @@ impl Layout {
             | LiveChange::Size { .. }
             | LiveChange::Medium(_)
             | LiveChange::Ports { .. }
+            | LiveChange::Link { .. }
             | LiveChange::PortSettings { .. } => {}
         }
     }

@@ -89,10 +89,10 @@ mod tests {
         let policy =
             RegistryPolicy { insecure: Vec::new(), is_denied: |address| address.is_loopback() };
         let client = GuardedClient::new(Arc::new(policy), false).unwrap();
-        assert!(client.get("https://localhost:5000/".parse().unwrap()).is_err());
+        assert!(client.request(Method::GET, "https://localhost:5000/".parse().unwrap()).is_err());
         let mut request = String::new();
         tokio::select! {
-            sent = client.get("https://registry.test/".parse().unwrap()).unwrap().send() => panic!("{sent:?}"),
+            sent = client.request(Method::GET, "https://registry.test/".parse().unwrap()).unwrap().send() => panic!("{sent:?}"),
             _ = async { BufReader::new(proxy.accept().await?.0).read_line(&mut request).await } => {}
         }
         assert_eq!(request, "CONNECT registry.test:443 HTTP/1.1\r\n");

@@ -1,0 +1,78 @@
+// Launches one VM from a template.
+import { useNavigate } from '@tanstack/react-router'
+import { startVerb } from '../../api/objects'
+import { useList } from '../../api/queries'
+import { PageLink } from '../../components/cells'
+import { commandLine } from '../../components/command'
+import { CommandLine } from '../../components/Copy'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
+import { bytes, count } from '../../components/format'
+import { NodeField } from '../../components/vm/NodeField'
+import { proposeName } from '../launch/draft'
+
+interface Props {
+  project: string
+  template?: string
+  onClose: () => void
+}
+
+export function LaunchFromTemplate({ project, template = '', onClose }: Props) {
+  const navigate = useNavigate()
+  const list = useList('template', project).data
+  const templates = list?.items ?? []
+  const taken = useNames('vm', project)
+  const { values, bind } = useForm({ template, name: '', node: '' })
+  const chosen = templates.find(({ meta }) => meta.name === values.template) ?? templates[0]
+  const name = values.name.trim() || proposeName(chosen?.meta.name ?? '', taken)
+  const submit = async () => {
+    if (!chosen) return
+    await startVerb('template', chosen, 'launch', { name, node: values.node || undefined })
+    await navigate({ to: '/p/$project/vms/$name', params: { project, name } })
+  }
+  return (
+    <FormDialog
+      title="Launch a VM from a template"
+      submit="Launch"
+      disabled={!chosen}
+      onSubmit={submit}
+      onClose={onClose}
+    >
+      {(problem) =>
+        chosen ? (
+          <>
+            <SelectField
+              label="Template"
+              options={choices(templates.map(({ meta }) => meta.name))}
+              hint={`Version ${chosen.status.version}: ${count(chosen.spec.vm.cpus, 'CPU')}, ${bytes(chosen.spec.vm.memory)}`}
+              {...bind('template')}
+              value={chosen.meta.name}
+            />
+            <TextField
+              label="Name"
+              data-autofocus=""
+              placeholder={name}
+              {...bind('name', problem, 'name', 'meta.name')}
+            />
+            <NodeField {...bind('node', problem, 'node', 'spec.initial_node')} />
+            <CommandLine
+              text={commandLine(
+                ['template', 'launch', chosen.meta.name, name],
+                [['node', values.node]],
+              )}
+            />
+          </>
+        ) : (
+          list && (
+            <p>
+              This project has no templates. Create one under{' '}
+              <PageLink to={`/p/${project}/templates`}>Templates</PageLink>.
+            </p>
+          )
+        )
+      }
+    </FormDialog>
+  )
+}
