@@ -182,14 +182,14 @@ fn router(api: Arc<Api>) -> Router {
         }))
         .layer(middleware::from_fn(metrics::observe))
         .layer(middleware::from_fn_with_state(api.clone(), trace::propagate));
-    let router = security_headers()
+    let secured = security_headers()
         .into_iter()
-        .fold(guarded, |router, (name, value)| {
+        .fold(guarded, |secured, (name, value)| {
             let value = HeaderValue::from_static(value);
-            router.layer(SetResponseHeaderLayer::if_not_present(name, value))
+            secured.layer(SetResponseHeaderLayer::if_not_present(name, value))
         })
         .with_state(api);
-    base_path::nest(router, &base)
+    base_path::nest(secured, &base)
 }
 
 /// Set on every response. Inline styles are allowed because the terminal and the charts need them.

@@ -45,6 +45,10 @@ pub async fn perform(
     row.ops.check_name(target.name)?;
     visibility::authorize_object(api, caller, row, verb.name, target)?;
     let command = VerbCommand::read(row.kind, verb.name, &body)?;
+    if let VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) = &command {
+        let draft = serde_json::json!({"spec": {"initial_node": node}});
+        visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
+    }
     if let VerbCommand::ResetPassword(reset) = &command {
         return links::invite(api, caller, target, reset).await;
     }

@@ -275,6 +275,9 @@ pub struct System {
     pub store_free: Bytes,
     /// The store is full and accepts only deletes.
     pub store_full: bool,
+    /// The cluster version in use. Older servers leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u32>,
 }
 
 /// A port forward in command-line form: `[ADDR:]HOST:GUEST[/udp]`.

@@ -99,6 +99,7 @@ async fn system(call: RequestContext) -> ApiResult<System> {
         time: entropy::now(),
         store_free,
         store_full,
+        cluster_version: Some(novacron_store::version::active(api.store.snapshot().state())),
     })
 }
 

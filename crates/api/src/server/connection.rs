@@ -25,7 +25,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Timeout for reading request headers, including a connection's first request.
 const HEAD_MAX: Duration = Duration::from_secs(20);
 /// How long a client may leave a response unread.
-const UNREAD_MAX: Duration = Duration::from_mins(1);
+pub(super) const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// Connections per listener, if the process may have that many files open.
 const CONNECTIONS_MAX: usize = 8192;
 /// Pause after a failed accept, usually caused by a lack of file descriptors.

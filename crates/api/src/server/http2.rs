@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderValue, Request, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::sleep;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use super::connection::UNREAD_MAX;
 use crate::auth::Peer;
 
 pub(super) const ALPN: &[u8] = b"h2";
@@ -23,6 +25,10 @@ pub(super) const ALPN: &[u8] = b"h2";
 const IDLE_CHECK: Duration = Duration::from_secs(20);
 /// How often a silent client is pinged, to notice that it has gone.
 const PING_INTERVAL: Duration = Duration::from_mins(1);
+/// Bounds the responses that one connection can hold in memory. A browser queues further requests.
+const STREAMS_MAX: u32 = 100;
+/// hyper buffers a whole piece as soon as the client accepts its first byte.
+const PIECE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn serve<S>(stream: S, peer: Peer, router: Router, closing: CancellationToken)
 where
@@ -31,26 +37,31 @@ where
     // Each request holds a reference until the end of its response.
     let requests = Arc::new(());
     let weak = Arc::downgrade(&requests);
+    let unread = CancellationToken::new();
+    let on_unread = unread.clone();
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let in_progress = weak.upgrade();
+        let unread = on_unread.clone();
         let mut request = as_http1(request.map(Body::new));
         request.extensions_mut().insert(peer);
         let response = router.clone().oneshot(request);
         async move {
             let hold = move |error| {
-                let _in_progress = &in_progress;
+                let _ = in_progress.as_ref();
                 error
             };
-            response.await.map(|response| response.map(|body| body.map_err(hold)))
+            response.await.map(|response| response.map(|body| watched(body, unread).map_err(hold)))
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
         .keep_alive_interval(PING_INTERVAL)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
         _ = connection.as_mut() => return,
+        () = unread.cancelled() => return,
         () = closing.cancelled() => {}
         () = until_idle(&requests) => {}
     }
@@ -58,8 +69,42 @@ where
     // A client may never confirm the shutdown.
     tokio::select! {
         _ = connection => {}
+        () = unread.cancelled() => {}
         () = until_idle(&requests) => {}
     }
+}
+
+/// Cancels `unread` if the client stops accepting the body. TCP cannot notice that, because HTTP/2
+/// has its own flow control.
+fn watched(mut body: Body, unread: CancellationToken) -> Body {
+    if body.size_hint().upper().is_some_and(|size| size <= PIECE_BYTES_MAX as u64) {
+        return body;
+    }
+    let (sender, mut receiver) = mpsc::channel::<Result<Bytes, axum::Error>>(1);
+    tokio::spawn(async move {
+        let forward = async {
+            while let Some(frame) = body.frame().await {
+                let mut rest = match frame {
+                    Ok(frame) => frame.into_data().unwrap_or_default(),
+                    Err(error) => {
+                        return timeout(UNREAD_MAX, sender.send(Err(error))).await.map(drop);
+                    }
+                };
+                while !rest.is_empty() {
+                    let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+                    // The receiver is gone only if the other branch is about to end this one.
+                    let _ = timeout(UNREAD_MAX, sender.send(Ok(piece))).await?;
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            forwarded = forward => forwarded.unwrap_or_else(|_| unread.cancel()),
+        }
+    });
+    Body::from_stream(futures::stream::poll_fn(move |context| receiver.poll_recv(context)))
 }
 
 async fn until_idle(requests: &Arc<()>) {
@@ -91,4 +136,25 @@ fn as_http1(mut request: Request<Body>) -> Request<Body> {
         request.headers_mut().insert(header::COOKIE, cookies);
     }
     request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_body_that_is_left_unread_closes_the_connection() {
+        let content = vec![7; 5 * PIECE_BYTES_MAX + 1];
+        let unread = CancellationToken::new();
+        let read = watched(Body::from(content.clone()), unread.clone()).collect().await;
+        assert_eq!(read.unwrap().to_bytes(), content);
+        let silent = futures::stream::pending::<Result<Bytes, axum::Error>>();
+        let _watch = watched(Body::from_stream(silent), unread.clone());
+        sleep(2 * UNREAD_MAX).await;
+        assert!(!unread.is_cancelled());
+
+        let _ignored = watched(Body::from(content), unread.clone());
+        sleep(2 * UNREAD_MAX).await;
+        assert!(unread.is_cancelled());
+    }
 }

@@ -1,7 +1,7 @@
 //! Placement explanations, dry runs, drain and balancing, over REST and GraphQL.
 
-use reqwest::StatusCode;
-use serde_json::json;
+use reqwest::{Method, StatusCode};
+use serde_json::{Value, json};
 
 use crate::harness::{Server, VMS};
 
@@ -84,4 +84,23 @@ async fn balance_is_rejected_if_no_move_helps() {
     assert_eq!(reply["data"]["balance"], proposed);
     server.post("/v1/cluster/balance", json!({ "gain": 10 })).await.problem(409, "");
     server.post("/v1/cluster/balance", json!({ "gain": 0 })).await.problem(422, "gain");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_cannot_choose_a_node() {
+    let server = Server::start().await;
+    let ana = server.user("ana", &[("member", json!({"project": "default"}))]).await;
+    let send = async |method: Method, path: &str, body: Value| {
+        server.send_as(&ana, method, &format!("/v1/projects/default/{path}"), &body).await
+    };
+    let chosen = json!({"meta": {"name": "web"}, "spec": {"initial_node": "any"}});
+    for path in ["vms", "vms?dry_run=true"] {
+        send(Method::POST, path, chosen.clone()).await.expect(StatusCode::FORBIDDEN);
+    }
+    let launch = json!({"name": "web", "node": "any"});
+    send(Method::POST, "templates/app/launch", launch).await.expect(StatusCode::FORBIDDEN);
+    let plain = json!({"meta": {"name": "web"}, "spec": {}});
+    send(Method::POST, "vms", plain).await.expect(StatusCode::CREATED);
+    let patched = send(Method::PATCH, "vms/web", json!({"spec": {"initial_node": "any"}})).await;
+    assert!(patched.status.is_client_error());
 }

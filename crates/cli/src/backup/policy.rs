@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{choose_repository, key};
 use crate::args::{LabelArgs, WaitArgs, bandwidth, put, storage_size, typed};
 use crate::client::ApiRequest;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, seconds, size, text};
@@ -91,7 +91,7 @@ pub struct PolicyArgs {
     /// Select the VMs with this label, or with KEY- drop it; may be repeated [default: all VMs]
     #[arg(long = "selector", visible_alias = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
     selector: Vec<(String, Option<String>)>,
-    /// Select this VM, in addition to those with the labels; may be repeated
+    /// Select this VM in addition to the others, or with VM- drop it; may be repeated
     #[arg(long = "vm", value_name = "VM", value_delimiter = ',')]
     vms: Vec<String>,
     /// Repository to store the backups in [default: the only one]
@@ -234,6 +234,27 @@ impl PolicyArgs {
     }
 }
 
+/// The policy's list of VMs after `--vm VM` and `--vm VM-`.
+fn changed_vms(
+    spec: &BackupPolicySpec,
+    changes: &[String],
+    has_new_selector: bool,
+) -> Result<Vec<String>> {
+    if spec.vms.is_none() && spec.selector.is_empty() && !has_new_selector {
+        let hint = "to back up only some, set `vms` with `novacron backup policy edit`";
+        return Err(Failure::usage("the policy selects all VMs").hint(hint));
+    }
+    let mut vms: Vec<String> = spec.vms.iter().flatten().map(ToString::to_string).collect();
+    for vm in changes {
+        match vm.strip_suffix('-') {
+            Some(dropped) => vms.retain(|name| name != dropped),
+            None if !vms.contains(vm) => vms.push(vm.clone()),
+            None => {}
+        }
+    }
+    Ok(vms)
+}
+
 pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
     match command {
         PolicyCommand::Create(args) => create(session, args).await,
@@ -241,6 +262,11 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
         PolicyCommand::Show(name) => session.show(&NOUN, &name.policy).await,
         PolicyCommand::Set { args, unset } => {
             let mut patch = args.spec();
+            if !args.vms.is_empty() {
+                let policy = session.get(&NOUN, &args.policy).await?;
+                patch["vms"] =
+                    json!(changed_vms(&policy.spec, &args.vms, !args.selector.is_empty())?);
+            }
             for setting in unset {
                 match setting.as_str() {
                     "every" | "days" => patch["schedule"][&setting] = Value::Null,
@@ -332,4 +358,20 @@ fn describe_run(run: &PolicyRun) -> String {
         Some(format!("VM \"{}\" is retried at {}: {error}", vm.name, seconds(retry)))
     });
     lines(std::iter::once(summary).chain(run.errors.iter().cloned()).chain(retries))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn naming_a_vm_never_drops_the_others() {
+        let change = |vms: Value, changes: &[&str]| {
+            let spec = json!({"repository": "vault", "vms": vms});
+            let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
+            changed_vms(&serde_json::from_value(spec).unwrap(), &changes, false).ok()
+        };
+        assert_eq!(change(json!(["a", "b"]), &["c", "b", "a-"]).unwrap(), ["b", "c"]);
+        assert_eq!(change(Value::Null, &["c"]), None, "it selects all VMs");
+    }
 }

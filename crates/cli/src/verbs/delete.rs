@@ -28,6 +28,7 @@ pub struct DeleteArgs {
     pub yes: bool,
 
     // `delete_help` describes it for each kind.
+    /// Has no effect on this kind of object
     #[arg(long)]
     pub force: bool,
 

@@ -242,6 +242,7 @@ fn a_policy_follows_its_chosen_vms_and_never_widens_when_they_are_gone() {
         .submit(|request| novacron_control::rename::rename(request, kind, "web", &new))
         .unwrap();
     assert_eq!(covered(&mut site), ["shop"]);
+    site.world.set::<Vm>("shop", &json!({"protected": false})).unwrap();
     site.world.delete::<Vm>("shop", true).unwrap();
     site.settle();
     site.world.create::<Vm>("shop", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();

@@ -154,6 +154,9 @@ fn a_stopped_vm_is_resized_and_migrated_without_a_reservation() {
     world.run_event_driven();
     assert_eq!(reserved_gib(&world, "a"), 0);
     world.add_node("b", 8, Bytes::gib(5));
+    let usage =
+        json!({"node": "b", "usage": {"path": "/srv", "total": 1_u64 << 40, "free": 1_u64 << 40}});
+    world.report(&world.key::<novacron_model::Pool>("default"), "nodes/b", &usage);
     let migrate = MigrateRequest::default();
     world.vm_action("one", |request, vm| vm::migrate(request, vm, &migrate)).unwrap();
     assert_eq!(reserved_gib(&world, "b"), 0);

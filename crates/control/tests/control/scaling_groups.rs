@@ -247,6 +247,20 @@ fn a_member_that_stays_down_is_replaced_after_the_timeout() {
 }
 
 #[test]
+fn a_member_that_waits_for_its_turn_after_a_reboot_is_kept() {
+    let mut world = with_group(World::single(), &sized(2));
+    pass(&mut world, 3600);
+    let first = status(&world).fleet.members[0].name.clone();
+    let vm = world.get::<Vm>(first.as_str());
+    agent::shut_down_guest(&mut world, &vm);
+    let mut runtime = world.get::<Vm>(first.as_str()).status.runtime.unwrap();
+    runtime.held = true;
+    world.report(&world.key::<Vm>(first.as_str()), "runtime", &runtime);
+    pass(&mut world, 600);
+    assert_eq!(world.get::<Vm>(first.as_str()).meta.uid, vm.meta.uid);
+}
+
+#[test]
 fn a_warm_member_is_resumed_first_and_the_pool_is_refilled() {
     let mut world = with_group(World::single(), &json!({"policy": {"max": 1}, "warm": 1}));
     let warm = status(&world).fleet.members[1].name.clone();

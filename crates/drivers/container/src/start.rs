@@ -61,7 +61,17 @@ impl ContainerDriver {
         mut image: Image,
     ) -> Result<Handle> {
         image.config.override_with(container);
-        let directories = self.images.directories(&image);
+        let read_directories = self.images.directories(&image);
+        let user = image.config.user.as_deref().and_then(|user| user.split(':').next());
+        let runs_as_root = matches!(user, None | Some("" | "0" | "root"));
+        // Another user could not write to a volume that took over one of root's directories.
+        let directories = move || {
+            if runs_as_root {
+                read_directories()
+            } else {
+                read_directories().without_those_of_root()
+            }
+        };
         let (owned, drives, mounts) =
             (dir.clone(), machine.drives.clone(), container.mounts.clone());
         let stop_signal = signal::parse(image.config.stop_signal.as_deref().unwrap_or_default());

@@ -90,7 +90,10 @@ impl Kind for Vm {
         },
         visibility: Visibility::ByPermission,
         redaction: Redaction::CloudInit,
-        write_check: WriteCheck::None,
+        write_check: WriteCheck::OnCreate {
+ permission: "migrate",
+ applies: |spec| !spec["initial_node"].is_null(),
+ },
         project_deletion: ProjectDeletion::Blocks,
         references: &[
             Reference::new("image", KindId::Image, OnDelete::ByAdmission),
@@ -300,6 +303,7 @@ pub struct VmSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<VmNodeSelector>,
     /// The node that the VM is first placed on. It can later migrate and fail over like any other.
+    /// Needs the system-wide permission `vm:migrate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initial_node: Option<Name>,
     /// Protects the VM from deletion.

@@ -13,6 +13,7 @@ use novacron_store::{Key, Snapshot, object};
 use serde::Deserialize;
 
 use super::view::View;
+use crate::network::balancer::memberships;
 
 /// How often a waiting VM looks at its predecessor.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -57,7 +58,11 @@ impl StartOrder {
         let direction = direction?;
         while let Some(other_key) = self.predecessors.last() {
             let other = object::by_key::<Vm>(state, other_key.as_str()).ok().flatten();
-            if let Some(other) = other.filter(|other| self.waits_for(other, view, direction)) {
+            let balancers = memberships(state, other_key);
+            let drain =
+                balancers.iter().map(|member| member.drain_timeout).max().unwrap_or(Seconds(0));
+            if let Some(other) = other.filter(|other| self.waits_for(other, drain, view, direction))
+            {
                 return Some(other.meta.name);
             }
             self.predecessors.pop();
@@ -66,7 +71,14 @@ impl StartOrder {
         None
     }
 
-    fn waits_for(&self, other: &Object<Vm>, view: &View<'_>, direction: Direction) -> bool {
+    /// `drain` is how long the other VM's load balancers may delay its shutdown.
+    fn waits_for(
+        &self,
+        other: &Object<Vm>,
+        drain: Seconds,
+        view: &View<'_>,
+        direction: Direction,
+    ) -> bool {
         let node = other.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
         let is_here = node.is_some_and(|node| node.as_str() == view.node);
         let Some(runtime) = other.status.runtime.as_ref().filter(|_| is_here) else { return false };
@@ -89,7 +101,7 @@ impl StartOrder {
                 let timeout = view.hold.map_or(0, |hold| hold.stop.timeout.0);
                 runtime.has_guest()
                     && runtime.done.hold < hold
-                    && waited < Duration::from_secs(timeout) + STOP_MARGIN
+                    && waited < Duration::from_secs(drain.0 + timeout) + STOP_MARGIN
                     && view.uptime.saturating_sub(self.since) < SHUTDOWN_LIMIT
             }
         }

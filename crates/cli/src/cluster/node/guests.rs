@@ -27,6 +27,8 @@ use crate::verbs::list::objects;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Extra time allowed for the node, on top of the guest shutdown timeout.
 const GRACE: Duration = Duration::from_mins(1);
+/// The longest time that a node lets a guest wait for those that shut down before it.
+const ORDER_LIMIT: Duration = Duration::from_mins(10);
 /// The default shutdown timeout; matches the server's default.
 const STOP_TIMEOUT: Seconds = Seconds(60);
 
@@ -93,8 +95,7 @@ async fn wait_until_stopped(
     hold: u64,
     time_limit: Duration,
 ) -> Result<()> {
-    let mut deadline = Instant::now() + time_limit;
-    let mut remaining = usize::MAX;
+    let mut deadline = None;
     loop {
         let active = active_vms(session, node).await?;
         if active.is_empty() {
@@ -109,11 +110,11 @@ async fn wait_until_stopped(
             );
             return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
         }
-        // Guests stop in reverse start order, and each has the whole timeout.
-        if stopping.len() < remaining {
-            remaining = stopping.len();
-            deadline = Instant::now() + time_limit;
-        }
+        let deadline = *deadline.get_or_insert_with(|| {
+            let order = active[0].spec.restart_order;
+            let is_ordered = active.iter().any(|vm| vm.spec.restart_order != order);
+            Instant::now() + time_limit + if is_ordered { ORDER_LIMIT } else { Duration::ZERO }
+        });
         if Instant::now() > deadline {
             let message = format!("timed out waiting for VMs to stop: {}", names(&stopping));
             return Err(

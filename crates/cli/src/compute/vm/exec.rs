@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use novacron_model::Seconds;
 use novacron_model::compute::guest_access::{ExecStart, STDERR, STDOUT};
-use novacron_model::request::{ExecRequest, ExecResult};
+use novacron_model::request::{ExecRequest, ExecResult, System};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -57,7 +57,21 @@ pub struct ExecArgs {
     argv: Vec<String>,
 }
 
+/// An older node would ignore the user, and run the program with the container's privileges.
+async fn require_user_support(session: &Session) -> Result<()> {
+    const EXEC_USER_VERSION: u32 = 5;
+    let system: System = decode(&session.client.get("/v1/system").await?)?;
+    if system.cluster_version.is_some_and(|version| version >= EXEC_USER_VERSION) {
+        return Ok(());
+    }
+    let message = format!("--user needs cluster version {EXEC_USER_VERSION}");
+    Err(Failure::usage(message).hint("upgrade all nodes, then run `novacron cluster activate`"))
+}
+
 pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
+    if args.user.is_some() {
+        require_user_support(session).await?;
+    }
     args.boot.agent(session, &args.name, args.timeout).await?;
     let is_interactive = !args.no_stdin && stdio::is_interactive();
     let shell_options = shell_options(&args.argv).filter(|_| is_interactive);

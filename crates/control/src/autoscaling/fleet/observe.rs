@@ -87,6 +87,7 @@ impl Context<'_> {
             VmState::Running => {}
             VmState::Failed => return Health::Down(described()),
             VmState::Stopped if vm.spec.run == Run::Stopped => return Health::Down(described()),
+            VmState::Stopped if self.awaits_its_turn(vm) => return Health::Unknown,
             _ if status.migration.is_some() => return Health::Unknown,
             _ => return Health::Failing(described()),
         }
@@ -110,6 +111,13 @@ impl Context<'_> {
     pub(super) fn is_on_lost_node(&self, vm: &Object<Vm>) -> bool {
         let node = vm::node(vm).map(|name| object::get::<Node>(self.state, None, name.as_str()));
         matches!(node, Some(Ok(Some(node))) if node.status.is_lost())
+    }
+
+    /// Whether the VM waits for others that start before it, after its host has booted.
+    fn awaits_its_turn(&self, vm: &Object<Vm>) -> bool {
+        let node = vm::node(vm).map(|name| object::get::<Node>(self.state, None, name.as_str()));
+        vm.status.runtime.as_ref().is_some_and(|runtime| runtime.held)
+            && matches!(node, Some(Ok(Some(node))) if node.status.held().is_none())
     }
 
     /// Whether a starting member has booted and passes its health check.

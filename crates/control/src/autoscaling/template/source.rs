@@ -8,6 +8,7 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageSpec, VmCopy};
 use novacron_model::storage::pool;
+use novacron_model::storage::snapshot::SnapshotSpec;
 use novacron_model::{Error, Image, Name, Object, Result, Template, Vm, Volume, key};
 use novacron_store::{Txn, object};
 use uuid::Uuid;
@@ -89,8 +90,14 @@ fn copy_disks(
     if !vm::is_stopped(source) {
         let short = Name::new(format!("template-{unique}"))?;
         let name = format!("{}.{short}", source.name());
-        snapshot::take(request, txn, source, DraftMeta { name, ..DraftMeta::default() })
-            .map_err(|error| error.hint("stop the VM first, or use --no-disks"))?;
+        let meta = DraftMeta { name, ..DraftMeta::default() };
+        snapshot::take(
+            request,
+            txn,
+            source,
+            Draft { meta, spec: SnapshotSpec::of(copy.vm.clone()) },
+        )
+        .map_err(|error| error.hint("stop the VM first, or use --no-disks"))?;
         copy.snapshot = Some(short);
     }
     let project = Some(request.project_ref()?.uid);

@@ -228,17 +228,23 @@ impl CandidateNode {
     /// The allocated fractions of the node's CPU and memory with the VM added, in thousandths.
     pub fn utilization(&self, request: &PlacementRequest<'_>) -> (u32, u32) {
         let size = self.size(request);
+        let fraction = |used: u64, capacity: u64| {
+            let fraction = used.saturating_mul(1000) / capacity.max(1);
+            u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)
+        };
         let mut others = self.allocated_to_others(request);
         if request.constraints.released {
             // Stopped VMs start one day. Their sizes are not counted, so assume this one's.
             let vms = self.other_vm_count(request);
             others.cpu.0 = others.cpu.0.max(vms.saturating_mul(size.cpu.0));
             others.memory.0 = others.memory.0.max(vms.saturating_mul(size.memory.0));
+            // They may far exceed the capacity, so use a measure that keeps rising beyond it.
+            let load = |used: u64, capacity: u64| fraction(used, used.saturating_add(capacity));
+            let cpu = load(others.cpu.0.saturating_add(size.cpu.0), self.capacity.cpu.0);
+            let memory =
+                load(others.memory.0.saturating_add(size.memory.0), self.capacity.memory.0);
+            return (cpu.max(memory), cpu.max(memory));
         }
-        let fraction = |used: u64, capacity: u64| {
-            let fraction = used.saturating_mul(1000) / capacity.max(1);
-            u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)
-        };
         (
             fraction(others.cpu.0 + size.cpu.0, self.capacity.cpu.0),
             fraction(others.memory.0 + size.memory.0, self.capacity.memory.0),

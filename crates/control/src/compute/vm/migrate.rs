@@ -387,27 +387,34 @@ fn move_stopped(
 }
 
 /// Places a VM that has no guest on the best other node, if one fits and no data has to be copied.
+/// The inner `Err` says why it cannot be placed.
 pub(super) fn place_on_other_node(
     state: &StateSnapshot,
     project: &ProjectRef,
     vm: &Object<Vm>,
     now: Time,
-) -> Result<Option<Txn>> {
-    let Some(from) = node(vm) else { return Ok(None) };
+) -> Result<Result<Txn, String>> {
+    let from = node(vm).ok_or_else(|| refused(vm, "has no node"))?;
     let mut no_backup = Txn::new();
-    let can_move = vm.spec.driver.supports(Capability::Migration)
-        && backup::require_no_running_backup(state, &mut no_backup, vm).is_ok()
-        && backup::restore::check_disks_complete(state, project, vm).is_ok()
-        && check_can_move_offline(state, vm).is_ok();
-    if !can_move {
-        return Ok(None);
+    let can_move = vm
+        .spec
+        .driver
+        .require(Capability::Migration)
+        .and_then(|()| backup::require_no_running_backup(state, &mut no_backup, vm))
+        .and_then(|()| backup::restore::check_disks_complete(state, project, vm))
+        .and_then(|()| check_can_move_offline(state, vm));
+    if let Err(error) = can_move {
+        return Ok(Err(error.message));
     }
     let mut constraints = scheduler::placement_constraints(state, project, vm)?;
     constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, false, None)?);
-    let Ok(assignment) = scheduler::choose(state, vm, &constraints, None) else { return Ok(None) };
+    let assignment = match scheduler::choose(state, vm, &constraints, None) {
+        Ok(assignment) => assignment,
+        Err(reason) => return Ok(Err(reason)),
+    };
     let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
     txn.merge(no_backup);
-    Ok(Some(txn))
+    Ok(Ok(txn))
 }
 
 /// Gives a VM that has no guest another node, and has the previous one clean up.

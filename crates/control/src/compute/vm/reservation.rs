@@ -5,7 +5,6 @@
 //! guest for it, so a request that sets `spec.run` without taking the reservation only waits for
 //! the planner to take it.
 
-use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{Placement, Run, VmSpec, VmState};
 use novacron_model::{Code, Error, Node, Object, Result, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -85,23 +84,16 @@ pub(super) fn acquire(
     match resize(state, txn, project, vm) {
         Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
             let moved = migrate::place_on_other_node(state, project, vm, now)?;
-            txn.merge(moved.ok_or_else(|| cannot_start(vm, &error))?);
+            txn.merge(moved.map_err(|obstacle| cannot_start(vm, &error, &obstacle))?);
             Ok(())
         }
         reserved => reserved,
     }
 }
 
-fn cannot_start(vm: &Object<Vm>, cause: &Error) -> Error {
+fn cannot_start(vm: &Object<Vm>, cause: &Error, obstacle: &str) -> Error {
     let name = vm.name();
-    let hint = if vm.spec.driver.supports(Capability::Migration) {
-        format!(
-            "stop another VM, or make this one smaller; `novacron explain {name}` says why no \
-             other node takes it"
-        )
-    } else {
-        "stop another VM on that node, or make this one smaller".to_owned()
-    };
+    let hint = format!("stop another VM, or make this one smaller; it cannot move: {obstacle}");
     Error::new(Code::Exhausted, format!("VM \"{name}\" cannot start: {}", cause.message)).hint(hint)
 }
 

@@ -45,9 +45,6 @@ fn update_spec(
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
-    if old.spec.initial_node != new.spec.initial_node {
-        check::initial_node(request.state, &new.spec)?;
-    }
     let project = request.project_ref()?;
     let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
     if ha(&old.spec) != ha(&new.spec) {
@@ -116,7 +113,6 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     }
     if let Some(node) = &new.spec.initial_node
         && old.spec.initial_node != new.spec.initial_node
-        && super::node(old).is_some()
     {
         let hint = format!("use `novacron migrate {} --to {node}`", old.name());
         return Err(immutable_field("spec.initial_node").hint(hint));

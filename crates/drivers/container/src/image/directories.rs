@@ -40,6 +40,11 @@ impl Directories {
         self.0.get(path).copied()
     }
 
+    pub fn without_those_of_root(mut self) -> Self {
+        self.0.retain(|_, ownership| ownership.uid != 0);
+        self
+    }
+
     /// Applies the next higher layer, an uncompressed tar stream. What follows a damaged entry is
     /// ignored, because the engine decides whether the layer is usable.
     pub fn apply_layer(&mut self, layer: impl Read) {
