@@ -1,5 +1,6 @@
 //! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
+use novacron_access::AccessScope;
 use novacron_control::autoscaling::template;
 use novacron_control::backup::{dr_plan, pin, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
@@ -13,12 +14,12 @@ use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseRequest};
 use novacron_model::identity::session::ResetPassword;
-use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
+use novacron_model::request::{DrainRequest, RenameRequest, RestoreRequest, StopRequest};
 use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object,
-    Project, Task, User, Vm,
+    Project, Snapshot, Task, User, Vm,
 };
 use novacron_store::object::{self, expect};
 use serde::de::DeserializeOwned;
@@ -26,7 +27,7 @@ use serde_json::Value;
 
 use crate::audit::AuditedAction;
 use crate::auth::{Caller, links};
-use crate::authz::visibility;
+use crate::authz::{self, visibility};
 use crate::endpoints::objects;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, Target, body, commit};
@@ -40,10 +41,13 @@ pub async fn perform(
     row: &Row,
     verb: &Verb,
     target: Target<'_>,
-    body: Value,
+    mut body: Value,
 ) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
     visibility::authorize_object(api, caller, row, verb.name, target)?;
+    if (row.kind, verb.name) == (Vm::KIND, "restore") {
+        authorize_restore(api, caller, target, &mut body)?;
+    }
     let command = VerbCommand::read(row.kind, verb.name, &body)?;
     if let VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) = &command {
         let draft = serde_json::json!({"spec": {"initial_node": node}});
@@ -86,6 +90,32 @@ pub async fn perform(
         }
         _ => resource::get(api, &api.store.snapshot(), row, target),
     }
+}
+
+/// Restoring hardware edits the VM, and restoring memory also starts it. This writes the default of
+/// `memory` into the body, so that admission does only what was authorized.
+fn authorize_restore(
+    api: &Api,
+    caller: &Caller,
+    target: Target<'_>,
+    body: &mut Value,
+) -> ApiResult<()> {
+    let state = api.store.snapshot();
+    let Some(granted) = authz::caller_permissions(&state, caller) else { return Ok(()) };
+    let mut restore: RestoreRequest = body::strict(body)?;
+    let name = format!("{}.{}", target.name, restore.snapshot);
+    let project = resource::scope_uid(&state, target.project)?;
+    let snapshot = object::get::<Snapshot>(&state, project, &name)?;
+    let memory = *restore.memory.get_or_insert(snapshot.is_some_and(|found| found.spec.memory));
+    *body = serde_json::json!(restore);
+    let scope = AccessScope::Project(target.project.unwrap_or_default());
+    for (verb, is_needed) in [("update", restore.hardware || memory), ("start", memory)] {
+        if is_needed {
+            let permission = visibility::permission(Vm::KIND, verb)?;
+            authz::require_permission(caller, &granted, permission, scope)?;
+        }
+    }
+    Ok(())
 }
 
 fn preview_prune(api: &Api, target: Target<'_>) -> ApiResult<RenderedObject> {

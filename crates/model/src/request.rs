@@ -83,6 +83,19 @@ pub struct RestoreRequest {
     /// Stop a running VM and start it again afterwards. Without this, a running VM is rejected.
     #[serde(default)]
     pub stop: bool,
+    /// Also return to the snapshot's CPUs, memory size, firmware, NICs, CD-ROM drives and devices.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hardware: bool,
+    /// Continue the guest from the snapshot's memory, on the snapshot's hardware. A running guest is
+    /// then powered off without a shutdown. Defaults to whether the snapshot has memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<bool>,
+}
+
+impl RestoreRequest {
+    pub fn of(snapshot: Name, stop: bool) -> Self {
+        Self { snapshot, stop, hardware: false, memory: None }
+    }
 }
 
 /// Body of `rename`.

@@ -69,7 +69,7 @@ pub fn same_keyword(keyword: &str, given: &str) -> bool {
 }
 
 /// A number with a noun whose plural ends in `s`: `1 CPU`, `2 CPUs`.
-pub fn count<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+pub fn count<N: Copy + std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let plural = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }

@@ -85,6 +85,8 @@ pub const VIRTUAL_ADDRESSES: u32 = 5;
 pub const OVERLAY_EXCLUSION: u32 = 5;
 /// Added the host's bridges to a node's report.
 pub const REPORTED_BRIDGES: u32 = 5;
+/// Added descriptions, hardware and memory to snapshots.
+pub const SNAPSHOT_MEMORY: u32 = 5;
 /// Added the cluster's settings, and stopped VMs without a reservation.
 pub const CLUSTER_SETTINGS: u32 = 5;
 /// Added a VM's initial node, start delay and reservation while stopped, disconnected NICs, and a

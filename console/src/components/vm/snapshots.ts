@@ -37,6 +37,7 @@ export function proposeSnapshotName(now: Date, taken: readonly string[]): string
 /** Describes the snapshot's consistency, or returns `undefined` if it is unknown. */
 export function consistencyText(snapshot: Snapshot): string | undefined {
   const data = snapshot.status.data
+  if (data?.memory) return 'With memory'
   if (data?.consistency === 'filesystem') return 'File-system consistent'
   if (data?.consistency === 'crash') return `Crash-consistent: ${data.crash_reason ?? 'not frozen'}`
   return undefined

@@ -29,6 +29,7 @@ mod policy;
 mod running;
 pub(crate) mod snapshot;
 mod snapshot_disks;
+mod snapshot_memory;
 mod start_order;
 mod stopped;
 pub(crate) mod storage_migration;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_ml::heat::{HISTORY, Method};
 use novacron_model::storage::pool::PoolTier;
+use novacron_model::storage::snapshot::MEMORY_OF;
 use novacron_model::storage::tiering::StorageTier;
 use novacron_model::storage::tiering::report::VolumeHeat;
 use novacron_model::{Bytes, Name, Object, Pool, Project, TieringPolicy, Vm, Volume};
@@ -64,6 +65,10 @@ impl Inventory {
     }
 
     pub fn policy_of(&self, volume: &Object<Volume>) -> Option<&Object<TieringPolicy>> {
+        // It must stay where its VM's node can read it.
+        if volume.meta.annotations.contains_key(MEMORY_OF) {
+            return None;
+        }
         let project = volume.meta.project.as_ref()?.as_str();
         self.policies.iter().find(|policy| {
             let spec = &policy.spec;

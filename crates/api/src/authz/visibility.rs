@@ -447,7 +447,7 @@ fn escalation_error(caller: &Caller, subject: &str) -> ApiError {
         .into()
 }
 
-fn permission(kind: &str, verb: &str) -> ApiResult<Permission> {
+pub(crate) fn permission(kind: &str, verb: &str) -> ApiResult<Permission> {
     let found = Permission::find(kind, verb);
     Ok(found.ok_or_else(|| Error::internal(format!("there is no permission {kind}:{verb}")))?)
 }

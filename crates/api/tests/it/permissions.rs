@@ -126,6 +126,16 @@ async fn a_custom_role_gains_nothing_through_another_kind() {
         let wide = server.send_as(&tokens[1], Method::POST, &path, &json!({})).await;
         assert_ne!(wide.status, StatusCode::FORBIDDEN, "{path}");
     }
+    let path = "/v1/projects/default/vms/absent/restore";
+    for (token, part, status) in [
+        (&tokens[0], "stop", StatusCode::NOT_FOUND),
+        (&tokens[0], "hardware", StatusCode::FORBIDDEN),
+        (&tokens[0], "memory", StatusCode::FORBIDDEN),
+        (&tokens[1], "memory", StatusCode::NOT_FOUND),
+    ] {
+        let body = json!({ "snapshot": "before", part: true });
+        server.send_as(token, Method::POST, path, &body).await.expect(status);
+    }
 }
 
 /// The types of the GraphQL schema by name.

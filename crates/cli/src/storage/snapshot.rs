@@ -3,9 +3,9 @@
 
 use clap::{Args, Subcommand};
 use novacron_model::{Object, Snapshot};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, WaitArgs};
+use crate::args::{LabelArgs, WaitArgs, put};
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
@@ -13,7 +13,7 @@ use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, size, text};
 use crate::verbs::standard::create;
-use crate::verbs::{DeleteArgs, ListArgs, Selector, delete, list};
+use crate::verbs::{DeleteArgs, ListArgs, Selector, delete, list, set};
 use crate::{prompt, task};
 
 mod schedule;
@@ -37,8 +37,13 @@ pub const NOUN: ResourceKind<Snapshot> = ResourceKind::new(&[
     Column::number("Size", |snapshot| {
         size(snapshot.status.data.as_ref().and_then(|data| data.size))
     }),
+    Column::number("Memory", |snapshot| {
+        let memory = snapshot.status.data.as_ref().and_then(|data| data.memory.as_ref());
+        size(memory.map(|memory| memory.size))
+    }),
     Column::new("From", |snapshot| text(&snapshot.spec.parent.as_deref().map(short_name))),
     Column::AGE,
+    Column::new("Description", |snapshot| text(&snapshot.spec.description)),
     Column::LABELS,
     Column::OWNER,
     Column::UID,
@@ -50,6 +55,12 @@ pub enum SnapshotCommand {
     Create {
         #[command(flatten)]
         snapshot_name: SnapshotName,
+        /// Also save the running guest's memory; the guest is paused meanwhile
+        #[arg(long)]
+        memory: bool,
+        /// What the snapshot is for
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
         #[command(flatten)]
         labels: LabelArgs,
         #[command(flatten)]
@@ -67,7 +78,7 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         snapshot_name: SnapshotName,
     },
-    /// Roll a VM's disks back to a snapshot, discarding all later writes
+    /// Roll a VM back to a snapshot, discarding all later writes
     Restore {
         #[command(flatten)]
         snapshot_name: SnapshotName,
@@ -77,8 +88,22 @@ pub enum SnapshotCommand {
         /// Stop a running VM first and start it again afterwards
         #[arg(long)]
         stop: bool,
+        /// Also return to the snapshot's CPUs, memory size, firmware, NICs and CD-ROM drives
+        #[arg(long)]
+        hardware: bool,
+        /// Boot from the disks, even if the snapshot has the guest's memory
+        #[arg(long)]
+        no_memory: bool,
         #[command(flatten)]
         wait: WaitArgs,
+    },
+    /// Change a snapshot's description
+    Set {
+        #[command(flatten)]
+        snapshot_name: SnapshotName,
+        /// What the snapshot is for
+        #[arg(long, value_name = "TEXT")]
+        description: String,
     },
     /// Set or show a VM's snapshot schedule and retention
     Schedule(schedule::ScheduleArgs),
@@ -117,8 +142,10 @@ impl SnapshotName {
 
 pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
     match command {
-        SnapshotCommand::Create { snapshot_name, labels, wait } => {
-            let spec = json!({"vm": snapshot_name.vm});
+        SnapshotCommand::Create { snapshot_name, memory, description, labels, wait } => {
+            let mut spec = json!({"vm": snapshot_name.vm});
+            put(&mut spec, "memory", memory.then_some(true));
+            put(&mut spec, "description", description);
             create(session, &NOUN, &snapshot_name.name(), &labels, &spec, &wait).await
         }
         SnapshotCommand::List { vm, list: args } => {
@@ -127,9 +154,16 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
             list::list_matching(session, &NOUN, &args, filter).await
         }
         SnapshotCommand::Show { snapshot_name } => session.show(&NOUN, &snapshot_name.name()).await,
-        SnapshotCommand::Restore { snapshot_name, yes, stop, wait } => {
+        SnapshotCommand::Restore { snapshot_name, yes, stop, hardware, no_memory, wait } => {
             confirm(&snapshot_name, yes)?;
-            restore(session, &snapshot_name, stop, &wait).await
+            let mut body = json!({"snapshot": snapshot_name.snapshot, "stop": stop});
+            put(&mut body, "hardware", hardware.then_some(true));
+            put(&mut body, "memory", no_memory.then_some(false));
+            restore(session, &snapshot_name, &body, &wait).await
+        }
+        SnapshotCommand::Set { snapshot_name, description } => {
+            let spec = json!({"description": description});
+            set::set(session, &NOUN, &snapshot_name.name(), &LabelArgs::default(), spec).await
         }
         SnapshotCommand::Schedule(args) => schedule::run(session, &args).await,
         SnapshotCommand::Rename { snapshot_name, new_name } => {
@@ -155,12 +189,12 @@ fn confirm(snapshot_name: &SnapshotName, yes: bool) -> Result<()> {
 async fn restore(
     session: &Session,
     snapshot_name: &SnapshotName,
-    stop: bool,
+    body: &Value,
     wait: &WaitArgs,
 ) -> Result<()> {
     let vm = vm::NOUN.display_name(&snapshot_name.vm);
     let path = vm::NOUN.path(&session.project, &snapshot_name.vm) + "/restore";
-    let call = ApiRequest::post(path, &json!({"snapshot": snapshot_name.snapshot, "stop": stop}));
+    let call = ApiRequest::post(path, body);
     let response = session.client.call(call).await?;
     let sentence = format!("{vm} restored to snapshot \"{}\"", snapshot_name.snapshot);
     task::wait_and_report(

@@ -46,6 +46,7 @@ pub(crate) mod ports;
 mod power;
 pub mod remote;
 pub(crate) mod reservation;
+mod restore;
 mod schedule;
 mod storage_migration;
 mod sync_spec;
@@ -60,8 +61,9 @@ pub use clone::clone;
 pub(crate) use create::create_with_secrets;
 pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;
-pub use power::{pause, reset, restart, restore, resume, start, stop};
+pub use power::{pause, reset, restart, resume, start, stop};
 pub(crate) use power::{set_run_state, stop_order};
+pub use restore::restore;
 pub use update::revert;
 
 /// Status section with the one-shot commands, such as restart and reset.

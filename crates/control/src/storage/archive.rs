@@ -15,6 +15,7 @@ use novacron_model::storage::archive::{
     ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveRequest, ArchiveStep, DISK, PROGRESS,
     RecallRequest, VolumeArchive,
 };
+use novacron_model::storage::snapshot::MEMORY_OF;
 use novacron_model::storage::volume::{DiskFormat, Location, VolumeData, VolumeState};
 use novacron_model::task::Action;
 use novacron_model::{
@@ -61,6 +62,9 @@ impl<'a> Subject<'a> {
     fn require_unused(&self, txn: &mut Txn) -> Result<()> {
         let (state, name) = (self.state, self.volume.name());
         check_not_deleting(self.volume)?;
+        if self.volume.meta.annotations.contains_key(MEMORY_OF) {
+            return Err(Error::conflict(format!("volume \"{name}\" holds a snapshot's memory")));
+        }
         let status = &self.volume.status;
         if status.state != VolumeState::Ready
             || status.restoring.is_some()

@@ -2,20 +2,24 @@
 //! VM.
 
 use novacron_model::compute::driver::Capability;
-use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::storage::snapshot::{SnapshotSpec, SnapshotStatus};
+use novacron_model::request::Draft;
+use novacron_model::storage::snapshot::{DESCRIPTION_MAX, SnapshotSpec, SnapshotStatus};
 use novacron_model::task::Action;
-use novacron_model::{Error, Kind, Name, Node, Object, Result, Snapshot, Time, Vm, key};
+use novacron_model::{Error, Kind, Node, Object, Result, Snapshot, Time, Vm, key};
+use novacron_store::version::SNAPSHOT_MEMORY;
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_not_deleting, immutable_field, project_row,
     require_unchanged,
 };
+use crate::cluster::member::version;
 use crate::index::{self, row};
 use crate::plan::Plan;
 use crate::storage::{storage_placement, volume_copy};
 use crate::task;
+
+pub(crate) mod memory;
 
 impl Resource for Snapshot {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -32,8 +36,13 @@ impl Resource for Snapshot {
             return Err(Error::invalid("spec.parent", "a snapshot's parent is set automatically")
                 .hint("leave it out"));
         }
+        if draft.spec.memory_volume.is_some() {
+            let message = "the volume for the memory is created automatically";
+            return Err(Error::invalid("spec.memory_volume", message).hint("leave it out"));
+        }
+        check_description(request.state, &draft.spec)?;
         let mut txn = Txn::new();
-        let snapshot = take(request, &mut txn, &vm, draft.meta)?;
+        let snapshot = take(request, &mut txn, &vm, draft)?;
         let task = task::start(request, &mut txn, Action::Snapshot, &snapshot, 0)?;
         Ok(Admitted::task(txn, task))
     }
@@ -46,7 +55,22 @@ impl Resource for Snapshot {
         if old.spec.parent != new.spec.parent {
             return Err(immutable_field("spec.parent"));
         }
+        if (old.spec.memory, old.spec.memory_volume) != (new.spec.memory, new.spec.memory_volume) {
+            return Err(immutable_field("spec.memory"));
+        }
         Ok(())
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        Self::check_change(old, &new)?;
+        check_description(request.state, &new.spec)?;
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(
@@ -64,20 +88,35 @@ impl Resource for Snapshot {
     }
 }
 
+fn check_description(state: &StateSnapshot, spec: &SnapshotSpec) -> Result<()> {
+    let field = "spec.description";
+    if spec.description.chars().count() > DESCRIPTION_MAX {
+        let message = format!("a description has at most {DESCRIPTION_MAX} characters");
+        return Err(Error::invalid(field, message));
+    }
+    if spec.description.is_empty() {
+        return Ok(());
+    }
+    version::require(state, SNAPSHOT_MEMORY, "a description").map_err(|error| error.at(field))
+}
+
 /// Adds a snapshot object. The VM's node then takes the snapshot.
 pub(crate) fn take(
     request: &mut Request<'_>,
     txn: &mut Txn,
     vm: &Object<Vm>,
-    draft: DraftMeta,
+    draft: Draft<Snapshot>,
 ) -> Result<Object<Snapshot>> {
     crate::compute::vm::check_not_deleting_or_migrating(vm)?;
     check_snapshot_support(request.state, vm)?;
     let project = request.project_ref()?;
     require_unchanged(txn, Some(project.uid), vm);
     crate::backup::restore::check_disks_complete(request.state, &project, vm)?;
-    let meta = request.new_meta::<Snapshot>(txn, draft)?;
-    let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.state, vm) };
+    let meta = request.new_meta::<Snapshot>(txn, draft.meta)?;
+    let mut spec = SnapshotSpec { parent: parent(request.state, vm), ..draft.spec };
+    if spec.memory {
+        spec.memory_volume = Some(memory::create_volume(request, txn, vm, meta.uid)?);
+    }
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
     let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
@@ -155,6 +194,7 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
         return Ok(Plan::default());
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
+    memory::delete_volume(state, &mut txn, &project, &snapshot, now)?;
     object::remove(&mut txn, state, Some(project.uid), &snapshot);
     Ok(Plan::commit(txn))
 }

@@ -288,7 +288,7 @@ fn source_of_a_copy_cannot_be_changed_or_deleted() {
     let options = DeleteOptions { force: true, unprotect: true };
     check(world.delete_with::<Vm>("web", options), &busy);
     check(world.set::<Volume>("data", &json!({"size": 2_u64 << 30})), &busy);
-    let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: false };
+    let body = RestoreRequest::of(Name::new("before").unwrap(), false);
     check(world.vm_action("web", |request, vm| vm::restore(request, vm, &body)), &busy);
     copy(&mut world, "copy2", json!({"source": {"volume": "spare"}, "format": "raw"})).unwrap();
     let busy = expect![[

@@ -155,7 +155,7 @@ fn old_snapshot_is_pruned_only_after_the_new_one_is_ready() {
 fn snapshot_being_restored_is_not_pruned() {
     let mut world = world(&json!({"daily": 1}));
     run_until(&mut world, "2027-01-16T08:00:00Z");
-    let body = RestoreRequest { snapshot: Name::new("auto-daily-20270116").unwrap(), stop: false };
+    let body = RestoreRequest::of(Name::new("auto-daily-20270116").unwrap(), false);
     world.now = "2027-01-17T00:00:00Z".parse().unwrap();
     world.vm_action("web", |request, vm| vm::restore(request, vm, &body)).unwrap();
     world.run_planners();

@@ -118,7 +118,7 @@ fn restart_reset_and_restore_are_numbered() {
     assert_eq!(world.outcome(restart), "succeeded");
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
-    let before = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: false };
+    let before = RestoreRequest::of(Name::new("before").unwrap(), false);
     check(
         world.vm_action("web", |request, vm| vm::restore(request, vm, &before)),
         &expect![[r#"conflict VM "web" is running; stop it first, or use --stop"#]],
@@ -129,7 +129,7 @@ fn restart_reset_and_restore_are_numbered() {
     world.run();
     assert_eq!(world.outcome(restore), "succeeded");
     assert_eq!(world.get::<Vm>("web").status.orders.restore_from.as_deref(), Some("web.before"));
-    let other = RestoreRequest { snapshot: Name::new("other").unwrap(), stop: false };
+    let other = RestoreRequest::of(Name::new("other").unwrap(), false);
     check(
         world.vm_action("web", |request, vm| vm::restore(request, vm, &other)),
         &expect![[r#"not_found snapshot: snapshot "web.other" does not exist"#]],
@@ -148,7 +148,7 @@ fn snapshots_record_their_parent() {
     assert_eq!(take(&mut world, "one"), None);
     assert_eq!(take(&mut world, "two").as_deref(), Some("web.one"));
     world.advance_clock(1);
-    let one = RestoreRequest { snapshot: Name::new("one").unwrap(), stop: true };
+    let one = RestoreRequest::of(Name::new("one").unwrap(), true);
     world.vm_action("web", |request, vm| vm::restore(request, vm, &one)).unwrap();
     world.run();
     assert_eq!(take(&mut world, "three").as_deref(), Some("web.one"));
@@ -165,7 +165,7 @@ fn concurrent_update_does_not_end_a_restore() {
     let mut world = running();
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
-    let before = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: true };
+    let before = RestoreRequest::of(Name::new("before").unwrap(), true);
     let restore = world.vm_action("web", |request, vm| vm::restore(request, vm, &before)).unwrap();
     world.set::<Vm>("web", &json!({"notes": "changed while it is being restored"})).unwrap();
     world.run_planners();

@@ -9,6 +9,7 @@ use novacron_model::compute::vm::GuestAgent;
 use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::snapshot::SavedMemory;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::Bytes;
 use novacron_model::{CpuSet, Result};
@@ -114,6 +115,31 @@ pub trait Snapshots: Send + Sync {
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()>;
     /// The data allocated in the drives when the snapshot was taken, excluding backing images.
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes>;
+
+    fn memory(&self) -> Option<&dyn MemorySnapshots> {
+        None
+    }
+}
+
+/// Saves the memory and the device state of a guest in a raw volume, and loads them again.
+#[async_trait]
+pub trait MemorySnapshots: Send + Sync {
+    /// Writes at most `capacity` bytes. The guest must be paused. It stays paused, unless `resume`
+    /// permits it to run afterwards.
+    async fn save(
+        &self,
+        handle: &Handle,
+        volume: &DiskSource,
+        capacity: Bytes,
+        resume: bool,
+    ) -> Result<SavedMemory>;
+
+    /// Checks that the volume holds exactly what was saved.
+    async fn verify(&self, volume: &DiskSource, saved: &SavedMemory) -> Result<()>;
+
+    /// Loads verified memory into an [incoming](super::Machine::incoming) process, which stays
+    /// paused.
+    async fn load(&self, handle: &Handle, volume: &DiskSource, saved: &SavedMemory) -> Result<()>;
 }
 
 /// Access to the UEFI variables and the TPM state that the driver keeps for a VM on this host.

@@ -30,7 +30,8 @@ use uuid::Uuid;
 
 pub use capability::{
     Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, Fencing, FirmwareState, Hotplug,
-    LiveResize, Metrics, OnlineResize, PRIVILEGED_PORTS, PortForwards, Screen, Serial, Snapshots,
+    LiveResize, MemorySnapshots, Metrics, OnlineResize, PRIVILEGED_PORTS, PortForwards, Screen,
+    Serial, Snapshots,
 };
 pub use container::{Container, ContainerImage, NicAddress, RegistryCredentials};
 pub use error::{

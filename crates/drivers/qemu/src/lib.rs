@@ -42,6 +42,7 @@ mod freeze;
 mod guest;
 mod hotplug;
 mod log;
+mod memory_snapshot;
 mod metrics;
 mod migration;
 mod mirror;

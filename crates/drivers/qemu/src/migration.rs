@@ -27,7 +27,7 @@ use novacron_driver::{
 };
 
 /// Effectively unlimited, in bytes per second. QEMU's default is meant for shared links.
-const BANDWIDTH: u64 = 100 << 30;
+pub(super) const BANDWIDTH: u64 = 100 << 30;
 /// How long a cancelled transfer may take to stop.
 pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -255,7 +255,7 @@ impl Guest {
 
     /// Sets every option of the method, because QEMU retains those of an earlier incoming
     /// migration.
-    async fn configure_migration(
+    pub(super) async fn configure_migration(
         &self,
         method: MigrationMethod,
         more: &[(&str, bool)],

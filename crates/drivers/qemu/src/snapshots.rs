@@ -1,5 +1,5 @@
 //! The `snapshots` capability: internal qcow2 snapshots, taken by QEMU for a live guest and by
-//! `qemu-img` for a stopped one. They cover disks only, not memory. A snapshot's name is its tag.
+//! `qemu-img` for a stopped one. A snapshot's name is its tag.
 
 use std::fs::File;
 
@@ -14,11 +14,17 @@ use uuid::Uuid;
 use super::QemuHypervisor;
 use super::disk_source::node_backed_by;
 use super::guest::Guest;
-use novacron_driver::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
+use novacron_driver::{
+    Drive, Handle, MemorySnapshots, Snapshots, snapshot_missing, snapshot_of_raw,
+};
 use novacron_storage::{io_error, layers, qcow2};
 
 #[async_trait]
 impl Snapshots for QemuHypervisor {
+    fn memory(&self) -> Option<&dyn MemorySnapshots> {
+        Some(self)
+    }
+
     async fn take(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
         match handle {

@@ -11,6 +11,7 @@ mod disks;
 mod font;
 mod freeze;
 mod hotplug;
+mod memory_snapshot;
 mod metrics;
 mod migration;
 mod rfb;
@@ -33,8 +34,8 @@ use uuid::Uuid;
 pub use disks::SimDisk;
 use novacron_driver::{
     Affinity, Agent, Bridges, Capabilities, Control, CpuAffinity, Drive, Duplex, Freeze,
-    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Metrics, Migration, NicLink, NicPort,
-    Observed, OnlineResize, Phase, PostCopy, Screen, Serial, Snapshots, Stop,
+    GuestEvent, Handle, Hotplug, Hypervisor, Machine, MemorySnapshots, Metrics, Migration, NicLink,
+    NicPort, Observed, OnlineResize, Phase, PostCopy, Screen, Serial, Snapshots, Stop,
 };
 pub use world::SimWorld;
 
@@ -339,6 +340,10 @@ impl Screen for SimHypervisor {
 
 #[async_trait]
 impl Snapshots for SimHypervisor {
+    fn memory(&self) -> Option<&dyn MemorySnapshots> {
+        Some(self)
+    }
+
     async fn take(&self, _handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
         self.latency().await;

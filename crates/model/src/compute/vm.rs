@@ -91,9 +91,9 @@ impl Kind for Vm {
         visibility: Visibility::ByPermission,
         redaction: Redaction::CloudInit,
         write_check: WriteCheck::OnCreate {
- permission: "migrate",
- applies: |spec| !spec["initial_node"].is_null(),
- },
+            permission: "migrate",
+            applies: |spec| !spec["initial_node"].is_null(),
+        },
         project_deletion: ProjectDeletion::Blocks,
         references: &[
             Reference::new("image", KindId::Image, OnDelete::ByAdmission),
@@ -601,6 +601,9 @@ pub struct RequestCounters {
     /// When the last `restore` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_at: Option<Time>,
+    /// If the last `restore` loads the snapshot's memory: the hardware that the memory needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_guest: Option<Box<Hardware>>,
     /// Options of the last stop or restart request.
     #[serde(default)]
     pub stop: StopOptions,

@@ -1,8 +1,10 @@
-//! Snapshots of a VM's disks. The name is `VM.SNAPSHOT`.
+//! Snapshots of a VM's disks, its hardware and optionally its memory. The name is `VM.SNAPSHOT`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
+use crate::compute::vm::Hardware;
 use crate::error::Error;
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
@@ -11,6 +13,11 @@ use crate::kind::{
 use crate::meta::{Kind, Meta, NameRule, ObjectRef, Scope};
 use crate::name::Name;
 use crate::units::{Bytes, Time};
+
+/// The annotation of a volume that holds the memory of a snapshot. Its value is the snapshot's uid.
+pub const MEMORY_OF: &str = "novacron/memory-of";
+/// In characters.
+pub const DESCRIPTION_MAX: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Snapshot;
@@ -56,6 +63,30 @@ pub struct SnapshotSpec {
     /// by the API. It may have been deleted since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(max_length = 1000)]
+    pub description: String,
+    /// Also save the memory of the running guest, which is paused meanwhile. Immutable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub memory: bool,
+    /// The uid of the volume that holds the memory; set by the API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_volume: Option<Uuid>,
+}
+
+impl SnapshotSpec {
+    /// A snapshot of the disks only.
+    pub fn of(vm: Name) -> Self {
+        Self { vm, parent: None, description: String::new(), memory: false, memory_volume: None }
+    }
+}
+
+/// The state of a guest's memory and devices, as its hypervisor wrote it to the start of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SavedMemory {
+    pub size: Bytes,
+    /// In lower-case hexadecimal.
+    pub sha256: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -95,7 +126,7 @@ pub enum Consistency {
     Crash,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SnapshotData {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Time>,
@@ -112,6 +143,11 @@ pub struct SnapshotData {
     /// Why the snapshot is only crash-consistent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_reason: Option<String>,
+    /// The hardware that the VM had. Absent for snapshots from before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<Box<Hardware>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<SavedMemory>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
 }

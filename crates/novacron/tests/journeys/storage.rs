@@ -10,6 +10,7 @@ pub mod images;
 pub mod killed_in_steps;
 pub mod local_import;
 pub mod lvm;
+mod memory_snapshots;
 pub mod mounts;
 pub mod moves;
 pub mod no_space;

@@ -3,10 +3,11 @@ import { useState } from 'react'
 import { restoreVm } from '../../../api/actions'
 import { asProblem, type Problem } from '../../../api/client'
 import type { Snapshot, Vm } from '../../../api/types'
+import { commandLine } from '../../../components/command'
 import { CommandLine } from '../../../components/Copy'
 import { Dialog } from '../../../components/Dialog'
 import { Checkbox } from '../../../components/form/Checkbox'
-import { dateTime, span } from '../../../components/format'
+import { bytes, count, dateTime, span } from '../../../components/format'
 import { useNow } from '../../../components/hooks'
 import { ProblemBox } from '../../../components/Problem'
 import { verbsFor } from '../../../components/state'
@@ -21,13 +22,20 @@ interface Props {
 export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   const up = verbsFor(vm).stop
   const [stop, setStop] = useState(false)
+  const { memory: saved, hardware: recorded } = snapshot.status.data ?? {}
+  const [memory, setMemory] = useState(Boolean(saved))
+  const [hardware, setHardware] = useState(false)
   const [busy, setBusy] = useState(false)
   const [problem, setProblem] = useState<Problem>()
   const name = shortName(snapshot)
   const confirmRestore = () => {
     setBusy(true)
     setProblem(undefined)
-    restoreVm(vm, name, stop).then(onClose, (error: unknown) => {
+    restoreVm(vm, name, {
+      stop,
+      hardware: hardware || undefined,
+      memory: saved ? memory : undefined,
+    }).then(onClose, (error: unknown) => {
       setProblem(asProblem(error))
       setBusy(false)
     })
@@ -54,17 +62,40 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
     >
       <div className="space-y-3">
         {problem && <ProblemBox error={problem} compact />}
-        <DataLossWarning vm={vm} snapshot={snapshot} />
+        <DataLossWarning vm={vm} snapshot={snapshot} boots={!memory} />
+        {saved && (
+          <Checkbox
+            multiline
+            label="Continue from the saved memory, on the snapshot’s hardware"
+            checked={memory}
+            onChange={setMemory}
+          />
+        )}
+        {recorded && !memory && (
+          <Checkbox
+            multiline
+            label={`Also restore the hardware: ${count(recorded.cpus, 'CPU')}, ${bytes(recorded.memory)}, firmware, NICs and CD-ROM drives`}
+            checked={hardware}
+            onChange={setHardware}
+          />
+        )}
         {up && (
           <Checkbox
             multiline
             checked={stop}
             onChange={setStop}
-            label={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`}
+            label={`${vm.meta.name} is ${vm.status.state}: ${memory ? 'power it off' : 'stop it'} first, and start it again afterwards`}
           />
         )}
         <CommandLine
-          text={`novacron snapshot restore ${vm.meta.name} ${name}${up ? ' --stop' : ''}`}
+          text={commandLine(
+            ['snapshot', 'restore', vm.meta.name, name],
+            [
+              ['stop', up],
+              ['no-memory', Boolean(saved) && !memory],
+              ['hardware', hardware && !memory],
+            ],
+          )}
           stacked
         />
       </div>
@@ -72,11 +103,11 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   )
 }
 
-function DataLossWarning({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
+function DataLossWarning({ vm, snapshot, boots }: { vm: Vm; snapshot: Snapshot; boots: boolean }) {
   const now = useNow()
   const volumes = snapshot.status.data?.volumes ?? []
   const taken = takenAt(snapshot)
-  const crash = snapshot.status.data?.consistency === 'crash'
+  const crash = boots && snapshot.status.data?.consistency === 'crash'
   return (
     <>
       <p>

@@ -11,6 +11,7 @@ import { Empty, Loaded } from '../../../components/Page'
 import { deleteAction, renameAction, RowMenu } from '../../../components/RowMenu'
 import { StateMark } from '../../../components/StateMark'
 import { consistencyText, shortName, snapshotsOf, takenAt } from '../../../components/vm/snapshots'
+import { DescriptionDialog } from './DescriptionDialog'
 import { RestoreDialog } from './RestoreDialog'
 import { Schedule } from './Schedule'
 import { TakeSnapshot } from './TakeSnapshot'
@@ -90,6 +91,7 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
           <span className="font-medium">{name}</span>
           {current && <span className="ml-2 text-dim">current</span>}
         </span>
+        <span className="block wrap-anywhere empty:hidden">{snapshot.spec.description}</span>
         {lost && <span className="block truncate text-dim">parent {lost} was deleted</span>}
         <Labels labels={snapshot.meta.labels} />
         {reason && <span className="block text-bad">{reason}</span>}
@@ -123,6 +125,10 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
         <RowMenu
           name={name}
           actions={[
+            {
+              label: 'Edit description',
+              dialog: (close) => <DescriptionDialog snapshot={snapshot} onClose={close} />,
+            },
             renameAction(refOf('snapshot', snapshot)),
             deleteAction(refOf('snapshot', snapshot)),
           ]}

@@ -191,8 +191,7 @@ impl Actor {
         let error = result.as_ref().err();
         self.started_handle = result.clone().ok().flatten().or(self.started_handle.take());
         (view.runtime, view.now) = (&runtime, node.now());
-        let (runtime, local_state) = outcome::after(&view, &effect, error);
-        (self.runtime, self.local_state) = (runtime, local_state);
+        (self.runtime, self.local_state) = outcome::after(&view, &effect, error);
         Ok(self.next_after_effect(&effect, error))
     }
 
@@ -401,7 +400,7 @@ impl Actor {
         then: &Step,
     ) -> Result<(), CommitError> {
         let stored = vm.status.runtime.as_ref();
-        let starts = matches!(then, Step::Do(Effect::Start { .. }));
+        let starts = matches!(then, Step::Do(Effect::Start { .. } | Effect::RestoreMemory { .. }));
         let attaches = matches!(
             then,
             Step::Do(Effect::Hotplug(

@@ -12,7 +12,9 @@ use uuid::Uuid;
 use super::firmware::Firmware;
 use super::snapshot_disks::SnapshotDisks;
 use super::view::{Effect, GuestLease};
-use super::{bridges, claim, hotplug, machine, migration_effects, observe, snapshot};
+use super::{
+    bridges, claim, hotplug, machine, migration_effects, observe, snapshot, snapshot_memory,
+};
 use crate::node::{Node, project_of};
 use crate::report;
 
@@ -54,7 +56,13 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
         None => volume_locks.lock(volumes).await,
     };
     let result = match effect {
-        Effect::Start { paused } => return start(context, *paused).await.map(Some),
+        Effect::Start { paused } => {
+            let mode = if *paused { StartMode::Paused } else { StartMode::Running };
+            return start(context, mode).await.map(Some);
+        }
+        Effect::RestoreMemory { snapshot } => {
+            return Box::pin(snapshot_memory::restore(context, snapshot)).await.map(Some);
+        }
         Effect::StartIncoming => return migration_effects::start_incoming(context).await.map(Some),
         Effect::CleanUp => clean_up(context).await,
         Effect::Snapshot(work) => snapshot::perform(context, work).await,
@@ -86,7 +94,9 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
 /// Uids of the volumes whose files the effect accesses.
 fn affected_volumes(context: EffectContext<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     match effect {
-        Effect::Start { .. } | Effect::Restore { .. } => uids(context, &context.vm.spec.disks),
+        Effect::Start { .. } | Effect::Restore { .. } | Effect::RestoreMemory { .. } => {
+            uids(context, &context.vm.spec.disks)
+        }
         Effect::Snapshot(_) => uids(context, &snapshot::disks(context)),
         Effect::Hotplug(change) => Ok(hotplug::volume(context, change).into_iter().collect()),
         Effect::CleanUpSource => {
@@ -132,7 +142,16 @@ async fn press_power_button(context: EffectContext<'_>, how: Stop) -> Result<()>
     pressed
 }
 
-async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StartMode {
+    Running,
+    Paused,
+    /// Paused, and waiting for saved memory.
+    Incoming,
+}
+
+pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result<Handle> {
+    let paused = mode != StartMode::Running;
     let EffectContext { node, key, vm, lease, runtime, .. } = context;
     let shutting_down = || Error::unavailable("the agent is shutting down");
     // A container may wait long for its registry, so its driver limits its starts itself.
@@ -144,6 +163,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
     let machine = machine::build(node, state, key, vm, paused || needs_preparation).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
+    let machine = Machine { incoming: mode == StartMode::Incoming, ..machine };
     let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
     let machine = machine::with_slots(machine, runtime.hardware.as_ref());
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
@@ -254,7 +274,7 @@ async fn clean_up(context: EffectContext<'_>) -> Result<()> {
     })
 }
 
-async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
+pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);

@@ -34,9 +34,13 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             runtime.done.reset = orders.reset;
             fail(&mut runtime, view, Action::Reset, orders.reset, error);
         }
-        Effect::Restore { .. } => {
+        Effect::Restore { .. } | Effect::RestoreMemory { .. } => {
+            local_state = ActorState::default();
             runtime.done.restore = orders.restore;
             fail(&mut runtime, view, Action::Restore, orders.restore, error);
+            if let Some(error) = error {
+                stopped::restore_failed(view, &mut runtime, error);
+            }
         }
         Effect::Hotplug(change) => {
             hotplug_plan::record_result(view, &mut runtime, &mut local_state, change, error);
@@ -57,8 +61,9 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             local_state.migration.local_error = task.map(|task| (task, why.clone()));
         }
         Effect::SwitchOver => local_state.migration.tried = task,
+        // A snapshot may have failed to resume the guest.
+        Effect::Snapshot(_) => local_state.tried = None,
         Effect::Destroy
-        | Effect::Snapshot(_)
         | Effect::CleanUp
         | Effect::RegisterWithWatchdog
         | Effect::UnregisterFromWatchdog

@@ -1,15 +1,17 @@
 //! Creates and deletes snapshots of a VM's disks, and reports their size and consistency.
 
 use novacron_driver::{Handle, while_frozen};
-use novacron_model::compute::vm::{Disk, Exit, ExitCause, Runtime};
-use novacron_model::storage::snapshot::{Consistency, SnapshotData};
+use novacron_model::compute::vm::{Disk, Exit, ExitCause, Hardware, Runtime};
+use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, key};
-use novacron_store::Key;
+use novacron_store::version::SNAPSHOT_MEMORY;
+use novacron_store::{Key, object};
 use uuid::Uuid;
 
 use super::effect::EffectContext;
 use super::snapshot_disks::SnapshotDisks;
+use super::snapshot_memory;
 use super::view::SnapshotWork;
 use crate::node::project_of;
 use crate::report;
@@ -19,6 +21,7 @@ struct Taken {
     /// Whether all file systems were consistent.
     consistent: Result<()>,
     size: Option<Bytes>,
+    memory: Option<SavedMemory>,
 }
 
 /// Creates or deletes a snapshot. A failed creation is recorded in the snapshot's status; a failed
@@ -36,7 +39,8 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         }
         report::cleaned(node, state, &snapshot_key, work.uid, "data")?
     } else {
-        let data = data(context, take(context, work.uid).await);
+        let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), &work.name)?;
+        let data = data(context, take(context, work.uid, snapshot.spec.memory_volume).await);
         let mut txn = report::section(state, &snapshot_key, "data", &data)?;
         if data.error.is_none() {
             txn.merge(context.firmware().for_snapshot(&snapshot_key).await?);
@@ -66,9 +70,14 @@ async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
     SnapshotDisks::of(context, &disks(context)).await?.delete(tag).await
 }
 
-async fn take(context: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
+async fn take(context: EffectContext<'_>, tag: Uuid, memory_volume: Option<Uuid>) -> Result<Taken> {
     let covered = SnapshotDisks::of(context, &disks(context)).await?;
-    let consistent = if let Some(handle) = context.handle {
+    let mut memory = None;
+    let consistent = if let Some(volume) = memory_volume {
+        memory = Some(Box::pin(snapshot_memory::take(context, &covered, tag, volume)).await?);
+        // A guest that was frozen would be frozen again after each restore.
+        Err(Error::conflict("the guest's unwritten data is in the saved memory"))
+    } else if let Some(handle) = context.handle {
         take_live(context, handle, &covered, tag).await?
     } else {
         covered.take(tag).await?;
@@ -78,7 +87,7 @@ async fn take(context: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
     if let Err(error) = &size {
         context.node.progress.write(tag, format!("not measured: {error}"));
     }
-    Ok(Taken { consistent, size: size.ok() })
+    Ok(Taken { consistent, size: size.ok(), memory })
 }
 
 async fn take_live(
@@ -114,18 +123,19 @@ pub(crate) fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
     }
 }
 
+fn hardware(context: EffectContext<'_>) -> Option<Hardware> {
+    let live = context.runtime.hardware.clone().filter(|_| context.handle.is_some());
+    let hardware = live.unwrap_or_else(|| context.vm.spec.hardware());
+    context.node.has_version(SNAPSHOT_MEMORY).then_some(hardware)
+}
+
 fn data(context: EffectContext<'_>, result: Result<Taken>) -> SnapshotData {
     let volumes = disks(context).into_iter().filter_map(|disk| disk.volume);
-    let mut data = SnapshotData {
-        taken: None,
-        volumes: volumes.collect(),
-        size: None,
-        consistency: None,
-        crash_reason: None,
-        error: None,
-    };
+    let mut data = SnapshotData { volumes: volumes.collect(), ..SnapshotData::default() };
     match result {
-        Ok(Taken { consistent, size }) => {
+        Ok(Taken { consistent, size, memory }) => {
+            data.memory = memory;
+            data.hardware = hardware(context).map(Box::new);
             data.taken = Some(context.node.now());
             data.size = size;
             data.consistency = Some(match consistent {

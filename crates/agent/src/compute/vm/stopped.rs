@@ -5,6 +5,7 @@ use std::time::Duration;
 use novacron_model::compute::vm::{
     Exit, ExitCause, Ha, Hardware, RestartPolicy, Run, Runtime, VmState,
 };
+use novacron_model::task::Action;
 use novacron_model::{Code, Error};
 
 use super::decide::{end_run, enter};
@@ -30,8 +31,7 @@ pub fn decide(view: &View<'_>) -> Decision {
     let ready = *view.disks() == Disks::Ready;
     let orders = &view.vm.status.orders;
     if ready && orders.restore > runtime.done.restore {
-        let snapshot = orders.restore_from.clone().unwrap_or_default();
-        return Decision { runtime, then: Step::Do(Effect::Restore { snapshot }) };
+        return restore(view, runtime);
     }
     // Take pending snapshots before the guest writes again.
     if ready && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
@@ -48,6 +48,23 @@ pub fn decide(view: &View<'_>) -> Decision {
     }
 }
 
+/// Memory is loaded under the conditions of a start. A VM that was stopped since gets only its disks.
+fn restore(view: &View<'_>, runtime: Runtime) -> Decision {
+    let orders = &view.vm.status.orders;
+    let snapshot = orders.restore_from.clone().unwrap_or_default();
+    let saved = orders.restore_guest.as_deref().filter(|_| view.vm.spec.run != Run::Stopped);
+    let Some(saved) = saved else {
+        return Decision { runtime, then: Step::Do(Effect::Restore { snapshot }) };
+    };
+    let mut decision = start(view, runtime);
+    if matches!(decision.then, Step::Do(Effect::Start { .. })) {
+        decision.runtime.hardware = Some(saved.clone());
+        decision.runtime.done.reset = orders.reset;
+        decision.then = Step::Do(Effect::RestoreMemory { snapshot });
+    }
+    decision
+}
+
 fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     if view.vm.spec.run == Run::Stopped {
         return stay_stopped(view, runtime);
@@ -56,7 +73,25 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         runtime.restarts = 0;
         return start(view, runtime);
     }
+    if is_left_by_failed_restore(&runtime) {
+        return Decision { runtime, then: Step::Wait(None) };
+    }
     by_policy(view, runtime)
+}
+
+/// Some disks may have been restored and others not, so the guest starts only on a new request.
+pub fn restore_failed(view: &View<'_>, runtime: &mut Runtime, error: &Error) {
+    runtime.observed_generation = view.vm.meta.generation;
+    runtime.done.restart = view.vm.status.orders.restart;
+    (runtime.retry_at, runtime.held) = (None, false);
+    enter(runtime, VmState::Failed, Some(error.message.clone()), view.now);
+}
+
+fn is_left_by_failed_restore(runtime: &Runtime) -> bool {
+    let failed = runtime.failure.as_ref().map(|failure| (failure.action, failure.order));
+    runtime.state == VmState::Failed
+        && runtime.retry_at.is_none()
+        && failed == Some((Action::Restore, runtime.done.restore))
 }
 
 /// The exit cause of a process that this agent did not stop.

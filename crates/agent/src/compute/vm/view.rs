@@ -245,6 +245,10 @@ pub enum Effect {
     Restore {
         snapshot: String,
     },
+    /// Restores the disks, and starts a paused guest with the snapshot's memory.
+    RestoreMemory {
+        snapshot: String,
+    },
     Snapshot(SnapshotWork),
     /// Remove the local remains of a deleted VM, and report that.
     CleanUp,
@@ -292,6 +296,9 @@ impl fmt::Display for Effect {
             Self::Resume => f.write_str("resume"),
             Self::Reset => f.write_str("reset"),
             Self::Restore { snapshot } => write!(f, "restore snapshot {snapshot}"),
+            Self::RestoreMemory { snapshot } => {
+                write!(f, "restore snapshot {snapshot} with memory")
+            }
             Self::Snapshot(work) if work.delete => write!(f, "delete snapshot {}", work.name),
             Self::Snapshot(work) => write!(f, "take snapshot {}", work.name),
             Self::RegisterWithWatchdog => f.write_str("bind the process to the node's lease"),

@@ -4,6 +4,7 @@ use novacron_model::compute::vm::{Disk, ROOT_DISK, VmSpec};
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::image::ImageDisk;
 use novacron_model::storage::pool;
+use novacron_model::storage::snapshot::MEMORY_OF;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeState, VolumeStatus};
 use novacron_model::{Bytes, Error, Image, Name, Object, Result, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -140,6 +141,11 @@ pub(super) fn resolve_free_volume(
             .hint("list volumes with `novacron volume list`"));
     };
     volume::check_free(&found, field)?;
+    if found.meta.annotations.contains_key(MEMORY_OF) {
+        return Err(
+            Error::conflict(format!("volume \"{name}\" holds a snapshot's memory")).at(field)
+        );
+    }
     if found.status.state == VolumeState::Failed {
         let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));

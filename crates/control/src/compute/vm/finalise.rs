@@ -18,6 +18,7 @@ use crate::cluster::fence;
 use crate::compute::{capacity, migration};
 use crate::events;
 use crate::index::{self, row};
+use crate::storage::snapshot::memory;
 use crate::storage::storage_placement;
 use crate::storage::volume::ATTACHMENT;
 
@@ -128,6 +129,7 @@ fn remove_vm(
         txn.deletes.push(Key::from(attachment));
     }
     for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
+        memory::delete_volume(state, &mut txn, project, &snapshot, now)?;
         object::remove(&mut txn, state, Some(project.uid), &snapshot);
     }
     for port in crate::network::port::of_vm(state, vm.meta.uid) {

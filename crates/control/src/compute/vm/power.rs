@@ -1,18 +1,16 @@
-//! VM power and restore operations. Each checks the VM's state, increments its generation and
+//! VM power operations. Each checks the VM's state, increments its generation and
 //! creates a task.
 
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{RequestCounters, Run, StopOptions, VmState};
-use novacron_model::request::{RestoreRequest, StopRequest};
-use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::request::StopRequest;
 use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, check_not_deleting_or_migrating, is_live, is_stopped, put_spec, reservation};
+use super::{ORDERS, check_not_deleting_or_migrating, is_live, put_spec, reservation};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::events::display_ref;
-use crate::storage::volume_copy;
 use crate::task;
 
 const TIMEOUT_MAX: Seconds = Seconds(24 * 3600);
@@ -96,46 +94,6 @@ pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     admit_action(request, vm, new, &vm.status.orders, Action::Resume, 0)
 }
 
-/// Restores the VM's disks to a snapshot. The VM must be stopped, or its node stops it, restores
-/// the disks and starts it again.
-pub fn restore(
-    request: &mut Request<'_>,
-    vm: &Object<Vm>,
-    body: &RestoreRequest,
-) -> Result<Admitted> {
-    vm.spec.driver.require(Capability::Snapshots)?;
-    check_not_deleting_or_migrating(vm)?;
-    let project = request.project_ref()?;
-    crate::backup::restore::check_disks_not_being_written(request.state, &project, vm)?;
-    let name = format!("{}.{}", vm.name(), body.snapshot);
-    let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
-    let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
-    if snapshot.status.state != SnapshotState::Ready {
-        let message = format!("snapshot \"{name}\" is not ready");
-        return Err(Error::conflict(message).at("snapshot"));
-    }
-    if !is_stopped(vm) && !body.stop {
-        let reason = match vm.status.state {
-            VmState::Running => "is running",
-            VmState::Paused => "is paused",
-            _ => "is not stopped",
-        };
-        return Err(state_error(vm, reason).hint("stop it first, or use --stop"));
-    }
-    let before = &vm.status.orders;
-    let restore_from = Some(name);
-    let stop = StopOptions::default();
-    let restore_at = Some(request.now);
-    let restore = before.restore + 1;
-    let orders = RequestCounters { restore, restore_from, restore_at, stop, ..before.clone() };
-    let order = orders.restore;
-    let mut admitted = admit_action(request, vm, vm.clone(), &orders, Action::Restore, order)?;
-    require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
-    crate::storage::volume_move::check_no_disk_moving(request.state, &project, vm)?;
-    volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
-    Ok(admitted)
-}
-
 /// Sets `spec.run` to roll back a cancelled task.
 pub(crate) fn set_run_state(
     request: &Request<'_>,
@@ -158,7 +116,7 @@ fn task_only(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Resu
     Ok(Admitted::task(txn, task))
 }
 
-fn admit_action(
+pub(super) fn admit_action(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     new: Object<Vm>,
@@ -168,7 +126,18 @@ fn admit_action(
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
     let new = write_spec_and_orders(request, &mut txn, old, new, orders)?;
-    let reference = old.reference();
+    start_task(request, txn, &new, action, order)
+}
+
+/// `new` is the VM as `txn` stores it.
+pub(super) fn start_task(
+    request: &mut Request<'_>,
+    mut txn: Txn,
+    new: &Object<Vm>,
+    action: Action,
+    order: u64,
+) -> Result<Admitted> {
+    let reference = new.reference();
     let verb = match action {
         Action::Start => "start",
         Action::Stop => "stop",
@@ -180,7 +149,7 @@ fn admit_action(
     };
     let text = format!("{verb} of {} was requested", display_ref(&reference));
     request.record_event(&mut txn, &format!("vm.{verb}"), &reference, text)?;
-    let task = task::start(request, &mut txn, action, &new, order)?;
+    let task = task::start(request, &mut txn, action, new, order)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -204,7 +173,7 @@ fn write_spec_and_orders(
 
 /// Rejects a start on a node that is in maintenance or keeps its guests shut down. The start, and
 /// its caller, could otherwise wait until the host reboots.
-fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
+pub(super) fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
     let Some(name) = super::node(vm) else { return Ok(()) };
     let Some(node) = object::get::<Node>(request.state, None, name.as_str())? else {
         return Ok(());
@@ -233,7 +202,7 @@ fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
     })
 }
 
-fn state_error(vm: &Object<Vm>, reason: &str) -> Error {
+pub(super) fn state_error(vm: &Object<Vm>, reason: &str) -> Error {
     Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 

@@ -265,7 +265,7 @@ impl ScheduleContext<'_> {
             labels: [(LABEL.to_owned(), run.cadence.to_string())].into(),
             ..DraftMeta::default()
         };
-        let spec = SnapshotSpec { vm: Name::new(self.vm.name())?, parent: None };
+        let spec = SnapshotSpec::of(Name::new(self.vm.name())?);
         let full = meta.name.clone();
         match Snapshot::create(&mut request, Draft { meta, spec }) {
             Ok(admitted) => {

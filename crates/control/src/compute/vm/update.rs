@@ -25,7 +25,7 @@ pub(super) fn update(
 }
 
 /// Without `fill_limits`, `max_cpus` and `max_memory` are taken as they are, even if absent.
-fn update_spec(
+pub(super) fn update_spec(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,

@@ -1,8 +1,9 @@
 //! Temporary snapshots for cloning a VM that is not stopped. Each is deleted when its last copy
 //! finishes.
 
-use novacron_model::request::DraftMeta;
-use novacron_model::{Meta, Object, Result, Snapshot, Time, Vm, Volume, key};
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::storage::snapshot::SnapshotSpec;
+use novacron_model::{Meta, Name, Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
 use super::require_no_copies;
@@ -23,7 +24,8 @@ pub(crate) fn take_temporary_snapshot(
     let uid = clone.uid.simple().to_string();
     // The name is unique because the tail of a `UUIDv7` is random.
     let name = format!("{}.clone-{}", vm.name(), &uid[20..]);
-    snapshot::take(request, txn, vm, DraftMeta { name, ..DraftMeta::default() })
+    let meta = DraftMeta { name, ..DraftMeta::default() };
+    snapshot::take(request, txn, vm, Draft { meta, spec: SnapshotSpec::of(Name::new(vm.name())?) })
 }
 
 /// Links a temporary snapshot to its clone, so that it is reconciled whenever a copy changes and

@@ -39,7 +39,7 @@ async fn a_disk_is_exported_while_its_vm_is_stopped_or_from_a_snapshot() {
     let error = export(&fixture, "web-root", Some("before")).await.unwrap_err();
     assert_eq!(error.code, Code::NotFound);
 
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     let uid = fixture.user.get::<Volume>("web-root").unwrap().unwrap().meta.uid;
@@ -88,7 +88,7 @@ async fn a_vm_is_exported_and_uploaded_as_an_image_with_its_machine() {
     fixture.launch("web", RestartPolicy::OnFailure).await;
     let error = export_vm(&fixture, "web", None).await.unwrap_err();
     assert_eq!((error.code, error.message.as_str()), (Code::Conflict, "VM \"web\" is running"));
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     let of_snapshot = export_vm(&fixture, "web", Some("before")).await.unwrap();

@@ -128,7 +128,7 @@ async fn multi_part_upload_resumes_and_completes_once() {
 async fn a_snapshot_is_taken_restored_and_deleted() {
     let fixture = Fixture::new().await;
     fixture.launch("web", RestartPolicy::OnFailure).await;
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     let taken = fixture.user.get::<Snapshot>("web.before").unwrap().unwrap();
@@ -137,7 +137,7 @@ async fn a_snapshot_is_taken_restored_and_deleted() {
 
     fixture.stop("web", 60, true).await;
     fixture.wait_state("web", VmState::Stopped).await;
-    let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: false };
+    let body = RestoreRequest::of(Name::new("before").unwrap(), false);
     let restore = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
         vm::restore(request, vm, &body)
     };
@@ -153,7 +153,7 @@ async fn a_snapshot_is_taken_restored_and_deleted() {
 
 /// Takes a snapshot of `web`; returns its consistency and the reason for it.
 async fn taken(fixture: &Fixture, name: &str) -> (Option<Consistency>, String) {
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>(name, spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     let data = fixture.user.get::<Snapshot>(name).unwrap().unwrap().status.data.unwrap();
@@ -198,7 +198,7 @@ async fn wherever_the_daemon_dies_a_snapshot_is_taken_and_no_guest_stays_frozen(
     fixture.launch("web", RestartPolicy::OnFailure).await;
     for dies_after in 0..40 {
         let name = format!("web.s{dies_after}");
-        let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+        let spec = SnapshotSpec::of(Name::new("web").unwrap());
         let task = fixture.user.create::<Snapshot>(&name, spec).await.unwrap().unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(dies_after)).await;
         fixture.kill_agent().await;
@@ -214,10 +214,10 @@ async fn wherever_the_daemon_dies_a_snapshot_is_taken_and_no_guest_stays_frozen(
 async fn a_running_vm_is_restored_between_a_stop_and_a_start() {
     let mut fixture = Fixture::new().await;
     let uid = fixture.launch("web", RestartPolicy::OnFailure).await;
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
-    let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: true };
+    let body = RestoreRequest::of(Name::new("before").unwrap(), true);
     // The restore runs exactly once, wherever the daemon dies.
     for (round, dies_after) in (1_u32..).zip([0, 1, 5, 20, 60, 200]) {
         let restore = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
@@ -238,11 +238,11 @@ async fn a_running_vm_is_restored_between_a_stop_and_a_start() {
 async fn a_guest_that_does_not_stop_is_not_restored_and_runs_on() {
     let fixture = Fixture::new().await;
     let uid = fixture.launch("web", RestartPolicy::OnFailure).await;
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     fixture.machine.world.ignore_power_button(uid);
-    let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: true };
+    let body = RestoreRequest::of(Name::new("before").unwrap(), true);
     let restore = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
         vm::restore(request, vm, &body)
     };

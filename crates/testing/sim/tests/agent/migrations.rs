@@ -373,7 +373,7 @@ async fn snapshots_follow_the_guest_at_every_crash_point() {
     for victim in [Victim::Source, Victim::Target, Victim::Both] {
         for millis in crash_times().step_by(2).map(|millis| millis * 2) {
             let mut fixture = MigrationFixture::with(1).await;
-            let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+            let spec = SnapshotSpec::of(Name::new("web").unwrap());
             fixture.user.create::<Snapshot>("web.before", spec).await.unwrap();
             let task = fixture.migrate("n2").await;
             fixture.advance(millis).await;

@@ -79,7 +79,7 @@ async fn a_snapshot_is_copied_while_its_vm_runs_and_restarts() {
     let fixture = Fixture::new().await;
     fixture.launch("web", RestartPolicy::OnFailure).await;
     let vm = Name::new("web").unwrap();
-    let spec = novacron_model::storage::snapshot::SnapshotSpec { vm, parent: None };
+    let spec = novacron_model::storage::snapshot::SnapshotSpec::of(vm);
     let task = fixture.user.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     let cloned = clone(&fixture, Some("before"), Run::Running).await;

@@ -160,7 +160,7 @@ async fn conflicting_requests_are_refused_with_the_reason() {
     let refusal = async |pool: &str| start_move(&fixture, pool).await.unwrap_err().message;
     assert!(refusal("default").await.contains("already"));
     assert!(refusal("missing").await.contains("does not exist"));
-    let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
     let taken = fixture.user.create::<Snapshot>("web.one", spec.clone()).await.unwrap().unwrap();
     fixture.outcome(taken).await;
     assert!(refusal("thin").await.contains("would lose snapshot \"web.one\""));

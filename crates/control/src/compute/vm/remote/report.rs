@@ -215,6 +215,8 @@ impl ManagedVm<'_> {
             consistency: None,
             crash_reason: None,
             error,
+            hardware: None,
+            memory: None,
         };
         self.put_snapshot_section(uid, "data", &serde_json::json!(data))
     }

@@ -1,0 +1,137 @@
+//! Saves a guest's memory with a snapshot, and continues the guest from it.
+
+use std::time::Duration;
+
+use novacron_driver::{Handle, MemorySnapshots, Phase};
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::snapshot::SavedMemory;
+use novacron_model::storage::volume::VolumeState;
+use novacron_model::{Bytes, Error, Object, Result, Snapshot as VmSnapshot, Volume};
+use novacron_store::object;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::effect::{self, EffectContext, StartMode};
+use super::snapshot_disks::SnapshotDisks;
+use crate::node::project_of;
+use crate::storage::volume_lock::VolumeLockGuard;
+use crate::storage::volume_move::check_settled;
+
+/// The volume is created together with its snapshot, by another actor of this node.
+const CREATION_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The volume for a snapshot's memory. No guest can open it while this exists.
+struct MemoryVolume {
+    source: DiskSource,
+    capacity: Bytes,
+    _lock: VolumeLockGuard,
+}
+
+impl MemoryVolume {
+    async fn open(context: EffectContext<'_>, uid: Uuid) -> Result<Self> {
+        let node = context.node;
+        let deadline = Instant::now() + CREATION_TIMEOUT;
+        while find(context, uid)?.status.state == VolumeState::Creating && Instant::now() < deadline
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+        let lock = node.volume_locks.try_lock_briefly(vec![uid]).await?;
+        let volume = find(context, uid)?;
+        check_settled(&volume)?;
+        if volume.status.state != VolumeState::Ready || volume.status.attachment.is_some() {
+            let reason = volume.status.reason.as_deref().unwrap_or("it is in use or not ready");
+            let message = format!("volume \"{}\" cannot hold the memory: {reason}", volume.name());
+            return Err(Error::conflict(message));
+        }
+        let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+        let source = pool.volumes().source(uid, volume.spec.format).await?;
+        Ok(Self { source, capacity: volume.spec.size, _lock: lock })
+    }
+}
+
+fn find(context: EffectContext<'_>, uid: Uuid) -> Result<Object<Volume>> {
+    let state = context.node.store.snapshot();
+    let volumes = object::list::<Volume>(&state, Some(project_of(context.key)?));
+    let found = volumes.into_iter().find(|volume| volume.meta.uid == uid);
+    found.ok_or_else(|| Error::conflict("the volume for the snapshot's memory was deleted"))
+}
+
+fn driver(context: EffectContext<'_>) -> Result<&dyn MemorySnapshots> {
+    let snapshots = context.node.driver(context.vm).snapshots();
+    let memory = snapshots.and_then(|snapshots| snapshots.memory());
+    memory.ok_or_else(|| Error::unsupported("this node's driver cannot save a guest's memory"))
+}
+
+/// Captures the disks and the memory in one pause. If the daemon dies meanwhile, the next one
+/// resumes the guest and starts over.
+pub(super) async fn take(
+    context: EffectContext<'_>,
+    disks: &SnapshotDisks<'_>,
+    tag: Uuid,
+    volume: Uuid,
+) -> Result<SavedMemory> {
+    let handle = effect::live_handle(context)?;
+    let driver = driver(context)?;
+    let volume = MemoryVolume::open(context, volume).await?;
+    disks.delete(tag).await?;
+    let was_running =
+        context.node.driver(context.vm).observe(handle).await?.phase == Phase::Running;
+    effect::control(context)?.pause(handle).await?;
+    let saved = async {
+        disks.take(tag).await?;
+        driver.save(handle, &volume.source, volume.capacity, was_running).await
+    };
+    let saved = saved.await;
+    if was_running && let Err(error) = effect::resume(context).await {
+        // The actor tries again.
+        tracing::warn!(vm = %context.key, %error, "cannot resume the guest after a snapshot");
+    }
+    saved
+}
+
+/// Restores the disks, and returns a paused guest with the snapshot's memory.
+///
+/// The guest resumes only after the restore has been reported. So a repeated restore finds a guest
+/// that has never run, and memory is never loaded over disks that have changed.
+pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Handle> {
+    let EffectContext { node, state, key, vm, runtime, .. } = context;
+    let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
+    let saved = snapshot.status.data.and_then(|data| data.memory);
+    let (Some(saved), Some(volume), Some(hardware)) =
+        (saved, snapshot.spec.memory_volume, &runtime.hardware)
+    else {
+        return Err(Error::conflict(format!("snapshot \"{name}\" has no memory")));
+    };
+    // The node reserves, and the network connects, what the spec asks for.
+    let spec = &vm.spec;
+    if (hardware.cpus, hardware.memory, &hardware.disks) != (spec.cpus, spec.memory, &spec.disks)
+        || hardware.nics != spec.hardware().nics
+    {
+        return Err(Error::conflict("the VM has changed since the restore was requested"));
+    }
+    let driver = driver(context)?;
+    let volume = MemoryVolume::open(context, volume).await?;
+    // Before anything changes, and before a hypervisor parses it.
+    driver.verify(&volume.source, &saved).await.map_err(|error| {
+        error.hint("the disks are unchanged; restore only them with --no-memory")
+    })?;
+    effect::restore(context, name).await?;
+
+    let mut as_saved = vm.clone();
+    as_saved.spec.cdroms.clone_from(&hardware.cdroms);
+    as_saved.spec.revert_to(hardware);
+    let load = async {
+        let context = EffectContext { vm: &as_saved, ..context };
+        let handle = effect::start(context, StartMode::Incoming).await?;
+        if let Err(error) = driver.load(&handle, &volume.source, &saved).await {
+            node.driver(vm).destroy(&handle).await?;
+            return Err(error);
+        }
+        Ok(handle)
+    };
+    load.await.map_err(|error: Error| Error {
+        message: format!("the disks were restored, but not the memory: {}", error.message),
+        ..error
+    })
+}

@@ -1,0 +1,150 @@
+//! Returns a VM to a snapshot: its disks, and optionally its hardware and its memory.
+
+use novacron_model::compute::driver::Capability;
+use novacron_model::compute::vm::{Disk, Hardware, RequestCounters, Run, StopOptions, VmState};
+use novacron_model::request::RestoreRequest;
+use novacron_model::storage::snapshot::{SnapshotData, SnapshotState};
+use novacron_model::task::Action;
+use novacron_model::{Error, Object, Result, Seconds, Snapshot, Vm, key};
+use novacron_store::{Txn, object};
+
+use super::power::{admit_action, check_node_allows_start, start_task, state_error};
+use super::update::update_spec;
+use super::{ORDERS, check_not_deleting_or_migrating, is_stopped};
+use crate::admission::{Admitted, Request, commit_error, require_unchanged};
+use crate::storage::snapshot::memory;
+use crate::storage::{volume_copy, volume_move};
+
+/// A guest whose memory and disks are all replaced has nothing to save.
+const POWER_OFF: StopOptions = StopOptions { timeout: Seconds(0), force: true };
+
+/// The VM must be stopped, or its node stops it, restores it and starts it again.
+pub fn restore(
+    request: &mut Request<'_>,
+    vm: &Object<Vm>,
+    body: &RestoreRequest,
+) -> Result<Admitted> {
+    let project = request.project_ref()?;
+    let snapshot = find_snapshot(request, vm, body)?;
+    let data = snapshot.status.data.clone().unwrap_or_default();
+    let with_memory = body.memory.unwrap_or(data.memory.is_some());
+    let mut new = vm.clone();
+    if body.hardware || with_memory {
+        let hardware = data.hardware.as_ref().ok_or_else(|| lacks(&snapshot, "hardware"))?;
+        new.spec.cdroms.clone_from(&hardware.cdroms);
+        new.spec.revert_to(hardware);
+    }
+    let mut orders = RequestCounters {
+        restore: vm.status.orders.restore + 1,
+        restore_from: Some(snapshot.meta.name.clone()),
+        restore_at: Some(request.now),
+        restore_guest: None,
+        stop: StopOptions::default(),
+        ..vm.status.orders.clone()
+    };
+    if with_memory {
+        check_node_allows_start(request, vm)?;
+        orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
+        orders.stop = POWER_OFF;
+        new.spec.run = Run::Running;
+    }
+    let mut admitted = admit(request, vm, new, &orders)?;
+    if with_memory {
+        // A VM that has released its reservation may have been placed anew.
+        let placed = stored_by(request, &admitted.txn, vm)?;
+        memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
+    }
+    require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
+    volume_move::check_no_disk_moving(request.state, &project, vm)?;
+    volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
+    Ok(admitted)
+}
+
+/// The snapshot, if it and the VM allow a restore now.
+fn find_snapshot(
+    request: &Request<'_>,
+    vm: &Object<Vm>,
+    body: &RestoreRequest,
+) -> Result<Object<Snapshot>> {
+    vm.spec.driver.require(Capability::Snapshots)?;
+    check_not_deleting_or_migrating(vm)?;
+    let project = request.project_ref()?;
+    crate::backup::restore::check_disks_not_being_written(request.state, &project, vm)?;
+    let name = format!("{}.{}", vm.name(), body.snapshot);
+    let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
+    let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
+    if snapshot.status.state != SnapshotState::Ready {
+        let message = format!("snapshot \"{name}\" is not ready");
+        return Err(Error::conflict(message).at("snapshot"));
+    }
+    if !is_stopped(vm) && !body.stop {
+        let reason = match vm.status.state {
+            VmState::Running => "is running",
+            VmState::Paused => "is paused",
+            _ => "is not stopped",
+        };
+        return Err(state_error(vm, reason).hint("stop it first, or use --stop"));
+    }
+    Ok(snapshot)
+}
+
+fn lacks(snapshot: &Object<Snapshot>, part: &str) -> Error {
+    let message = format!("snapshot \"{}\" does not include the VM's {part}", snapshot.name());
+    Error::conflict(message).at(part)
+}
+
+/// The hardware for the saved memory. The guest remembers what its disks hold, so it must get the
+/// same ones, all of them restored.
+fn saved_guest(
+    snapshot: &Object<Snapshot>,
+    data: &SnapshotData,
+    vm: &Object<Vm>,
+) -> Result<Hardware> {
+    let saved = data.hardware.as_deref().filter(|_| data.memory.is_some());
+    let saved = saved.ok_or_else(|| lacks(snapshot, "memory"))?;
+    // The snapshot's list of volumes follows renames; its hardware does not.
+    let is_same = |(index, disk): (usize, &Disk)| {
+        let then = &saved.disks[index];
+        (&disk.name, disk.bus) == (&then.name, then.bus)
+            && disk.volume.as_ref().is_some_and(|volume| data.volumes.contains(volume))
+    };
+    let disks = &vm.spec.disks;
+    if disks.len() == saved.disks.len() && disks.iter().enumerate().all(is_same) {
+        return Ok(Hardware { disks: disks.clone(), ..saved.clone() });
+    }
+    let message =
+        format!("the disks of VM \"{}\" are not those that its saved memory expects", vm.name());
+    let hint = "detach the disks that were added, or restore only the disks with --no-memory";
+    Err(Error::conflict(message).at("memory").hint(hint))
+}
+
+/// A changed spec passes the same checks, quotas and reservations as an update.
+fn admit(
+    request: &mut Request<'_>,
+    old: &Object<Vm>,
+    new: Object<Vm>,
+    orders: &RequestCounters,
+) -> Result<Admitted> {
+    if new.spec == old.spec {
+        return admit_action(request, old, new, orders, Action::Restore, orders.restore);
+    }
+    let mut txn = update_spec(request, old, new, false)
+        .map_err(|error| Error {
+            message: format!("the snapshot's hardware cannot be restored: {}", error.message),
+            field: None,
+            ..error
+        })?
+        .txn;
+    let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());
+    let orders_key = key::section(&vm_key, ORDERS);
+    txn.puts.retain(|put| put.key.as_str() != orders_key);
+    object::put_section(&mut txn, request.state, &vm_key, ORDERS, orders, Vec::new())?;
+    let new = stored_by(request, &txn, old)?;
+    start_task(request, txn, &new, Action::Restore, orders.restore)
+}
+
+/// The VM as it is after `txn`.
+fn stored_by(request: &Request<'_>, txn: &Txn, vm: &Object<Vm>) -> Result<Object<Vm>> {
+    let after = request.state.after(txn).map_err(|error| commit_error(&error))?;
+    object::expect(&after, Some(request.project_ref()?.uid), vm.name())
+}

@@ -1,0 +1,168 @@
+//! The volume that holds a snapshot's memory. It is an ordinary raw volume on the VM's node, so it
+//! counts against quotas and keeps its pool and node from being removed. No VM may attach it.
+
+use novacron_model::compute::vm::VmState;
+use novacron_model::request::DraftMeta;
+use novacron_model::storage::pool::{self, PoolKind};
+use novacron_model::storage::snapshot::MEMORY_OF;
+use novacron_model::storage::volume::{
+    DiskFormat, Location, VolumeSpec, VolumeState, VolumeStatus,
+};
+use novacron_model::{Bytes, Error, Name, Object, Pool, Result, Snapshot, Time, Vm, Volume, key};
+use novacron_store::version::SNAPSHOT_MEMORY;
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{ProjectRef, Request, require_unchanged, rewrite};
+use crate::cluster::member::version;
+use crate::index::{self, row};
+use crate::storage::storage_placement::LOCATION;
+use crate::storage::{volume, volume_copy};
+
+const FIELD: &str = "spec.memory";
+/// Room for video memory, firmware and the state of devices.
+const DEVICE_STATE: Bytes = Bytes::mib(128);
+/// QEMU writes an 8-byte header for each page of 4 KiB.
+const HEADER_DIVISOR: u64 = 256;
+
+/// Adds the volume for a new snapshot, and returns its uid.
+pub(super) fn create_volume(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+    snapshot: Uuid,
+) -> Result<Uuid> {
+    let state = request.state;
+    version::require(state, SNAPSHOT_MEMORY, "a snapshot with memory")
+        .map_err(|error| error.at(FIELD))?;
+    let (node, memory) = running_guest(vm)?;
+    let project = request.project_ref()?;
+    let size = memory.0 + memory.0 / HEADER_DIVISOR + DEVICE_STATE.0;
+    let mut spec = VolumeSpec {
+        size: Bytes(size.next_multiple_of(Bytes::mib(1).0)),
+        pool: pool_for(state, &project, vm)?,
+        format: DiskFormat::Raw,
+        image: None,
+        image_disk: None,
+        source: None,
+        limits: None,
+    };
+    let rows = volume::resolve_spec(request, txn, &project, &mut spec, FIELD)?;
+    let draft = DraftMeta {
+        // The tail of a `UUIDv7` is random.
+        name: format!("memory-{}", &snapshot.simple().to_string()[20..]),
+        annotations: [(MEMORY_OF.to_owned(), snapshot.to_string())].into(),
+        ..DraftMeta::default()
+    };
+    let meta = request.new_meta::<Volume>(txn, draft)?;
+    let created = Object::<Volume> { meta, spec, status: VolumeStatus::default() };
+    object::create(txn, Some(project.uid), &created, rows)?;
+    let volume_key = key::object::<Volume>(Some(project.uid), created.name());
+    let location = Location { node: node.clone() };
+    object::put_section(
+        txn,
+        state,
+        &volume_key,
+        LOCATION,
+        &location,
+        vec![row(index::NODE, node)],
+    )?;
+    Ok(created.meta.uid)
+}
+
+/// The node of a guest whose memory can be saved, and the most memory that it may have by then.
+fn running_guest(vm: &Object<Vm>) -> Result<(&Name, Bytes)> {
+    let refused = |reason: &str| {
+        let message = format!("the memory of VM \"{}\" cannot be saved: {reason}", vm.name());
+        Error::conflict(message).at(FIELD).hint("take a snapshot without memory")
+    };
+    if !vm.spec.driver.is_qemu() {
+        return Err(refused("only QEMU guests support that"));
+    }
+    let is_live = matches!(vm.status.state, VmState::Running | VmState::Paused);
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let Some((node, hardware)) = crate::compute::vm::node(vm).zip(hardware).filter(|_| is_live)
+    else {
+        return Err(refused("it is not running"));
+    };
+    if !hardware.devices.is_empty() {
+        return Err(refused("it has host devices"));
+    }
+    Ok((node, hardware.memory.max(vm.spec.memory)))
+}
+
+/// The pool of the VM's first disk, unless the node cannot open its volumes as files or devices.
+fn pool_for(state: &StateSnapshot, project: &ProjectRef, vm: &Object<Vm>) -> Result<Name> {
+    if let Some(name) = vm.spec.disks.first().and_then(|disk| disk.volume.as_ref()) {
+        let first = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
+        if object::expect::<Pool>(state, None, first.spec.pool.as_str())?.spec.kind != PoolKind::Rbd
+        {
+            return Ok(first.spec.pool);
+        }
+    }
+    Name::new(pool::DEFAULT)
+}
+
+fn volume_of(
+    state: &StateSnapshot,
+    project: &ProjectRef,
+    snapshot: &Object<Snapshot>,
+) -> Option<Object<Volume>> {
+    let uid = snapshot.spec.memory_volume?;
+    let volumes = object::list::<Volume>(state, Some(project.uid));
+    volumes.into_iter().find(|volume| volume.meta.uid == uid && volume.meta.deleting.is_none())
+}
+
+/// Requires that the VM's node can read the snapshot's memory.
+pub(crate) fn require_readable(
+    state: &StateSnapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    snapshot: &Object<Snapshot>,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    let refused = |reason: &str| {
+        let message = format!("the memory of snapshot \"{}\" {reason}", snapshot.name());
+        Error::conflict(message).at("memory").hint("restore only the disks with --no-memory")
+    };
+    let found = volume_of(state, project, snapshot).ok_or_else(|| refused("was deleted"))?;
+    if found.status.state != VolumeState::Ready || found.status.moving.is_some() {
+        return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
+    }
+    let pool = object::expect::<Pool>(state, None, found.spec.pool.as_str())?.spec;
+    if pool.kind == PoolKind::Rbd {
+        let hint = format!("move volume \"{}\" to another pool", found.name());
+        return Err(refused("is in a Ceph pool").hint(hint));
+    }
+    let node = found.status.location.as_ref().map(|location| &location.node);
+    if let Some(node) =
+        node.filter(|node| !pool.shared && Some(*node) != crate::compute::vm::node(vm))
+    {
+        return Err(refused(&format!("is on node \"{node}\", which the VM has left")).hint(
+            format!(
+                "run `novacron migrate {} --to {node}`, or restore only the disks with --no-memory",
+                vm.name()
+            ),
+        ));
+    }
+    require_unchanged(txn, Some(project.uid), &found);
+    Ok(())
+}
+
+/// Deletes the volume of a snapshot that is being removed, unless it was put to another use.
+pub(crate) fn delete_volume(
+    state: &StateSnapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    snapshot: &Object<Snapshot>,
+    now: Time,
+) -> Result<()> {
+    let Some(found) = volume_of(state, project, snapshot) else { return Ok(()) };
+    let is_unused = found.meta.annotations.contains_key(MEMORY_OF)
+        && found.status.attachment.is_none()
+        && volume_copy::require_no_copies(state, txn, &found).is_ok();
+    if !is_unused {
+        return Ok(());
+    }
+    rewrite(txn, state, Some(project.uid), &found, &object::mark_deleting(&found, now), None)
+}
