@@ -38,9 +38,13 @@ export async function vmVerb(vm: Vm, verb: VmVerb, body?: StopRequest): Promise<
   return startTask(vm, verb, body ?? {})
 }
 
-/** Restores the disks from `snapshot` (named without the VM prefix). `stop` stops a running VM first and restarts it afterwards. */
-export function restoreVm(vm: Vm, snapshot: string, stop: boolean): Promise<Task> {
-  return startTask(vm, 'restore', { snapshot, stop })
+/** Restores the VM to `snapshot` (named without the VM prefix). `stop` stops a running VM first and restarts it afterwards. */
+export function restoreVm(
+  vm: Vm,
+  snapshot: string,
+  options: { stop: boolean; hardware?: boolean; memory?: boolean },
+): Promise<Task> {
+  return startTask(vm, 'restore', { snapshot, ...options })
 }
 
 /** Clones the VM as `name`, from its current disks or from `snapshot` (named without the VM prefix). */
@@ -86,10 +90,14 @@ export const createVm = (project: string, draft: VmDraft, key: string) =>
   createFromDraft('vm', project, draft, key)
 
 /** `name` is the snapshot's name without the VM prefix. */
-export const createSnapshot = (vm: Vm, name: string) =>
+export const createSnapshot = (
+  vm: Vm,
+  name: string,
+  spec: { description?: string; memory?: boolean },
+) =>
   createFromDraft('snapshot', vm.meta.project ?? '', {
     meta: { name: `${vm.meta.name}.${name}` },
-    spec: { vm: vm.meta.name },
+    spec: { vm: vm.meta.name, ...spec },
   })
 
 export const createVolume = (project: string, draft: VolumeDraft) =>

@@ -1914,6 +1914,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/backups/{name}/download": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Downloads a file or a directory from a backup. */
+        get: operations["download_backup_file"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backups/{name}/files": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Lists a directory inside a backup. */
+        get: operations["list_backup_files"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backups/{name}/pin": {
         parameters: {
             query?: never;
@@ -5096,6 +5136,32 @@ export interface components {
         BackupDraft: {
             meta: components["schemas"]["DraftMeta"];
             spec: components["schemas"]["BackupSpec"];
+        };
+        BackupFile: {
+            /** @description What a partition or a logical volume holds, such as `ext4` or `swap`. */
+            file_system?: string | null;
+            kind: components["schemas"]["BackupFileKind"];
+            modified?: components["schemas"]["Time"] | null;
+            /** @description Bytes that are not UTF-8 are replaced. */
+            name: string;
+            size: components["schemas"]["Bytes"];
+            /** @description The target of a symbolic link. */
+            target?: string | null;
+            /** @description Why it cannot be downloaded. */
+            unreadable?: string | null;
+        };
+        /** @enum {string} */
+        BackupFileKind: "file" | "directory" | "symlink" | "other";
+        BackupFileListing: {
+            /** @description The first 10,000 entries of a directory, by name. */
+            entries: components["schemas"]["BackupFile"][];
+            /** @description What the path names. */
+            entry: components["schemas"]["BackupFile"];
+            /**
+             * Format: int64
+             * @description The number of all its entries.
+             */
+            total: number;
         };
         BackupJob: {
             meta: components["schemas"]["Meta"];
@@ -8788,6 +8854,7 @@ export interface components {
             restore_at?: components["schemas"]["Time"] | null;
             /** @description The snapshot's name (`VM.SNAPSHOT`) of the last `restore`. */
             restore_from?: string | null;
+            restore_guest?: components["schemas"]["Hardware"] | null;
             /** @description Options of the last stop or restart request. */
             stop?: components["schemas"]["StopOrder"];
         };
@@ -9931,6 +9998,13 @@ export interface components {
         };
         /** @description Body of `restore`. */
         RestoreRequest: {
+            /** @description Also return to the snapshot's CPUs, memory size, firmware, NICs, CD-ROM drives and devices. */
+            hardware?: boolean;
+            /**
+             * @description Continue the guest from the snapshot's memory, on the snapshot's hardware. A running guest is
+             *     then powered off without a shutdown. Defaults to whether the snapshot has memory.
+             */
+            memory?: boolean | null;
             /** @description The snapshot's name without the VM prefix. */
             snapshot: components["schemas"]["Name"];
             /** @description Stop a running VM and start it again afterwards. Without this, a running VM is rejected. */
@@ -10072,6 +10146,12 @@ export interface components {
              */
             url?: string;
             virtual_hosted?: boolean | null;
+        };
+        /** @description The state of a guest's memory and devices, as its hypervisor wrote it to the start of a volume. */
+        SavedMemory: {
+            /** @description In lower-case hexadecimal. */
+            sha256: string;
+            size: components["schemas"]["Bytes"];
         };
         /** @enum {string} */
         ScalingDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
@@ -10749,6 +10829,8 @@ export interface components {
             /** @description Why the snapshot is only crash-consistent. */
             crash_reason?: string | null;
             error?: components["schemas"]["Error"] | null;
+            hardware?: components["schemas"]["Hardware"] | null;
+            memory?: components["schemas"]["SavedMemory"] | null;
             size?: components["schemas"]["Bytes"] | null;
             taken?: components["schemas"]["Time"] | null;
             /** @description Volumes that it covers. */
@@ -10806,6 +10888,14 @@ export interface components {
             weekly?: number | null;
         };
         SnapshotSpec: {
+            description?: string;
+            /** @description Also save the memory of the running guest, which is paused meanwhile. Immutable. */
+            memory?: boolean;
+            /**
+             * Format: uuid
+             * @description The uid of the volume that holds the memory; set by the API.
+             */
+            memory_volume?: string | null;
             /**
              * @description The snapshot (`VM.SNAPSHOT`) that the disks were based on when this one was requested; set
              *     by the API. It may have been deleted since.
@@ -10815,6 +10905,9 @@ export interface components {
             vm: components["schemas"]["Name"];
         };
         SnapshotSpecPatch: {
+            description?: string | null;
+            memory?: boolean | null;
+            memory_volume?: (string | null) | null;
             parent?: (string | null) | null;
             vm?: components["schemas"]["Name"];
         };
@@ -10855,6 +10948,11 @@ export interface components {
         };
         /** @description `GET /v1/system`. */
         System: {
+            /**
+             * Format: int32
+             * @description The cluster version in use. Older servers leave it out.
+             */
+            cluster_version?: number | null;
             /** @description The responding node. */
             node: string;
             /** Format: int64 */
@@ -18115,6 +18213,77 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    download_backup_file: {
+        parameters: {
+            query?: {
+                /** @description `/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the disks. A disk that is one file system has no volumes. */
+                path?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The file, or a tar archive of the directory. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": unknown;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
+    list_backup_files: {
+        parameters: {
+            query?: {
+                /** @description `/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the disks. A disk that is one file system has no volumes. */
+                path?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The file or directory. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupFileListing"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
         };
     };
     pin_backup: {

@@ -8,6 +8,7 @@ mod boot_test;
 mod create;
 mod delete;
 mod disks;
+pub(crate) mod files;
 mod job;
 mod known;
 mod metadata;

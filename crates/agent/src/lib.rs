@@ -30,10 +30,11 @@ mod trace;
 use std::fs::File;
 use std::sync::Arc;
 
+use novacron_model::backup::files::FileListing;
 use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::{Image, Name, Object, Result, Vm, Volume};
+use novacron_model::{Backup, Image, Name, Object, Result, Vm, Volume};
 use novacron_store::Store;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -157,6 +158,24 @@ impl AgentHandle {
         into: DiskFormat,
     ) -> Result<Content> {
         storage::export::volume(&self.node, volume, snapshot, into).await
+    }
+
+    /// Lists a directory inside a backup.
+    pub async fn list_backup_files(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<FileListing> {
+        crate::backup::files::list(&self.node, backup, path).await
+    }
+
+    /// Also returns whether the content is the tar archive of a directory.
+    pub async fn download_backup_file(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<(Content, bool)> {
+        crate::backup::files::download(&self.node, backup, path).await
     }
 
     /// Exports a whole VM, or one of its snapshots, as a bundle that can be imported.

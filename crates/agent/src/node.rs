@@ -61,6 +61,7 @@ pub(crate) struct Node {
     pub leases: LeaseStates,
     pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
+    pub file_readers: crate::backup::files::ReaderLimit,
     pub exports: Arc<Semaphore>,
     /// By uid, each with the Ceph settings that it was opened with.
     pools: Mutex<HashMap<Uuid, (Option<RbdPool>, OpenedOnce)>>,
@@ -96,6 +97,7 @@ impl Node {
             remote_progress: RemoteProgress::default(),
             transfers: Arc::default(),
             starts: Semaphore::new(STARTS),
+            file_readers: crate::backup::files::ReaderLimit::default(),
             exports: Arc::new(Semaphore::new(EXPORTS)),
             pools: Mutex::default(),
             tasks: TaskTracker::new(),

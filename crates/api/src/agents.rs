@@ -5,6 +5,7 @@ use std::fs::File;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use novacron_model::backup::files::FileListing;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::Reading;
 use novacron_model::network::balancer::LoadBalancer;
@@ -14,7 +15,7 @@ use novacron_model::storage::catalogue::Catalogue;
 use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::{FileMode, Image, Name, Node, Object, Result, Vm, Volume};
+use novacron_model::{Backup, FileMode, Image, Name, Node, Object, Result, Vm, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
@@ -100,6 +101,20 @@ pub trait Agents: Send + Sync + 'static {
         snapshot: Option<&str>,
         into: DiskFormat,
     ) -> Result<Content>;
+
+    /// Lists a directory inside a backup. Any node can.
+    async fn list_backup_files(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<FileListing>;
+
+    /// Also returns whether the content is the tar archive of a directory.
+    async fn download_backup_file(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<(Content, bool)>;
 
     /// Exports a VM, or one of its snapshots, as a bundle that can be imported.
     async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content>;

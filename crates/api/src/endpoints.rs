@@ -1,6 +1,7 @@
 //! The operations of the API, by topic. Each module defines its operations next to their handlers;
 //! [`crate::operation`] explains how.
 
+mod backup_files;
 mod cluster;
 mod consoles;
 mod discovered;
@@ -38,6 +39,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         events::operations,
         exec_stream::operations,
         exports::operations,
+        backup_files::operations,
         guests::operations,
         history::operations,
         import::operations,

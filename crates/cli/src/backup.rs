@@ -3,6 +3,7 @@
 mod attach;
 mod boot_test;
 pub mod dr;
+mod files;
 mod job;
 pub(crate) mod key;
 mod pin;
@@ -68,6 +69,8 @@ pub enum BackupCommand {
     },
     /// Restore a VM or one disk, as a copy or in place
     Restore(restore::RestoreArgs),
+    /// List the files in a backup, or download a file or a directory
+    Files(files::FilesArgs),
     /// Attach a disk of a backup to a VM read-only, to copy files from it
     Attach(attach::AttachArgs),
     /// Detach and delete a volume that `backup attach` created
@@ -142,6 +145,7 @@ pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
         }
         BackupCommand::Show { backup } => session.show(&NOUN, &backup).await,
         BackupCommand::Restore(args) => restore::run(session, args).await,
+        BackupCommand::Files(args) => files::run(session, args).await,
         BackupCommand::Attach(args) => attach::attach(session, args).await,
         BackupCommand::Detach(args) => attach::detach(session, args).await,
         BackupCommand::Verify(args) => job::verify(session, args).await,

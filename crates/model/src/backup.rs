@@ -2,6 +2,7 @@
 
 pub mod boot_test;
 pub mod dr_plan;
+pub mod files;
 pub mod job;
 pub mod key;
 pub mod order;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_agent::AgentHandle;
 use novacron_api::agents::{Agents, ByteStream, Content, Duplex};
+use novacron_model::backup::files::FileListing;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::Reading;
 use novacron_model::network::balancer::LoadBalancer;
@@ -18,7 +19,8 @@ use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{
-    Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Vm, Volume, key,
+    Backup, Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Vm,
+    Volume, key,
 };
 use novacron_storage::catalogue::Catalogue;
 use novacron_store::{Selection, Store, object};
@@ -50,6 +52,10 @@ impl LocalAgents {
         let live = merge_watches(agents.iter().map(AgentHandle::live_changes).collect());
         let agents = agents.iter().map(|agent| (agent.node().to_owned(), agent.clone())).collect();
         Arc::new(Self { agents, live, store, catalogue, log })
+    }
+
+    fn any_agent(&self) -> Result<&AgentHandle> {
+        self.agents.values().next().ok_or_else(|| Error::unavailable("this node runs no agent"))
     }
 
     fn agent_for_vm(&self, vm: &Object<Vm>) -> Result<&AgentHandle> {
@@ -214,6 +220,23 @@ impl Agents for LocalAgents {
         let agent = self.agent(node.node.as_str())?;
         let content = agent.export_volume(volume, snapshot, format).await?;
         Ok(Content { size: content.size.0, bytes: content.bytes })
+    }
+
+    async fn list_backup_files(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<FileListing> {
+        self.any_agent()?.list_backup_files(backup, path).await
+    }
+
+    async fn download_backup_file(
+        &self,
+        backup: &Object<Backup>,
+        path: &[String],
+    ) -> Result<(Content, bool)> {
+        let (content, is_archive) = self.any_agent()?.download_backup_file(backup, path).await?;
+        Ok((Content { size: content.size.0, bytes: content.bytes }, is_archive))
     }
 
     async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {

@@ -9,6 +9,7 @@ mod data_dir;
 mod db;
 mod doctor;
 mod drivers;
+mod file_reader;
 mod fleet;
 mod help;
 mod history;
@@ -70,6 +71,9 @@ enum Command {
     /// Serve a disk of a backup to a guest
     #[command(hide = true)]
     NbdServer(nbd_server::Args),
+    /// Read files from a disk of a backup
+    #[command(hide = true)]
+    FileReader,
     /// Run the proxy of one load balancer
     #[command(hide = true)]
     Proxy(proxy::Args),
@@ -118,6 +122,7 @@ fn main() -> ExitCode {
     match &cli.command {
         Command::Keeper(args) => return watchdog::run(args),
         Command::NbdServer(args) => return nbd_server::run(args),
+        Command::FileReader => return file_reader::run(),
         Command::Proxy(args) => return proxy::run(args),
         _ => {}
     }
@@ -151,7 +156,9 @@ fn main() -> ExitCode {
         Command::HostSetup(args) => host_setup::run(&args, &cli.globals),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
-        Command::Keeper(_) | Command::NbdServer(_) | Command::Proxy(_) => Ok(()),
+        Command::Keeper(_) | Command::NbdServer(_) | Command::FileReader | Command::Proxy(_) => {
+            Ok(())
+        }
         Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &cli.globals)),
         Command::Reference { openapi: true } => {
             println!("{}", novacron_api::openapi());

@@ -66,6 +66,7 @@ pub use self::receive::ReceivedSource;
 pub use self::record::ImageFiles;
 pub(crate) use self::upload::is_stale;
 pub use self::upload::{Part, UPLOAD_RETENTION};
+pub use checksum::hex;
 
 /// The subdirectory of the staging directory in which the image's files are built.
 pub(crate) const WORK: &str = "work";

@@ -51,7 +51,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "backup",
         covers: "Backups and restores of VMs, the backup engine, S3, and 20,000 random steps",
-        packages: &["novacron-backup"],
+        packages: &["novacron-backup", "novacron-guestfs"],
         before: &[phases::S3_TESTS],
         ..DEFAULTS
     },

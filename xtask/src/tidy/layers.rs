@@ -17,6 +17,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-pki", 1),
     ("novacron-trace", 1),
     ("novacron-backup", 1),
+    ("novacron-guestfs", 1),
     ("novacron-proxy", 1),
     ("novacron-lab", 1),
     ("novacron-access", 2),

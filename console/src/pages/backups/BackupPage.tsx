@@ -14,7 +14,7 @@ import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
-import { POLICY_LABEL, RestoreButton } from './BackupsPage'
+import { FilesButton, POLICY_LABEL, RestoreButton } from './BackupsPage'
 import { listText } from './forms'
 import { startJob, timestamped } from './requests'
 
@@ -59,6 +59,7 @@ function Actions({ backup }: { backup: Backup }) {
   return (
     <>
       <RestoreButton backup={backup} className="btn btn-primary" />
+      <FilesButton backup={backup} className="btn" />
       <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>
         Verify
       </button>

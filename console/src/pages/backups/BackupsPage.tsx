@@ -14,6 +14,7 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { Rows } from '../../components/table/Rows'
+import { BackupFiles } from './BackupFiles'
 import { CreateBackup } from './CreateBackup'
 import { RestoreBackup } from './RestoreBackup'
 import { takenAt, Timeline } from './Timeline'
@@ -27,6 +28,20 @@ const bootTestOf = ({ status: { boot_test: test } }: Backup) =>
 
 const canRestore = ({ status }: Backup): boolean =>
   Boolean(status.data) && status.state !== 'deleting'
+
+export function FilesButton({
+  backup,
+  className = 'btn btn-quiet h-7',
+}: {
+  backup: Backup
+  className?: string
+}) {
+  return (
+    <DialogButton label="Browse files" className={className} disabled={!canRestore(backup)}>
+      {(close) => <BackupFiles backup={backup} onClose={close} />}
+    </DialogButton>
+  )
+}
 
 export function RestoreButton({
   backup,
@@ -132,6 +147,11 @@ const COLUMNS: Column<Backup>[] = [
             disabled: !canRestore(backup),
             dialog: (close) => <RestoreBackup backup={backup} onClose={close} />,
           },
+          {
+            label: 'Browse files',
+            disabled: !canRestore(backup),
+            dialog: (close) => <BackupFiles backup={backup} onClose={close} />,
+          },
           deleteAction(refOf('backup', backup)),
         ]}
       />
@@ -212,7 +232,10 @@ export function VmBackups({ vm }: { vm: Vm }) {
                     backup.spec.repository,
                     stateOf(backup),
                     bootTestOf(backup),
-                    <RestoreButton backup={backup} />,
+                    <span className="flex flex-wrap">
+                      <RestoreButton backup={backup} />
+                      <FilesButton backup={backup} />
+                    </span>,
                   ],
                 ])}
               />

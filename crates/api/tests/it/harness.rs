@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::agents::{ByteStream, Content, Duplex};
 use novacron_api::{Agents, ApiConfig, RateLimits, ServerHandle};
+use novacron_model::backup::files::FileListing;
 use novacron_model::cluster::node::NodeSpec;
 use novacron_model::compute::guest_access::{
     ExecEvent, ExecItem, ExecStart, GuestFileKind, GuestListing, STDOUT,
@@ -22,7 +23,8 @@ use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{
-    DataKey, Error, FileMode, Image, Keyring, Name, Object, Project, Result, Time, Vm, Volume, key,
+    Backup, DataKey, Error, FileMode, Image, Keyring, Name, Object, Project, Result, Time, Vm,
+    Volume, key,
 };
 use novacron_store::{MemStore, Store, Txn, object};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
@@ -463,6 +465,22 @@ impl Agents for FakeAgents {
         let bytes = Bytes::from(text);
         let size = bytes.len() as u64;
         Ok(Content { size, bytes: futures::stream::iter([Ok(bytes)]).boxed() })
+    }
+
+    async fn list_backup_files(
+        &self,
+        backup: &Object<Backup>,
+        _path: &[String],
+    ) -> Result<FileListing> {
+        Err(novacron_model::Error::conflict(format!("backup {} is not ready", backup.name())))
+    }
+
+    async fn download_backup_file(
+        &self,
+        backup: &Object<Backup>,
+        _path: &[String],
+    ) -> Result<(Content, bool)> {
+        Err(novacron_model::Error::conflict(format!("backup {} is not ready", backup.name())))
     }
 
     async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {

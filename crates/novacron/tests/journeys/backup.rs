@@ -5,6 +5,7 @@ mod clusters;
 mod crashes;
 mod disaster_recovery;
 mod disks;
+mod files;
 pub mod fixture;
 mod kill_sweep;
 mod lost_cluster;

@@ -1,0 +1,210 @@
+//! Lists and downloads the files in a backup. `novacron file-reader` parses the disk; this side
+//! holds the key, serves its reads, and trusts nothing that it sends.
+
+use std::io;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use novacron_backup::{BlockSource, DiskReader};
+use novacron_guestfs::protocol::{CHUNK_BYTES_MAX, Message, Request};
+use novacron_model::backup::BackupData;
+use novacron_model::backup::files::{FileEntry, FileKind, FileListing};
+use novacron_model::{Backup, Bytes, Code, Error, Object, Project, Result, key};
+use novacron_store::{Key, object};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use uuid::Uuid;
+
+use super::{engine_error, repository};
+use crate::node::Node;
+use crate::storage::pool::Content;
+
+/// For a listing, for planning an archive, and for each piece of a download.
+const STEP_TIMEOUT: Duration = Duration::from_mins(2);
+const LINE_BYTES_MAX: u64 = 16 << 20;
+const READERS_PER_PROJECT: usize = 4;
+const READERS_PER_NODE: usize = 12;
+const ATTACH_HINT: &str = "`novacron backup attach` gives the disk to a VM, which can mount it";
+
+/// Limits the reader processes of a node, so that one project cannot take them all.
+#[derive(Default)]
+pub(crate) struct ReaderLimit(Mutex<Vec<(Uuid, Arc<Semaphore>)>>);
+
+impl ReaderLimit {
+    fn acquire(&self, project: Uuid) -> Result<OwnedSemaphorePermit> {
+        let mut projects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = |slots: &Semaphore| READERS_PER_PROJECT - slots.available_permits();
+        projects.retain(|(_, slots)| used(slots) > 0);
+        if !projects.iter().any(|(uid, _)| *uid == project) {
+            projects.push((project, Arc::new(Semaphore::new(READERS_PER_PROJECT))));
+        }
+        let has_room =
+            projects.iter().map(|(_, slots)| used(slots)).sum::<usize>() < READERS_PER_NODE;
+        let own = projects.iter().find(|(uid, _)| *uid == project && has_room);
+        own.and_then(|(_, slots)| Arc::clone(slots).try_acquire_owned().ok()).ok_or_else(|| {
+            Error::unavailable("too many backups are being read").hint("wait for a download to end")
+        })
+    }
+}
+
+pub(crate) async fn list(
+    node: &Node,
+    backup: &Object<Backup>,
+    path: &[String],
+) -> Result<FileListing> {
+    if path.is_empty() {
+        let directory =
+            |name: &str, size| FileEntry::new(name.to_owned(), FileKind::Directory, size);
+        let disks = &data(backup)?.disks;
+        let entries = disks.iter().map(|disk| directory(disk.name.as_str(), disk.size)).collect();
+        return Ok(FileListing {
+            entry: directory("", Bytes(0)),
+            entries,
+            total: disks.len() as u64,
+        });
+    }
+    match Reader::start(node, backup, path, false).await?.next().await? {
+        (Message::Listing(listing), _) => Ok(*listing),
+        _ => Err(reader_failed()),
+    }
+}
+
+/// Also returns whether the content is the tar archive of a directory.
+pub(crate) async fn download(
+    node: &Node,
+    backup: &Object<Backup>,
+    path: &[String],
+) -> Result<(Content, bool)> {
+    let mut reader = Reader::start(node, backup, path, true).await?;
+    let (Message::Download { size, is_archive }, _) = reader.next().await? else {
+        return Err(reader_failed());
+    };
+    let bytes = futures::stream::try_unfold((reader, size), async |(mut reader, left)| {
+        if left == 0 {
+            return Ok(None);
+        }
+        let (_, bytes) = reader.next().await?;
+        let left = left.checked_sub(bytes.len() as u64).filter(|_| !bytes.is_empty());
+        Ok(Some((bytes.into(), (reader, left.ok_or_else(reader_failed)?))))
+    });
+    Ok((Content { size: Bytes(size), bytes: Box::pin(bytes) }, is_archive))
+}
+
+fn data(backup: &Object<Backup>) -> Result<&BackupData> {
+    let data = backup.status.data.as_ref().filter(|_| backup.meta.deleting.is_none());
+    data.ok_or_else(|| Error::conflict(format!("backup \"{}\" is not ready", backup.name())))
+}
+
+fn reader_failed() -> Error {
+    Error::conflict("the file system cannot be read: it is damaged or too large").hint(ATTACH_HINT)
+}
+
+/// The process is killed when this is dropped.
+struct Reader {
+    disk: DiskReader,
+    input: ChildStdin,
+    output: BufReader<ChildStdout>,
+    _process: Child,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Reader {
+    async fn start(
+        node: &Node,
+        backup: &Object<Backup>,
+        path: &[String],
+        download: bool,
+    ) -> Result<Self> {
+        let data = data(backup)?;
+        let disk = data
+            .disks
+            .iter()
+            .find(|disk| path.first().is_some_and(|name| name == disk.name.as_str()));
+        let disk = disk.ok_or_else(|| {
+            let error =
+                Error::new(Code::NotFound, "the path does not start with a disk of the backup");
+            error.at("path").hint("list the path / to see the disks")
+        })?;
+        let project = backup.meta.project.as_ref().map_or("", |name| name.as_str());
+        let project = object::expect::<Project>(&node.store.snapshot(), None, project)?.meta.uid;
+        let permit = node.file_readers.acquire(project)?;
+        let key = Key::from(key::object::<Backup>(Some(project), backup.name()));
+        let spec = &backup.spec;
+        let namespace = repository::open_namespace(node, &key, &spec.repository, &spec.key).await?;
+        let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
+        let disk = disk.map_err(engine_error)?;
+        let request = Request { disk_size: disk.size(), path: path.to_vec(), download };
+        Self::spawn(&request, disk, permit).await.map_err(|error| {
+            Error::unavailable(format!("cannot start the process that reads the disk: {error}"))
+        })
+    }
+
+    async fn spawn(
+        request: &Request,
+        disk: DiskReader,
+        permit: OwnedSemaphorePermit,
+    ) -> io::Result<Self> {
+        // The running executable, even if an upgrade has replaced the file on disk.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg("file-reader").env_clear().current_dir("/").kill_on_drop(true);
+        let mut process =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let (mut input, output) =
+            process.stdin.take().zip(process.stdout.take()).ok_or(io::ErrorKind::Other)?;
+        input.write_all(&[serde_json::to_vec(request)?, vec![b'\n']].concat()).await?;
+        Ok(Self { disk, input, output: BufReader::new(output), _process: process, _permit: permit })
+    }
+
+    /// The next message that is not a read, with its bytes.
+    async fn next(&mut self) -> Result<(Message, Vec<u8>)> {
+        tokio::time::timeout(STEP_TIMEOUT, self.serve_reads()).await.unwrap_or_else(|_| {
+            Err(Error::new(Code::Timeout, "reading the file system took too long")
+                .hint(ATTACH_HINT))
+        })
+    }
+
+    async fn serve_reads(&mut self) -> Result<(Message, Vec<u8>)> {
+        loop {
+            let mut line = Vec::new();
+            let mut limited = (&mut self.output).take(LINE_BYTES_MAX);
+            limited.read_until(b'\n', &mut line).await.map_err(|_| reader_failed())?;
+            match serde_json::from_slice(&line).map_err(|_| reader_failed())? {
+                Message::Read { length, .. } | Message::Data { length }
+                    if length > CHUNK_BYTES_MAX =>
+                {
+                    return Err(reader_failed());
+                }
+                Message::Read { offset, length } => {
+                    let bytes = self.disk.read_at(offset, length).await.map_err(engine_error)?;
+                    self.input.write_all(&bytes).await.map_err(|_| reader_failed())?;
+                }
+                Message::Data { length } => {
+                    let mut bytes = vec![0; length];
+                    self.output.read_exact(&mut bytes).await.map_err(|_| reader_failed())?;
+                    return Ok((Message::Data { length }, bytes));
+                }
+                Message::Failed(error) => return Err(error),
+                message => return Ok((message, Vec::new())),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_project_cannot_take_all_readers() {
+        let limit = ReaderLimit::default();
+        let take_all = |project| {
+            std::iter::from_fn(|| limit.acquire(Uuid::from_u128(project)).ok()).collect::<Vec<_>>()
+        };
+        let held = [1, 2, 3, 4].map(take_all);
+        assert_eq!(held.each_ref().map(Vec::len), [4, 4, 4, 0]);
+        drop(held);
+        assert_eq!(take_all(4).len(), 4);
+    }
+}

@@ -1,0 +1,74 @@
+//! `backup files`: lists the files in a backup, and downloads them.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use novacron_model::backup::files::{FileEntry, FileKind, FileListing};
+use serde_json::Value;
+
+use super::NOUN;
+use crate::client::path::query;
+use crate::decode::{decode, decode_field};
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::table::{Column, seconds, size, text};
+use crate::{download, output};
+
+const COLUMNS: &[Column<FileEntry>] = &[
+    Column::new("Name", |file| text(&file.name)),
+    Column::new("Type", |file| file.file_system.clone().unwrap_or_else(|| text(&file.kind))),
+    Column::number("Size", |file| size(file.size)),
+    Column::new("Modified", |file| seconds(file.modified)),
+    Column::new("Note", |file| {
+        let link = file.target.as_ref().map(|target| format!("-> {target}"));
+        text(&file.unreadable.clone().or(link))
+    }),
+];
+
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:
+  novacron backup files monday /root
+  novacron backup files monday /root/part1/etc/fstab fstab
+  novacron backup files monday /root/part1/etc etc.tar")]
+pub struct FilesArgs {
+    /// Name of the backup
+    backup: String,
+    /// Disk, volume and path in it (/root/part1/etc)
+    #[arg(default_value = "/")]
+    path: String,
+    /// Download to this new file, or with - to stdout; a directory becomes a tar archive
+    file: Option<PathBuf>,
+}
+
+pub async fn run(session: &Session, args: FilesArgs) -> Result<()> {
+    let backup = NOUN.path(&session.project, &args.backup);
+    let query = query([("path", args.path.as_str())]);
+    let Some(file) = &args.file else {
+        return list(session, &format!("{backup}/files{query}")).await;
+    };
+    if file.as_os_str() != "-" && file.symlink_metadata().is_ok() {
+        return Err(
+            Failure::usage(format!("{} exists already", file.display())).hint("name a new file")
+        );
+    }
+    download::save(session, format!("{backup}/download{query}"), file, None).await
+}
+
+async fn list(session: &Session, path: &str) -> Result<()> {
+    let response = session.client.get(path).await?;
+    let listing: FileListing = decode(&response)?;
+    let rows: Vec<Value> = if listing.entry.kind == FileKind::Directory {
+        decode_field(&response, "entries")?
+    } else {
+        vec![response["entry"].clone()]
+    };
+    session.print_list(COLUMNS, &rows)?;
+    if listing.total > listing.entries.len() as u64 {
+        output::note(format!(
+            "only the first {} of {} entries are shown",
+            rows.len(),
+            listing.total
+        ));
+    }
+    Ok(())
+}

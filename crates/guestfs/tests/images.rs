@@ -1,0 +1,214 @@
+//! Reads images that the file systems' own tools have made.
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+use std::rc::Rc;
+
+use novacron_guestfs::{Disk, Location, Region};
+use novacron_model::{Code, Result};
+use tempfile::TempDir;
+
+struct Image(File);
+
+impl Disk for Image {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+}
+
+/// A directory with the file `big`, in which a script creates `disk`.
+struct Site(TempDir);
+
+fn big() -> Vec<u8> {
+    (0..200_000_u32).flat_map(u32::to_le_bytes).collect()
+}
+
+impl Site {
+    fn new(script: &str) -> Self {
+        let site = Self(tempfile::tempdir().unwrap());
+        fs::write(site.0.path().join("big"), big()).unwrap();
+        site.run(script);
+        site
+    }
+
+    fn run(&self, script: &str) {
+        let script = format!("PATH=$PATH:/usr/sbin:/sbin; export LC_ALL=C.UTF-8\n{script}");
+        let output =
+            Command::new("sh").args(["-ec", &script]).current_dir(self.0.path()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    fn find(&self, path: &str) -> Result<Location> {
+        let file = File::open(self.0.path().join("disk")).unwrap();
+        let size = file.metadata().unwrap().len();
+        let path: Vec<_> = path.split('/').map(str::to_owned).collect();
+        Location::find(Region::new(Rc::new(Image(file)), size), &path)
+    }
+
+    fn names(&self, path: &str) -> Vec<String> {
+        let listing = self.find(path).unwrap().list().unwrap();
+        listing.entries.into_iter().map(|entry| entry.name).collect()
+    }
+
+    fn read(&self, path: &str) -> Result<Vec<u8>> {
+        let download = self.find(path)?.download()?;
+        let size = download.size;
+        let mut content = Vec::new();
+        download.write(&mut content)?;
+        assert_eq!(content.len() as u64, size);
+        Ok(content)
+    }
+
+    /// The entries of a directory's archive, with each file's content or link's target.
+    fn unpack(&self, path: &str) -> BTreeMap<String, Vec<u8>> {
+        let content = self.read(path).unwrap();
+        let mut archive = tar::Archive::new(content.as_slice());
+        let read = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
+            let mut entry = entry.unwrap();
+            let mut content = entry.link_name_bytes().unwrap_or_default().into_owned();
+            entry.read_to_end(&mut content).unwrap();
+            (entry.path().unwrap().display().to_string(), content)
+        };
+        archive.entries().unwrap().map(read).collect()
+    }
+}
+
+#[test]
+fn ext4_in_a_gpt_partition_is_listed_read_and_archived() {
+    let long = "n".repeat(200);
+    let site = Site::new(&format!(
+        "mkdir -p tree/etc/ü; cp big tree/etc/ü/{long}; : >tree/etc/empty; ln -s ../x tree/etc/link
+        mkfifo tree/etc/pipe; truncate -s 40M disk; printf 'label: gpt\\n,1M\\n,32M\\n' | sfdisk disk
+        mkfs.ext4 -d tree -E offset=2097152 disk 32M"
+    ));
+    assert_eq!(site.names("root"), ["part1", "part2"]);
+    assert_eq!(site.names("root/part2/etc"), ["empty", "link", "pipe", "ü"]);
+    assert!(site.read(&format!("root/part2/etc/ü/{long}")).unwrap() == big());
+    let expected = [
+        ("etc".to_owned(), Vec::new()),
+        ("etc/empty".to_owned(), Vec::new()),
+        ("etc/link".to_owned(), b"../x".to_vec()),
+        ("etc/ü".to_owned(), Vec::new()),
+        (format!("etc/ü/{long}"), big()),
+    ];
+    assert!(site.unpack("root/part2/etc") == expected.into());
+    assert_eq!(site.read("root/part2/absent").unwrap_err().code, Code::NotFound);
+    assert!(site.read("root/part1").unwrap_err().hint.unwrap().contains("backup attach"));
+}
+
+#[test]
+fn an_unwritten_ext4_extent_reads_as_zeros_and_not_as_old_data() {
+    let site = Site::new(
+        "yes old | head -c 16M >disk; mkfs.ext4 -b 4096 -E nodiscard disk
+        printf 'write /dev/null log\\nfallocate log 0 9\\nsif log size 40960\\n' | debugfs -w -f - disk",
+    );
+    assert!(site.read("data/log").unwrap() == vec![0; 40960]);
+}
+
+#[test]
+fn the_ext4_journal_is_replayed_like_e2fsck_does() {
+    let variants = [
+        ("-t ext4 -b 4096", "-c -v 3"),
+        ("-t ext4 -b 1024 -O ^64bit", "-c -v 2"),
+        ("-t ext3 -b 4096", ""),
+    ];
+    for (format, journal) in variants {
+        let site = Site::new(&format!(
+            r#"mkdir tree; cp big tree/big; truncate -s 32M disk; mke2fs {format} -d tree disk
+            set -- $(for block in 0 1 2 3; do debugfs -R "bmap big $block" disk; done)
+            yes new | head -c 16384 >new; {{ printf '\300\073\071\230'; cat new; }} >magic
+            printf '%s\n' 'jo {journal}' "jw -b $1,$2 new" "jw -r $2" "jw -b $3 magic" \
+                "jw -c -b $4 new" jc | debugfs -w -f - disk
+            cp disk clean; e2fsck -y -E journal_only clean; debugfs -R 'dump big expected' clean"#
+        ));
+        let expected = fs::read(site.0.path().join("expected")).unwrap();
+        assert!(expected.starts_with(b"new\n") && expected.len() == big().len(), "{format}");
+        assert!(site.read("data/big").unwrap() == expected, "{format}");
+    }
+}
+
+#[test]
+fn an_ext4_transaction_that_wraps_around_the_journal_is_replayed() {
+    // Moves the transaction from blocks 1 to 3 to the last block and the first two.
+    let site = Site::new(
+        r#"mkdir tree; cp big tree/big; truncate -s 32M disk; mkfs.ext3 -b 4096 -J size=4 -d tree disk
+        yes new | head -c 4096 >new; at() { debugfs -R "bmap $1 $2" disk; }
+        printf '%s\n' jo "jw -b $(at big 0) new" jc | debugfs -w -f - disk; cp disk before
+        for move in '1 1023' '2 1' '3 2'; do
+            set -- $move
+            dd if=before of=disk bs=4096 count=1 conv=notrunc skip=$(at '<8>' $1) seek=$(at '<8>' $2)
+        done
+        printf '\0\0\3\377' | dd of=disk bs=1 conv=notrunc seek=$(($(at '<8>' 0) * 4096 + 28))"#,
+    );
+    assert!(site.read("data/big").unwrap() == [&b"new\n".repeat(1024), &big()[4096..]].concat());
+}
+
+#[test]
+fn ntfs_names_that_differ_only_in_case_are_different_files() {
+    let site = Site::new(
+        "truncate -s 16M disk; mkntfs -F -Q disk
+        for name in name Name NAME; do printf $name >file; ntfscp disk file $name; done",
+    );
+    for name in ["name", "Name", "NAME"] {
+        assert_eq!(site.read(&format!("c/{name}")).unwrap(), name.as_bytes());
+    }
+}
+
+#[test]
+fn an_extended_logical_volume_is_read_across_its_segments() {
+    // The data starts at 1 MiB: half of `root`, then `swap`, then the other half.
+    let site = Site::new(
+        r#"truncate -s 48M disk; loop=$(losetup --find --show disk); trap "losetup -d $loop" EXIT
+        export LVM_SYSTEM_DIR=$PWD; echo 'global { activation = 0 }' >lvm.conf
+        vgcreate --devices $loop vg $loop
+        for name in root swap; do lvcreate --devices $loop -an -Zn -L 8M -n $name vg; done
+        lvextend --devices $loop -L 16M vg/root
+        mkdir tree; for _ in $(seq 12); do cat big; done >tree/big; mkfs.ext4 -d tree root 16M
+        dd if=root of=disk bs=1M conv=notrunc count=8 seek=1
+        dd if=root of=disk bs=1M conv=notrunc skip=8 seek=17"#,
+    );
+    assert_eq!(site.names("root"), ["vg-root", "vg-swap"]);
+    assert!(site.read("root/vg-root/big").unwrap() == big().repeat(12));
+}
+
+#[test]
+fn xfs_is_read() {
+    let site = Site::new(
+        "printf 'x\\n0 0\\nd--755 0 0\\nsrv d--755 0 0\\nbig ---640 0 0 big\\nlink l--777 0 0 big\\n$\\n$\\n' >proto
+        truncate -s 320M disk; mkfs.xfs -p proto disk",
+    );
+    let archive = site.unpack("data/srv");
+    assert!(archive["srv/big"] == big() && archive["srv/link"] == b"big");
+}
+
+#[test]
+fn fat_in_a_logical_mbr_partition_is_read() {
+    let site = Site::new(
+        "truncate -s 16M disk; printf ',,E\\n,8M,c\\n' | sfdisk disk; mformat -i disk@@2M -T 16384
+        mmd -i disk@@2M ::EFI; mcopy -i disk@@2M big '::EFI/A long name.txt'",
+    );
+    assert_eq!(site.names("root"), ["part5"]);
+    assert!(site.unpack("root/part5/efi")["efi/A long name.txt"] == big());
+}
+
+#[test]
+fn ntfs_is_read_up_to_the_valid_length_and_compressed_files_are_refused() {
+    let site = Site::new(
+        "yes old | head -c 16M >disk; mkntfs -F -Q disk; ntfscp disk big Big.bin; echo hi >small
+        ntfscp disk small small; head -c 5000 big >log; ntfscp disk log log
+        ntfsfallocate -o 5000 -l 60000 disk log",
+    );
+    assert_eq!(site.names("c"), ["Big.bin", "log", "small"]);
+    assert!(site.read("c/big.BIN").unwrap() == big());
+    assert_eq!(site.read("c/small").unwrap(), b"hi\n");
+    assert!(site.read("c/log").unwrap() == [&big()[..5000], &vec![0; 60000]].concat());
+
+    site.run("mkntfs -F -Q -C disk; ntfscp disk big packed");
+    for path in ["c/packed", "c"] {
+        assert_eq!(site.read(path).unwrap_err().message, "/packed is compressed");
+    }
+}
