@@ -20,6 +20,7 @@ use self::shell::Shell;
 const SMOKE_SPECS: &[&str] = &[
     "cluster/placement.spec.mjs",
     "compute/launch.spec.mjs",
+    "console/everyday.spec.mjs",
     "console/keyboard.spec.mjs",
     "console/sections.spec.mjs",
     "containers/form.spec.mjs",

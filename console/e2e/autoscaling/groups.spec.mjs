@@ -1,7 +1,7 @@
 // A template and a scaling group, from their creation to a rollout and a simulation.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { navigate, saveScreenshot, TestServer, until } from '../support/server.mjs'
+import { rowAction, navigate, saveScreenshot, TestServer, until } from '../support/server.mjs'
 
 let server
 let page
@@ -74,7 +74,7 @@ test('a group is created from a template, edited, simulated and rolled out', asy
   await click('Cancel', dialog())
 
   await navigate(page, 'Auto-scaling', 'Templates')
-  await click('Versions')
+  await rowAction(page, 'app', 'Versions')
   await field('Memory').fill('512MiB')
   await saveScreenshot(page, 'template')
   await submit('Add a version')

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import { navigate, saveScreenshot, TestServer, until } from '../support/server.mjs'
+import { rowAction, navigate, saveScreenshot, TestServer, until } from '../support/server.mjs'
 
 let server
 let page
@@ -98,7 +98,7 @@ test('a policy is created, run, shown on its timeline and edited', async () => {
   await submit('Create')
   await row('nightly').getByText('daily at 02:00 Europe/Berlin').waitFor()
   const uncovered = page.getByRole('list', { name: 'VMs without a policy' })
-  await until('only web is uncovered', async () => (await uncovered.innerText()) === 'web')
+  await until('db is covered', async () => (await uncovered.innerText()) === 'web\nweb-2')
   await saveScreenshot(page, 'policies')
   await row('nightly').getByRole('link').click()
   await click('Run now')
@@ -129,7 +129,10 @@ test('the key is exported as a file, and backups are copied to a second reposito
   await page.getByRole('link', { name: 'Backup key default' }).click()
   await row('default').getByText(/never/).waitFor()
   await saveScreenshot(page, 'keys')
-  const [download] = await Promise.all([page.waitForEvent('download'), click('Export')])
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    rowAction(page, 'default', 'Export'),
+  ])
   assert.equal(
     await readFile(await download.path(), 'utf8'),
     await server.cli('backup', 'key', 'export'),

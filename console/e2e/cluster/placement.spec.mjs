@@ -9,7 +9,8 @@ before(async () => {
   server = await TestServer.start({ hosts: 3 })
   page = await server.newPage()
   await server.cli('node', 'set', 'n1', '--zone', 'east')
-  // Stopped VMs keep their allocation and move to another node instantly.
+  // Stopped VMs move to another node instantly.
+  await server.cli('cluster', 'set', '--reserve-stopped-vms', 'true')
   for (const name of ['one', 'two', 'three']) await create(name, '--memory', '8GiB')
   await create('bound', '--memory', '1GiB', '--disk', '1GiB')
   await create('pinned', '--memory', '4GiB', '--cpus', '2', '--pinned')

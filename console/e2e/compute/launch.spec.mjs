@@ -35,7 +35,7 @@ test('a VM is launched from the catalogue by keyboard, and its image is imported
   // The choice survives a reload.
   await page.reload()
   assert.ok(await page.getByRole('radio', { name: /^tiny\/1/ }).isChecked())
-  await page.getByText(/^Advanced: pool/).click()
+  await page.getByText(/^Advanced: node, pool/).click()
   await page.getByLabel('Firmware').selectOption('uefi')
   await page.getByLabel('OS preset').selectOption('windows')
   await page.getByLabel('TPM 2.0').check()

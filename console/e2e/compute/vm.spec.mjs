@@ -219,7 +219,7 @@ test('a task is cancelled', async () => {
   const create = (name) =>
     server.api(page, 'POST', '/v1/projects/default/vms', {
       meta: { name },
-      spec: { run: 'stopped', memory: 40 * 2 ** 30, disks: [], nics: [] },
+      spec: { run: 'running', memory: 40 * 2 ** 30, disks: [], nics: [] },
     })
   await create('large')
   await create('waits')
@@ -233,7 +233,7 @@ test('a task is cancelled', async () => {
     const { items } = await server.api(page, 'GET', '/v1/projects/default/vms')
     return !items.some((vm) => vm.meta.name === 'waits')
   })
-  await server.cli('delete', 'large', '--yes')
+  await server.cli('delete', 'large', '--force', '--yes')
 })
 
 test('a volume is created, attached to a running VM, detached, changed and cloned', async () => {

@@ -1,6 +1,8 @@
 // An administrator's everyday jobs, done by clicking alone, on a cluster with two projects and ten open tabs. The CLI only prepares
 // the cluster and checks the results.
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import { archive, ISO, mailServer, OVF } from '../support/fixtures.mjs'
@@ -92,6 +94,34 @@ async function editHardware(name, section, fields) {
   await main()
     .getByRole('button', { name: `Edit ${section}` })
     .waitFor()
+}
+
+/** Simulated disks hold no files, so a real node writes the backup `real` into the repository. */
+async function backUpRealDisk() {
+  const real = await TestServer.start({ hosts: 0 })
+  try {
+    const at = (name) => path.join(real.data, name)
+    await mkdir(at('tree/etc'), { recursive: true })
+    await writeFile(at('tree/etc/grüße.txt'), 'hello')
+    execFileSync('/sbin/mkfs.ext4', ['-q', '-d', at('tree'), at('disk.raw'), '8M'])
+    await real.cli('image', 'import', at('disk.raw'), '--name', 'disk')
+    await real.cli('vm', 'create', 'files', '--image', 'disk')
+    await real.cli('repository', 'create', 'vault', '--path', path.join(server.data, 'vault'))
+    await real.cli('backup', 'create', 'files', '--name', 'real')
+    await writeFile(at('key'), await real.cli('backup', 'key', 'export'))
+    await server.cli(
+      'backup',
+      'key',
+      'import',
+      at('key'),
+      '--name',
+      'real',
+      '--repository',
+      'vault',
+    )
+  } finally {
+    await real.end()
+  }
 }
 
 job('create a VM from an ISO', async () => {
@@ -201,6 +231,36 @@ job('restore a VM', async () => {
   await isRunning('db-2')
 })
 
+job('restore one file', async () => {
+  await backUpRealDisk()
+  await navigate(page, 'Backups')
+  await rowAction(page, 'real', 'Browse files')
+  for (const name of ['root', 'etc']) await click(name, dialog())
+  const download = page.waitForEvent('download')
+  await click('Download grüße.txt', dialog())
+  assert.equal((await download).suggestedFilename(), 'grüße.txt')
+  assert.equal(await readFile(await (await download).path(), 'utf8'), 'hello')
+})
+
+job('take a snapshot with memory and roll back', async () => {
+  await openVm('db', 'Snapshots')
+  await click('Take a snapshot')
+  await dialog().getByLabel('Include memory').check()
+  await submit({ Name: 'live', Description: 'Before the upgrade' }, 'Take')
+  await row('db.live').getByText('With memory').waitFor()
+  await row('db.live').getByText('Before the upgrade').waitFor()
+  const before = await show('show', 'db')
+  await server.cli('set', 'db', '--cpus', String(before.spec.cpus + 1))
+  await click('Restore live')
+  await dialog().getByLabel('power it off first').check()
+  await submit({}, 'Stop and restore')
+  await until('the saved guest runs', async () => {
+    const { status } = await show('show', 'db')
+    return status.runtime.done.restore === 1 && status.state === 'running'
+  })
+  assert.equal((await show('show', 'db')).status.runtime.hardware.cpus, before.spec.cpus)
+})
+
 job('create a network', async () => {
   await navigate(page, 'Networks')
   await click('Create a network')
@@ -221,7 +281,7 @@ job('add a firewall rule', async () => {
   server.expectedErrors = [/status of 4(00|22)/]
   await click('Create', dialog())
   await dialog().getByLabel('Address or prefix').and(page.locator('[aria-invalid]:focus')).waitFor()
-  assert.doesNotMatch(await dialog().innerText(), /spec\.|Code/)
+  assert.doesNotMatch(await dialog().innerText(), /spec\.|code/i)
   await submit({ 'Address or prefix': '10.0.0.0/8' }, 'Create')
   const { rules } = (await show('security-group', 'show', 'admin')).spec
   assert.deepEqual(rules, [{ direction: 'ingress', protocol: 'tcp', port: 22, cidr: '10.0.0.0/8' }])
@@ -245,13 +305,17 @@ job('create and change a balancer', async () => {
 job('add a user with a role', async () => {
   await navigate(page, 'Users and access')
   await click('Create a user')
-  await fill(dialog(), { Name: 'ana', Role: 'member' })
+  await fill(dialog(), { Name: 'ana' })
   await click('Create', dialog())
   await dialog()
     .getByText(/#invitation=/)
     .waitFor()
+  await click('Close', dialog())
+  await navigate(page, 'Users and access', 'Role grants')
+  await click('Grant a role')
+  await submit({ User: 'ana', Role: 'member' }, 'Grant')
   const grants = await server.list('grant')
-  assert.equal(grants.find(({ spec }) => spec.user === 'ana').spec.role, 'member')
+  assert.equal(grants.find(({ spec }) => spec.user.name === 'ana').spec.role, 'member')
 })
 
 job('import an OVA', async () => {

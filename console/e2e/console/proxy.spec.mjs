@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import http from 'node:http'
 import net from 'node:net'
 import { after, afterEach, before, test } from 'node:test'
-import { diskContent, navigate, TestServer } from '../support/server.mjs'
+import { diskContent, freeAddress, navigate, TestServer } from '../support/server.mjs'
 
 let server
 let page
 let base
+const listen = await freeAddress()
 const outside = []
 const proxy = http.createServer((request, response) => {
   if (!request.url.startsWith('/nova/')) {
@@ -15,7 +16,7 @@ const proxy = http.createServer((request, response) => {
     return response.writeHead(404).end()
   }
   const { method, headers, url } = request
-  const upstream = http.request(server.base + url.slice('/nova'.length), { method, headers })
+  const upstream = http.request(`http://${listen}${url.slice('/nova'.length)}`, { method, headers })
   upstream.on('response', (answer) => {
     response.writeHead(answer.statusCode, answer.headers).flushHeaders()
     answer.on('error', () => response.destroy()).pipe(response)
@@ -26,7 +27,7 @@ const proxy = http.createServer((request, response) => {
 })
 proxy.on('upgrade', (request, socket) => {
   if (!request.url.startsWith('/nova/')) outside.push(request.url)
-  const upstream = net.connect(new URL(server.base).port, '127.0.0.1')
+  const upstream = net.connect(listen.split(':')[1], '127.0.0.1')
   const headers = Object.entries(request.headers).map((pair) => pair.join(': '))
   upstream.write([`GET ${request.url} HTTP/1.1`, ...headers, '', ''].join('\r\n'))
   for (const each of [socket, upstream]) each.on('error', () => each.destroy())
@@ -36,7 +37,7 @@ proxy.on('upgrade', (request, socket) => {
 before(async () => {
   await new Promise((resolve) => proxy.listen(0, '127.0.0.1', resolve))
   base = `http://127.0.0.1:${proxy.address().port}/nova`
-  server = await TestServer.start({ hosts: 1, settings: `[api]\npublic_url = "${base}"\n` })
+  server = await TestServer.start({ hosts: 1, listen, settings: `[api]\npublic_url = "${base}"\n` })
   page = await server.newPage()
 })
 after(async () => {

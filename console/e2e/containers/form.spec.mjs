@@ -58,7 +58,7 @@ test('what the driver lacks is hidden', async () => {
     await page.getByRole('navigation', { name: 'VM' }).getByRole('link').allInnerTexts(),
     ['Overview', 'Hardware', 'Placement', 'Logs', 'Events', 'Spec'],
   )
-  await page.getByRole('button', { name: 'More for web' }).click()
+  await page.getByRole('button', { name: 'More for web', exact: true }).click()
   await page.getByRole('menuitem', { name: 'Rename' }).waitFor()
   assert.equal(
     await page.getByRole('menuitem', { name: /snapshot|Clone|Migrate|Export/ }).count(),

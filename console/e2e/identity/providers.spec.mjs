@@ -70,7 +70,7 @@ test('a concurrent change is shown and not overwritten', async () => {
   await server.cli('role', 'grant', 'admin', '--group', 'ops', '--provider', 'staff', '--system')
   await page.getByText('ops: admin in the whole system').waitFor()
   await button('Save').click()
-  await dialog.getByText('precondition_failed').waitFor()
+  await dialog.locator('[data-code=precondition_failed]').waitFor()
   await submit('Cancel')
 })
 
@@ -87,14 +87,14 @@ test('its users are not invited, and have no password to reset', async () => {
 })
 
 test('a role is revoked from only one group', async () => {
-  await rowAction(page, 'dev: member in project default', 'Revoke')
+  await button('Revoke dev: member in project default').click()
   await submit('Revoke')
   assert.deepEqual((await server.list('provider'))[0].spec.roles, [{ group: 'ops', role: 'admin' }])
   assert.deepEqual(await server.list('grant'), [])
 })
 
 test('a provider is deleted only if deleting its users is confirmed', async () => {
-  await button('Delete staff').click()
+  await rowAction(page, 'staff', 'Delete')
   await dialog.getByText('user ana').waitFor()
   assert.ok(await button('Delete', dialog).isDisabled())
   await dialog.getByLabel('Also delete its users').check()

@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import http from 'node:http'
 import { after, afterEach, before, test } from 'node:test'
-import { navigate, saveScreenshot, until, TestServer } from '../support/server.mjs'
+import { navigate, rowAction, saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const GRAFANA = new URL('../../../deploy/grafana/', import.meta.url).pathname
 
@@ -126,9 +126,9 @@ test('a rule raises an alert that a route sends and a silence hides', async (con
   await page.getByLabel('Wait for more').fill('0s')
   await saveScreenshot(page, 'route-form')
   await submit('Create')
-  await button('Test ops').click()
+  await rowAction(page, 'ops', 'Send a test')
   await page.getByText(/^sent \d/).waitFor()
-  await button('Change ops').click()
+  await rowAction(page, 'ops', 'Edit')
   await page.getByLabel('Labels to match').fill('vm=d*')
   await submit('Save')
 
@@ -156,7 +156,7 @@ test('the overview lists a route that cannot deliver', async (context) => {
   const hook = http.createServer((_, response) => response.writeHead(500).end())
   await fillRouteForm(context, 'broken', hook)
   await submit('Create')
-  await button('Test broken').click()
+  await rowAction(page, 'broken', 'Send a test')
   await navigate(page, 'Overview')
   await page.getByText(/^the last notification was not delivered: .*500/).waitFor()
   await saveScreenshot(page, 'overview-route')

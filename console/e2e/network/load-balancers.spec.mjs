@@ -60,7 +60,7 @@ test('a source is blocked and unblocked, and an invalid one is reported at its f
   await dialog.getByLabel('Address or prefix').fill('192.0.2.0/99')
   await dialog.getByRole('button', { name: 'Block', exact: true }).click()
   await dialog
-    .getByText(/write an address or a prefix/)
+    .getByText(/write an address or a prefix/i)
     .first()
     .waitFor()
   await dialog.getByLabel('Address or prefix').fill('192.0.2.0/24')

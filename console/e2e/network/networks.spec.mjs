@@ -53,7 +53,7 @@ test('an invalid bridge name is reported at its field', async () => {
   await createNetwork('odd', 'a/b')
   await page
     .getByRole('dialog')
-    .getByText(/a bridge.s name has 1 to 15/)
+    .getByText(/a bridge.s name has 1 to 15/i)
     .first()
     .waitFor()
   await page.getByRole('dialog').getByRole('button', { name: 'Cancel' }).click()

@@ -54,6 +54,6 @@ export async function mailServer() {
     })
   })
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const url = `smtp://127.0.0.1:${server.address().port}`
+  const url = `smtp+plain://127.0.0.1:${server.address().port}`
   return { url, received: () => received, close: () => server.close() }
 }

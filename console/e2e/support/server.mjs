@@ -31,10 +31,11 @@ export class TestServer {
 
   /**
    * `hosts`: the number of simulated hosts; 0 runs real guests. `catalogue`: the text of a custom image catalogue.
-   * `args`: extra server arguments. `settings`: the text of the settings file.
+   * `args`: extra server arguments. `settings`: the text of the settings file. `listen`: a fixed address.
    */
-  static async start({ hosts = 3, catalogue, args = [], settings = '' } = {}) {
+  static async start({ hosts = 3, catalogue, args = [], settings = '', listen } = {}) {
     const server = new TestServer()
+    server.listen = listen
     server.bin = process.env.NOVACRON_BIN
     assert.ok(server.bin, 'NOVACRON_BIN must name the binary')
     server.hosts = hosts
@@ -57,7 +58,7 @@ export class TestServer {
 
   async startServer() {
     // Use a free port at first, and the same one after a restart so that open pages reconnect.
-    const listen = this.base ? new URL(this.base).host : '127.0.0.1:0'
+    const listen = this.listen ?? (this.base ? new URL(this.base).host : '127.0.0.1:0')
     const args = ['server', '--data-dir', this.data, '--listen', listen, ...this.args]
     if (this.hosts > 0) args.push('--sim', String(this.hosts))
     if (this.settings) args.push('--config', this.settings)
@@ -172,14 +173,17 @@ export class TestServer {
   }
 }
 
-/** The server arguments for a node's name and a free cluster port. */
-export async function nodeArgs(name) {
+/** A loopback address with a free port. */
+export async function freeAddress() {
   const listener = net.createServer()
   await new Promise((resolve) => listener.listen(0, '127.0.0.1', resolve))
   const { port } = listener.address()
   await new Promise((resolve) => listener.close(resolve))
-  return ['--name', name, '--cluster-listen', `127.0.0.1:${port}`]
+  return `127.0.0.1:${port}`
 }
+
+/** The server arguments for a node's name and a free cluster port. */
+export const nodeArgs = async (name) => ['--name', name, '--cluster-listen', await freeAddress()]
 
 /** A raw 1 MiB disk with a boot signature. */
 export function diskContent() {

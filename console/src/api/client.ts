@@ -128,10 +128,13 @@ export function readProblemText(status: number, body: string): Problem {
     // A proxy responded; its body is not meant for display.
   }
   const text = (key: string) => (typeof parts[key] === 'string' ? parts[key] : undefined)
+  const message = text('detail') ?? text('title') ?? `The server returned HTTP ${status}`
+  // Decoding errors start with the field, which a form shows by its position.
+  const prefix = `${text('field')}: `
   return new Problem({
     status,
     code: text('code') ?? `http_${status}`,
-    message: text('detail') ?? text('title') ?? `The server returned HTTP ${status}`,
+    message: message.startsWith(prefix) ? message.slice(prefix.length) : message,
     field: text('field'),
     hint: text('hint'),
   })

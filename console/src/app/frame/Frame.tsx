@@ -61,7 +61,11 @@ export function Frame() {
       <Banner />
       <div className="flex min-h-0 flex-1">
         <SideNav />
-        <main id="content" className="min-h-0 min-w-0 flex-1 overflow-y-auto" tabIndex={-1}>
+        <main
+          id="content"
+          className="relative min-h-0 min-w-0 flex-1 overflow-y-auto"
+          tabIndex={-1}
+        >
           <OpenSearch value={search}>
             <Outlet />
           </OpenSearch>

@@ -18,7 +18,7 @@ import { takenAt } from './Timeline'
 const MODES = [
   { value: 'vm', label: 'As a new VM' },
   { value: 'volume', label: 'One disk as a new volume' },
-  { value: 'attach', label: 'Single files: attach a disk read-only to a VM' },
+  { value: 'attach', label: 'Attach a disk read-only to a VM' },
   { value: 'in-place', label: 'In place: overwrite the disks of a stopped VM' },
 ]
 

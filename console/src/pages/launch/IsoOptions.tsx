@@ -1,5 +1,6 @@
 // Uploads an ISO without leaving the launch form, and chooses a second one.
 import { useEffect, useState } from 'react'
+import { createPortal } from 'react-dom'
 import type { Image } from '../../api/types'
 import { choices } from '../../components/form/choices'
 import { DialogButton } from '../../components/form/DialogButton'
@@ -41,7 +42,13 @@ export function IsoOptions({ form, set, errors, project, images, iso, onChoose }
       )}
       <div className={iso ? 'sm:mt-6' : undefined}>
         <DialogButton label="Upload an ISO or image …">
-          {(close) => <UploadImage project={project} onClose={close} onUploaded={setUploaded} />}
+          {/* A browser does not pass the submit event of a nested form on to the page. */}
+          {(close) =>
+            createPortal(
+              <UploadImage project={project} onClose={close} onUploaded={setUploaded} />,
+              document.body,
+            )
+          }
         </DialogButton>
       </div>
     </div>

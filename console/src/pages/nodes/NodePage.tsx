@@ -3,6 +3,7 @@ import { Link, useParams } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
+import { useFreshAllocations } from '../../api/useFreshAllocations'
 import { DialogButton } from '../../components/form/DialogButton'
 import { bytes, count, dateTime, words } from '../../components/format'
 import { MetricCharts } from '../../components/metrics/MetricCharts'
@@ -35,6 +36,7 @@ const TABS: [string, string][] = [
 const FULL_HEIGHT_TABS = ['logs', 'spec']
 
 export function NodePage() {
+  useFreshAllocations()
   const { name = '', tab = 'overview' } = useParams({ strict: false })
   const query = useObject('node', '', name)
   return (

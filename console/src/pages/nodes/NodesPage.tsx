@@ -3,6 +3,7 @@ import { Link } from '@tanstack/react-router'
 import { useNodeMetrics } from '../../api/metrics'
 import { useList } from '../../api/queries'
 import type { Node } from '../../api/types'
+import { useFreshAllocations } from '../../api/useFreshAllocations'
 import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { usedOf } from '../../components/format'
@@ -123,6 +124,7 @@ function NodeMemory({ name }: { name: string }) {
 }
 
 export function NodesPage() {
+  useFreshAllocations()
   return (
     <ListPage
       title="Nodes"

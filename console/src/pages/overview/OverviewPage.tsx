@@ -3,6 +3,7 @@ import { Link } from '@tanstack/react-router'
 import { useNodeMetrics } from '../../api/metrics'
 import { useEvents, useList, useSystemRole } from '../../api/queries'
 import type { Node, Pool, Vm } from '../../api/types'
+import { useFreshAllocations } from '../../api/useFreshAllocations'
 import { newestFirst } from '../../app/frame/drawerTasks'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
@@ -19,6 +20,7 @@ import { NeedsAttention } from './NeedsAttention'
 import { OverviewCharts } from './OverviewCharts'
 
 export function OverviewPage() {
+  useFreshAllocations()
   const project = useProject()
   const vms = useList('vm', project)
   const tasks = useList('task', project)

@@ -5,6 +5,7 @@ import { useState } from 'react'
 import { applyBalance } from '../../api/actions'
 import { request } from '../../api/client'
 import type { Balance } from '../../api/types'
+import { useFreshAllocations } from '../../api/useFreshAllocations'
 import { CommandLine } from '../../components/Copy'
 import { SelectField } from '../../components/form/Field'
 import { notifyError } from '../../components/notices'
@@ -19,6 +20,7 @@ import { StoppedVms } from './StoppedVms'
 const POLL_MS = 10_000
 
 export function PlacementPage() {
+  useFreshAllocations()
   const search: Partial<Record<string, string>> = readListSearch(useSearch({ strict: false }))
   const { set } = useListState()
   const load = LOADS.find(({ value }) => value === search.load)?.value ?? 'allocated'

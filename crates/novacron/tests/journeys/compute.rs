@@ -2,6 +2,7 @@
 
 pub mod agent_installation;
 pub mod booting;
+mod cable_and_keys;
 pub mod debian;
 pub mod everyday_input;
 pub mod files;

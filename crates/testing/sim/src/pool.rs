@@ -33,6 +33,7 @@ const STEP: Duration = Duration::from_millis(120);
 const DISK: Bytes = Bytes::gib(2);
 /// The number of leading bytes of an upload that are inspected.
 const HEAD: usize = 64 << 10;
+const ISO_MAGIC_OFFSET: usize = 0x8001;
 
 /// All pools of a node; clones share them.
 #[derive(Clone, Default)]
@@ -178,7 +179,12 @@ impl SimPools {
     fn arrive_uploaded(&self, image: &ImageRequest, size: Bytes) {
         let head = self.lock().heads.remove(&image.uid).unwrap_or_default();
         let machine = machine_in(&head);
-        let kind = if machine.is_some() { ImageKind::Bundle } else { ImageKind::Disk };
+        let is_iso = head.get(ISO_MAGIC_OFFSET..).is_some_and(|rest| rest.starts_with(b"CD001"));
+        let kind = match machine {
+            Some(_) => ImageKind::Bundle,
+            None if is_iso => ImageKind::Iso,
+            None => ImageKind::Disk,
+        };
         self.arrive(image, kind, size);
         if let Some(content) = self.lock().arrived.get_mut(&image.uid) {
             let first = machine.as_ref().and_then(|machine| machine.disks.first());

@@ -70,7 +70,7 @@ function DiskLine({
       )
   }
   return (
-    <li className="flex min-h-8 flex-wrap items-center gap-x-3">
+    <li className="relative flex min-h-8 flex-wrap items-center gap-x-3 pr-8">
       <span className="w-14 shrink-0 truncate text-dim" title={disk.name}>
         {disk.name}
       </span>
@@ -93,7 +93,7 @@ function DiskLine({
         <StateMark state={volume.status.state} title={volume.status.reason} />
       )}
       {disk.owned && <span className="chip">deleted with the VM</span>}
-      <span className="ml-auto">
+      <span className="absolute top-0.5 right-0">
         <RowMenu
           name={name ?? disk.name}
           actions={[
