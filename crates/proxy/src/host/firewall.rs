@@ -104,7 +104,8 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
     let mut jumps = String::new();
     for SocketId { address, udp } in sockets {
         let destination = match address.ip() {
-            // Another load balancer may have the same port on a floating IP.
+            // Another load balancer may have the same port on a floating IP. This misses a SYN that
+            // matches a socket in `TIME_WAIT`; the proxy refuses that connection itself.
             address if address.is_unspecified() => "socket wildcard 1".to_owned(),
             IpAddr::V4(address) => format!("ip daddr {address}"),
             IpAddr::V6(address) => format!("ip6 daddr {address}"),

@@ -133,7 +133,8 @@ fn a_floating_ip_shares_its_port_with_a_listener_on_all_addresses_in_either_orde
             wildcard.config["deny"] = json!([{"source": "0.0.0.0/0"}]);
             let mut firewall = Firewall::new("test", wildcard.directory.path());
             firewall.apply(&wildcard.typed_config(), &[]).unwrap();
-            let dropped = connect_from(1, at(1));
+            // From a new address, so that no earlier connection's `TIME_WAIT` socket matches.
+            let dropped = connect_from(3, at(1));
             assert!(tokio::time::timeout(Duration::from_millis(300), dropped).await.is_err());
             assert_eq!(tokio::time::timeout(TIMEOUT, spread(at(2), 1)).await.unwrap(), "b");
         }
