@@ -1945,7 +1945,7 @@ export interface paths {
             cookie?: never;
         };
         /** Lists a directory inside a backup. */
-        get: operations["list_backup_files"];
+        get: operations["get_backup_files"];
         put?: never;
         post?: never;
         delete?: never;
@@ -18250,7 +18250,7 @@ export interface operations {
             504: components["responses"]["Timeout"];
         };
     };
-    list_backup_files: {
+    get_backup_files: {
         parameters: {
             query?: {
                 /** @description `/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the disks. A disk that is one file system has no volumes. */

@@ -102,9 +102,9 @@ impl Format {
     }
 }
 
+/// The agent adds a hint that names the backup.
 pub(crate) fn unsupported(reason: &str) -> Error {
     Error::conflict(reason)
-        .hint("`novacron backup attach` gives the disk to a VM, which can mount it")
 }
 
 pub(crate) fn unreadable(error: impl Display) -> Error {

@@ -97,7 +97,7 @@ fn ext4_in_a_gpt_partition_is_listed_read_and_archived() {
     ];
     assert!(site.unpack("root/part2/etc") == expected.into());
     assert_eq!(site.read("root/part2/absent").unwrap_err().code, Code::NotFound);
-    assert!(site.read("root/part1").unwrap_err().hint.unwrap().contains("backup attach"));
+    assert_eq!(site.read("root/part1").unwrap_err().code, Code::Conflict);
 }
 
 #[test]

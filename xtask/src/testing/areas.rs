@@ -276,7 +276,8 @@ mod tests {
     #[test]
     fn an_area_selects_its_journeys_and_packages() {
         let filter = |name| find(name).unwrap().filter(&root());
-        let backup = "(binary(journeys) & test(/^backup::/)) + package(novacron-backup)";
+        let backup = "(binary(journeys) & test(/^backup::/)) + package(novacron-backup) \
+            + package(novacron-guestfs)";
         assert_eq!(filter("backup").as_deref(), Some(backup));
         assert_eq!(filter("simulation"), None);
         assert_eq!(full_filter(), "not (package(novacron-control) + package(novacron-sim))");

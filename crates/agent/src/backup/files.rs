@@ -26,7 +26,6 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(2);
 const LINE_BYTES_MAX: u64 = 16 << 20;
 const READERS_PER_PROJECT: usize = 4;
 const READERS_PER_NODE: usize = 12;
-const ATTACH_HINT: &str = "`novacron backup attach` gives the disk to a VM, which can mount it";
 
 /// Limits the reader processes of a node, so that one project cannot take them all.
 #[derive(Default)]
@@ -98,11 +97,12 @@ fn data(backup: &Object<Backup>) -> Result<&BackupData> {
 }
 
 fn reader_failed() -> Error {
-    Error::conflict("the file system cannot be read: it is damaged or too large").hint(ATTACH_HINT)
+    Error::conflict("the file system cannot be read: it is damaged or too large")
 }
 
 /// The process is killed when this is dropped.
 struct Reader {
+    backup: String,
     disk: DiskReader,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
@@ -136,12 +136,13 @@ impl Reader {
         let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
         let disk = disk.map_err(engine_error)?;
         let request = Request { disk_size: disk.size(), path: path.to_vec(), download };
-        Self::spawn(&request, disk, permit).await.map_err(|error| {
+        Self::spawn(backup.name(), &request, disk, permit).await.map_err(|error| {
             Error::unavailable(format!("cannot start the process that reads the disk: {error}"))
         })
     }
 
     async fn spawn(
+        backup: &str,
         request: &Request,
         disk: DiskReader,
         permit: OwnedSemaphorePermit,
@@ -154,14 +155,26 @@ impl Reader {
         let (mut input, output) =
             process.stdin.take().zip(process.stdout.take()).ok_or(io::ErrorKind::Other)?;
         input.write_all(&[serde_json::to_vec(request)?, vec![b'\n']].concat()).await?;
-        Ok(Self { disk, input, output: BufReader::new(output), _process: process, _permit: permit })
+        Ok(Self {
+            backup: backup.to_owned(),
+            disk,
+            input,
+            output: BufReader::new(output),
+            _process: process,
+            _permit: permit,
+        })
     }
 
     /// The next message that is not a read, with its bytes.
     async fn next(&mut self) -> Result<(Message, Vec<u8>)> {
-        tokio::time::timeout(STEP_TIMEOUT, self.serve_reads()).await.unwrap_or_else(|_| {
-            Err(Error::new(Code::Timeout, "reading the file system took too long")
-                .hint(ATTACH_HINT))
+        let result = tokio::time::timeout(STEP_TIMEOUT, self.serve_reads()).await;
+        let too_slow = |_| Err(Error::new(Code::Timeout, "reading the file system took too long"));
+        result.unwrap_or_else(too_slow).map_err(|error| match error.code {
+            Code::Conflict | Code::Timeout if error.hint.is_none() => error.hint(format!(
+                "`novacron backup attach {}` gives the disk to a VM, which can mount it",
+                self.backup
+            )),
+            _ => error,
         })
     }
 

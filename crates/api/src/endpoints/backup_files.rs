@@ -24,7 +24,7 @@ pub(super) fn operations() -> Vec<Operation> {
     };
     vec![
         get("files")
-            .doc("backups", "list_backup_files", "Lists a directory inside a backup.")
+            .doc("backups", "get_backup_files", "Lists a directory inside a backup.")
             .problems(&[406])
             .returns(200, "The file or directory.", list)
             .graphql_query("backupFiles"),

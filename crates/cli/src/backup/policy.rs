@@ -241,7 +241,7 @@ fn changed_vms(
     has_new_selector: bool,
 ) -> Result<Vec<String>> {
     if spec.vms.is_none() && spec.selector.is_empty() && !has_new_selector {
-        let hint = "to back up only some, set `vms` with `novacron backup policy edit`";
+        let hint = "to back up only some, set `vms` with `novacron backup policy edit NAME`";
         return Err(Failure::usage("the policy selects all VMs").hint(hint));
     }
     let mut vms: Vec<String> = spec.vms.iter().flatten().map(ToString::to_string).collect();

@@ -145,7 +145,7 @@ async fn copy(
 fn path_of(volume: &DiskSource) -> Result<&Path> {
     volume.path().ok_or_else(|| {
         Error::unsupported("the memory of a snapshot must be in a directory or LVM pool")
-            .hint("move its volume with `novacron volume move`")
+            .hint("move its volume with `novacron volume move VOLUME --pool POOL`")
     })
 }
 

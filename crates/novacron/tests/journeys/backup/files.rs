@@ -18,7 +18,7 @@ fn a_file_and_a_directory_are_downloaded_from_a_backup() {
     };
     shell(
         "mkdir -p tree/etc; echo web >tree/etc/hostname; head -c 3M /dev/urandom >'tree/etc/a b'
-        truncate -s 20M disk.raw; echo , | sfdisk -q disk.raw
+        truncate -s 24M disk.raw; (echo ,19M; echo ,) | sfdisk -q disk.raw
         mkfs.ext4 -q -d tree -E offset=1048576 disk.raw 19M",
     );
     daemon.run(&["image", "import", &path("disk.raw"), "--name", "disk"]);
@@ -33,6 +33,8 @@ fn a_file_and_a_directory_are_downloaded_from_a_backup() {
     shell("tar -xf etc.tar; diff -r etc tree/etc");
 
     daemon.fails_with(3, &["backup", "files", "monday", "/root/part1/absent"]);
+    let unreadable = daemon.fails_with(4, &["backup", "files", "monday", "/root/part2"]);
+    assert!(unreadable.contains("`novacron backup attach monday`"), "{unreadable}");
     daemon.fails_with(2, &["backup", "files", "monday", "/root/part1/etc", &path("disk.raw")]);
-    assert_eq!(fs::metadata(path("disk.raw")).unwrap().len(), 20 << 20);
+    assert_eq!(fs::metadata(path("disk.raw")).unwrap().len(), 24 << 20);
 }
