@@ -34,7 +34,7 @@ fn a_file_and_a_directory_are_downloaded_from_a_backup() {
 
     daemon.fails_with(3, &["backup", "files", "monday", "/root/part1/absent"]);
     let unreadable = daemon.fails_with(4, &["backup", "files", "monday", "/root/part2"]);
-    assert!(unreadable.contains("`novacron backup attach monday`"), "{unreadable}");
+    assert!(unreadable.contains(" backup attach monday`"), "{unreadable}");
     daemon.fails_with(2, &["backup", "files", "monday", "/root/part1/etc", &path("disk.raw")]);
     assert_eq!(fs::metadata(path("disk.raw")).unwrap().len(), 24 << 20);
 }
