@@ -15,7 +15,7 @@ const PATH: &str = "`/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the d
     one file system has no volumes.";
 
 pub(super) fn operations() -> Vec<Operation> {
-    // Whoever may restore a backup can read its files anyway.
+    // A user who can restore a backup already has access to its files.
     let get = |suffix: &str| {
         let path = format!("/v1/projects/{{project}}/backups/{{name}}/{suffix}");
         Operation::get(path, InProject("backup:restore"))

@@ -50,7 +50,7 @@ pub fn restore(
     }
     let mut admitted = admit(request, vm, new, &orders)?;
     if with_memory {
-        // A VM that has released its reservation may have been placed anew.
+        // A VM that has released its reservation may now be on another node.
         let placed = stored_by(request, &admitted.txn, vm)?;
         memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
     }
