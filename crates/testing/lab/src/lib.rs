@@ -40,7 +40,7 @@ use network::Network;
 pub use postgres::Postgres;
 pub use process::kill_guests;
 pub use test_host::{RootFs, TestHost, TestHostConfig};
-pub use vsphere::VsphereSimulator;
+pub use vsphere::{VsphereGuest, VsphereSimulator};
 
 /// Long enough for a heavily loaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);

@@ -19,6 +19,13 @@ pub struct VsphereSimulator {
     dir: TempDir,
 }
 
+/// A VM of the simulator whose disks hold data.
+pub struct VsphereGuest {
+    pub id: String,
+    /// The flat file of each disk.
+    pub disks: Vec<PathBuf>,
+}
+
 impl VsphereSimulator {
     pub const USER: &str = "admin";
     pub const PASSWORD: &str = "secret";
@@ -80,6 +87,27 @@ impl VsphereSimulator {
              </{method}></Body></Envelope>"
         );
         self.request("/sdk", &["--data-binary", &body])
+    }
+
+    /// Creates a VM. `setup/vsphere-simulator/guests.go` describes the query.
+    pub fn create_guest(&self, query: &str) -> Result<VsphereGuest> {
+        let response = self.request(&format!("/test/vm?{query}"), &[])?;
+        let mut lines = response.lines();
+        let id = lines.next().unwrap_or_default().to_owned();
+        Ok(VsphereGuest { id, disks: lines.map(PathBuf::from).collect() })
+    }
+
+    /// Writes to a disk as its guest would. `options` are added to the query.
+    pub fn write(&self, guest: &VsphereGuest, options: &str, data: &[u8]) -> Result<()> {
+        let file = self.dir.path().join("written");
+        std::fs::write(&file, data)?;
+        let path = format!("/test/write?vm={}&{options}", guest.id);
+        self.request(&path, &["--data-binary", &format!("@{}", file.display())]).map(drop)
+    }
+
+    /// The bytes that datastore reads have sent since this was last called.
+    pub fn take_sent(&self) -> Result<u64> {
+        self.request("/test/sent", &[])?.parse().map_err(Error::other)
     }
 
     /// The SOAP calls since this was last called, as `METHOD OBJECT`.
