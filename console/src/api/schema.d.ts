@@ -2055,6 +2055,194 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/bulk-imports": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists bulk imports. */
+        get: operations["list_bulk_imports"];
+        put?: never;
+        /** Creates an import plan. */
+        post: operations["create_bulk_import"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one import plan. */
+        get: operations["get_bulk_import"];
+        put?: never;
+        post?: never;
+        /** Deletes an import plan. */
+        delete: operations["delete_bulk_import"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates an import plan.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_bulk_import"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/check": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Finds what would make an import plan fail.
+         * @description Reads the selected VMs from the hypervisor. Nothing is changed.
+         */
+        get: operations["check_bulk_import"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/cutover": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Shuts the sources down, copies their last changes and starts the copies. */
+        post: operations["cutover_bulk_import"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/progress": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows the work in progress on a plan's VMs. */
+        get: operations["get_bulk_import_progress"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/rollback": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Stops the copies and starts their sources. */
+        post: operations["rollback_bulk_import"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/screenshot": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows a copy's screen at the end of its test. */
+        get: operations["get_bulk_import_screenshot"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/start": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Checks the selected VMs, creates their copies and copies their disks. */
+        post: operations["start_bulk_import"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/bulk-imports/{name}/test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Boots the copies on throwaway overlays, with their NICs disconnected. */
+        post: operations["test_bulk_import"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/dashboards": {
         parameters: {
             query?: never;
@@ -4567,7 +4755,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback";
         /** @description Body of `add-disk`. */
         AddDiskRequest: {
             /** @description The disk's bus; defaults to that of the VM's `preset`. A SATA disk is attached at the next start. */
@@ -6687,6 +6875,229 @@ export interface components {
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["BootTestState"];
         };
+        BulkImport: {
+            /** @description The object's identity, labels and annotations. */
+            meta: components["schemas"]["Meta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["BulkImportSpec"];
+            /** @description The observed state. */
+            readonly status: components["schemas"]["BulkImportStatus"];
+        };
+        /** @enum {string} */
+        BulkImportAction: "start" | "test" | "cutover" | "rollback";
+        BulkImportCheck: {
+            /** @description The problems of the plan as a whole, such as a folder without VMs. */
+            errors: components["schemas"]["Error"][];
+            /** @description The selected VMs whose cutover has not begun, in their order. */
+            vms: components["schemas"]["CheckedVm"][];
+        };
+        BulkImportDraft: {
+            /** @description The new object's name, labels and annotations. */
+            meta: components["schemas"]["DraftMeta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["BulkImportSpecInput"];
+        };
+        BulkImportPage: {
+            /** @description The entries of this page. */
+            items: components["schemas"]["BulkImport"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BulkImportPatch: {
+            /** @description The changes to labels and annotations. */
+            meta?: {
+                /** @description The entries to set. `null` removes one. */
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                /** @description The entries to set. `null` removes one. */
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            /** @description The changes to the desired state. */
+            spec?: components["schemas"]["BulkImportSpecPatch"];
+        };
+        /** @description The work in progress on a plan's VMs. Never stored. */
+        BulkImportProgress: {
+            /** @description One for each VM on which a node is working. */
+            vms: components["schemas"]["ImportProgress"][];
+        };
+        /** @description A verb's request for one VM. */
+        BulkImportRequest: {
+            /** @description The verb. */
+            action: components["schemas"]["BulkImportAction"];
+            /** @description The cutover fails if it has not shut the source down by this time. */
+            deadline_at?: components["schemas"]["Time"] | null;
+            /** @description Why the request failed. */
+            error?: string | null;
+            /** @description The rollback powers the copy off at once. */
+            force?: boolean;
+            /** @description The cutover leaves the copy stopped. */
+            keep_stopped?: boolean;
+            /** @description When a scheduled cutover begins. */
+            start_at?: components["schemas"]["Time"] | null;
+            /**
+             * Format: uuid
+             * @description The ID of the task that tracks the request.
+             */
+            task: string;
+        };
+        /** @description The selection and the hardware options apply to a VM when `start` first finds it. The other settings apply at once. */
+        BulkImportSpec: {
+            /** @description The most bytes per second that the plan reads from the hypervisor; unlimited if absent. */
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description How long a guest may take to come up in a test. Defaults to 5 minutes. */
+            boot_timeout?: components["schemas"]["Seconds"];
+            /** @description Copy the disks only at the cutover, without snapshots or changed-block tracking. */
+            cold?: boolean;
+            /** @description Run `virt-v2v` on each copy before it starts, to add virtio drivers and remove VMware Tools. */
+            convert?: boolean;
+            /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
+            disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
+            folders?: string[];
+            /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
+            force_shutdown?: boolean;
+            /** @description The vSphere hypervisor that has the VMs. It cannot be changed. */
+            hypervisor: components["schemas"]["Name"];
+            /**
+             * Format: int32
+             * @description The most VMs that are copied, tested or cut over at the same time. Defaults to 2.
+             */
+            max_concurrent?: number;
+            /** @description Maps port groups to networks. Every port group needs a mapping or a network of its name. */
+            networks?: components["schemas"]["ImportNetwork"][];
+            /** @description The model of every NIC. Defaults to `e1000e`, or with `convert` to `virtio`. */
+            nic_model?: components["schemas"]["NicModel"] | null;
+            /** @description The node that receives the copies. By default the scheduler chooses one for each VM. */
+            node?: components["schemas"]["Name"] | null;
+            /** @description Selects the VMs whose names match one of these patterns, in which `*` stands for any text and `?` for one character. */
+            patterns?: string[];
+            /** @description The pool of the disks whose datastore `pools` does not list. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description Maps datastores to pools. */
+            pools?: components["schemas"]["PoolMapping"][];
+            /** @description How long a source may take to shut down. Defaults to 5 minutes. */
+            shutdown_timeout?: components["schemas"]["Seconds"];
+            /** @description The time between two copies of a running source's changes. Defaults to 1 hour. */
+            sync_interval?: components["schemas"]["Seconds"];
+            /** @description Compare each disk with its source in full before the copy starts, and correct differences. */
+            verify?: boolean;
+            /** @description Selects VMs one by one, and sets their order. */
+            vms?: components["schemas"]["BulkImportVm"][];
+        };
+        /** @description The selection and the hardware options apply to a VM when `start` first finds it. The other settings apply at once. */
+        BulkImportSpecInput: {
+            /** @description The most bytes per second that the plan reads from the hypervisor; unlimited if absent. */
+            bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description How long a guest may take to come up in a test. Defaults to 5 minutes. */
+            boot_timeout?: components["schemas"]["SecondsInput"];
+            /** @description Copy the disks only at the cutover, without snapshots or changed-block tracking. */
+            cold?: boolean;
+            /** @description Run `virt-v2v` on each copy before it starts, to add virtio drivers and remove VMware Tools. */
+            convert?: boolean;
+            /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
+            disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
+            folders?: string[];
+            /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
+            force_shutdown?: boolean;
+            /** @description The vSphere hypervisor that has the VMs. It cannot be changed. */
+            hypervisor: components["schemas"]["Name"];
+            /**
+             * Format: int32
+             * @description The most VMs that are copied, tested or cut over at the same time. Defaults to 2.
+             */
+            max_concurrent?: number;
+            /** @description Maps port groups to networks. Every port group needs a mapping or a network of its name. */
+            networks?: components["schemas"]["ImportNetwork"][];
+            /** @description The model of every NIC. Defaults to `e1000e`, or with `convert` to `virtio`. */
+            nic_model?: components["schemas"]["NicModel"] | null;
+            /** @description The node that receives the copies. By default the scheduler chooses one for each VM. */
+            node?: components["schemas"]["Name"] | null;
+            /** @description Selects the VMs whose names match one of these patterns, in which `*` stands for any text and `?` for one character. */
+            patterns?: string[];
+            /** @description The pool of the disks whose datastore `pools` does not list. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description Maps datastores to pools. */
+            pools?: components["schemas"]["PoolMapping"][];
+            /** @description How long a source may take to shut down. Defaults to 5 minutes. */
+            shutdown_timeout?: components["schemas"]["SecondsInput"];
+            /** @description The time between two copies of a running source's changes. Defaults to 1 hour. */
+            sync_interval?: components["schemas"]["SecondsInput"];
+            /** @description Compare each disk with its source in full before the copy starts, and correct differences. */
+            verify?: boolean;
+            /** @description Selects VMs one by one, and sets their order. */
+            vms?: components["schemas"]["BulkImportVm"][];
+        };
+        /** @description The selection and the hardware options apply to a VM when `start` first finds it. The other settings apply at once. */
+        BulkImportSpecPatch: {
+            /** @description The most bytes per second that the plan reads from the hypervisor; unlimited if absent. */
+            bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description How long a guest may take to come up in a test. Defaults to 5 minutes. */
+            boot_timeout?: components["schemas"]["SecondsInput"] | null;
+            /** @description Copy the disks only at the cutover, without snapshots or changed-block tracking. */
+            cold?: boolean | null;
+            /** @description Run `virt-v2v` on each copy before it starts, to add virtio drivers and remove VMware Tools. */
+            convert?: boolean | null;
+            /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
+            disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
+            folders?: string[] | null;
+            /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
+            force_shutdown?: boolean | null;
+            /** @description The vSphere hypervisor that has the VMs. It cannot be changed. */
+            hypervisor?: components["schemas"]["Name"];
+            /** @description The most VMs that are copied, tested or cut over at the same time. Defaults to 2. */
+            max_concurrent?: number | null;
+            /** @description Maps port groups to networks. Every port group needs a mapping or a network of its name. */
+            networks?: components["schemas"]["ImportNetwork"][] | null;
+            /** @description The model of every NIC. Defaults to `e1000e`, or with `convert` to `virtio`. */
+            nic_model?: components["schemas"]["NicModel"] | null;
+            /** @description The node that receives the copies. By default the scheduler chooses one for each VM. */
+            node?: components["schemas"]["Name"] | null;
+            /** @description Selects the VMs whose names match one of these patterns, in which `*` stands for any text and `?` for one character. */
+            patterns?: string[] | null;
+            /** @description The pool of the disks whose datastore `pools` does not list. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description Maps datastores to pools. */
+            pools?: components["schemas"]["PoolMapping"][] | null;
+            /** @description How long a source may take to shut down. Defaults to 5 minutes. */
+            shutdown_timeout?: components["schemas"]["SecondsInput"] | null;
+            /** @description The time between two copies of a running source's changes. Defaults to 1 hour. */
+            sync_interval?: components["schemas"]["SecondsInput"] | null;
+            /** @description Compare each disk with its source in full before the copy starts, and correct differences. */
+            verify?: boolean | null;
+            /** @description Selects VMs one by one, and sets their order. */
+            vms?: components["schemas"]["BulkImportVm"][] | null;
+        };
+        BulkImportStatus: {
+            /** @description Which VMs have failed, and why the first one did. */
+            reason?: string | null;
+            /** @description What has been copied of each VM. */
+            reports?: components["schemas"]["ImportReport"][];
+            /** @description The overall state, derived from the other fields. */
+            state?: components["schemas"]["ImportState"];
+            /** @description The VMs that `start` has found, in their order. */
+            vms?: components["schemas"]["ImportedVm"][];
+        };
+        /** @description A VM that a plan selects by name. */
+        BulkImportVm: {
+            /** @description The name of its copy. By default it is derived from the source's name. */
+            name?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description A VM's cutover begins when those with a lower number have completed theirs. VMs that only a pattern or a folder selects come last. Defaults to 0.
+             */
+            order?: number;
+            /** @description The VM's name or ID on the hypervisor. */
+            source: string;
+        };
         /**
          * Format: int64
          * @description A number of bytes. Requests may also give a string with a unit, such as `4GiB`.
@@ -6818,6 +7229,33 @@ export interface components {
             new_password: string;
             /** @description The current password. */
             password: string;
+        };
+        CheckedVm: {
+            /** @description Every setting of the source that is changed or dropped. */
+            changes: components["schemas"]["ImportChange"][];
+            /** @description The disks are copied only at the cutover. */
+            cold: boolean;
+            /** @description What prevents its import. */
+            errors: components["schemas"]["Error"][];
+            /** @description The name of the copy; absent if none can be derived. */
+            name?: components["schemas"]["Name"] | null;
+            /** @description The node that would receive the copy. */
+            node?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description Its place in the order of cutovers; lower numbers come first.
+             */
+            order: number;
+            /** @description The source's power state. */
+            power: components["schemas"]["RemotePowerState"];
+            /** @description The source's ID on the hypervisor. */
+            source_id: string;
+            /** @description The source's name on the hypervisor. */
+            source_name: string;
+            /** @description The space that the source's disks take on their datastores. */
+            used: components["schemas"]["Bytes"];
+            /** @description What may need attention, but does not prevent its import. */
+            warnings: string[];
         };
         /** @description Body of `clone`. */
         CloneRequest: {
@@ -7038,6 +7476,20 @@ export interface components {
             /** @description The user name for the registry. */
             username?: (string | null) | null;
         };
+        /** @description One pass over the disks of a source. */
+        CopyPass: {
+            /** @description The bytes that a full comparison found to differ, and corrected; absent without one. */
+            corrected?: components["schemas"]["Bytes"] | null;
+            /**
+             * Format: int64
+             * @description How long the copying took.
+             */
+            duration_ms: number;
+            /** @description Only changed blocks were copied. */
+            incremental: boolean;
+            /** @description The bytes that were read from the source, without those of a comparison. */
+            transferred: components["schemas"]["Bytes"];
+        };
         /** @description The source of a copy in progress. */
         Copying: {
             /**
@@ -7094,6 +7546,17 @@ export interface components {
          * @example 0-3,8
          */
         CpuSet: string;
+        /** @description Body of `cutover`. */
+        CutoverRequest: {
+            /** @description Shut down no source after this time. */
+            deadline_at?: components["schemas"]["Time"] | null;
+            /** @description Leave the copies stopped. */
+            keep_stopped?: boolean;
+            /** @description Begin at this time instead of now. */
+            start_at?: components["schemas"]["Time"] | null;
+            /** @description The names of the copies to cut over. Defaults to all that have not been cut over. */
+            vms?: components["schemas"]["Name"][];
+        };
         Dashboard: {
             /** @description The object's identity, labels and annotations. */
             meta: components["schemas"]["Meta"];
@@ -7358,6 +7821,15 @@ export interface components {
         };
         /** @enum {string} */
         DiskBus: "virtio" | "sata";
+        /** @description The first `copied` bytes of a volume equal the source's, except for the blocks that have changed since `change_id`. The rest of the volume may hold anything. */
+        DiskCheckpoint: {
+            /** @description The hypervisor's name for a point in the disk's history; absent if nothing can be kept. */
+            change_id?: string | null;
+            /** @description The length of the part that has been copied. */
+            copied: components["schemas"]["Bytes"];
+            /** @description The disk's name in the copy. */
+            name: components["schemas"]["Name"];
+        };
         /** @enum {string} */
         DiskFormat: "qcow2" | "raw";
         /** @description A disk of a VM. If `volume` is absent on creation, a volume named `VM-DISK` is created from `size`, `pool` and `image`, and is deleted with the VM. */
@@ -8213,6 +8685,12 @@ export interface components {
              */
             vms?: number;
         };
+        GrownDisk: {
+            /** @description The disk's name in the copy. */
+            name: components["schemas"]["Name"];
+            /** @description The size of the source's disk. */
+            size: components["schemas"]["Bytes"];
+        };
         /** @description Information reported by the guest agent. */
         GuestAgent: {
             /** @description IP addresses, excluding loopback and link-local. */
@@ -8817,6 +9295,8 @@ export interface components {
         };
         /** @enum {string} */
         ImportAction: "changed" | "dropped";
+        /** @enum {string} */
+        ImportBoot: "never" | "test" | "test_unconverted" | "normal";
         ImportChange: {
             /** @description Whether the import changes or drops the setting. */
             action: components["schemas"]["ImportAction"];
@@ -8841,6 +9321,38 @@ export interface components {
         };
         /** @enum {string} */
         ImportFormat: "ovf" | "vmx" | "libvirt" | "proxmox";
+        /** @description The work of a VM's current step. It can be repeated after an interruption. */
+        ImportJob: {
+            /** @description The node that does it. */
+            node: components["schemas"]["Name"];
+            /**
+             * Format: int64
+             * @description Distinguishes it from the VM's earlier jobs.
+             */
+            number: number;
+        };
+        ImportJobResult: {
+            /** @description What a test has seen. */
+            boot?: components["schemas"]["ImportTestResult"] | null;
+            /** @description Why the job failed. */
+            error?: components["schemas"]["Error"] | null;
+            /** @description When the job ended. */
+            finished_at: components["schemas"]["Time"];
+            /** @description The source's disks that are larger than their volumes. Nothing was copied. */
+            grown?: components["schemas"]["GrownDisk"][];
+            /**
+             * Format: int64
+             * @description The job's number.
+             */
+            number: number;
+        };
+        /** @description Marks a VM whose disks an import plan may still write. Users can edit and delete such a VM, and do nothing else with it. */
+        ImportLock: {
+            /** @description How the VM's guest may be started. */
+            boot: components["schemas"]["ImportBoot"];
+            /** @description The name of the import plan. */
+            plan: components["schemas"]["Name"];
+        };
         ImportNetwork: {
             /** @description The network or bridge in the definition; absent for all that are not listed. */
             from?: string | null;
@@ -8863,12 +9375,52 @@ export interface components {
             source_networks?: string[];
             /** @description The spec of the new VM, translated from the definition. */
             spec: components["schemas"]["VmSpec"];
+            /** @description What may make the import fail, but cannot be known in advance. */
+            warnings?: string[];
+        };
+        ImportProgress: {
+            /** @description What the node is doing, such as `copying the disks`. */
+            activity: string;
+            /** @description The bytes that the activity has processed. */
+            done: components["schemas"]["Bytes"];
+            /** @description The name of the copy. */
+            name: components["schemas"]["Name"];
+            /** @description The bytes that the activity must process; zero if unknown. */
+            total: components["schemas"]["Bytes"];
+        };
+        /** @description What a node has done to a source and its copy. A node stores each fact that a later job needs before it acts. */
+        ImportReport: {
+            /** @description The disks to which something may have been written. */
+            disks?: components["schemas"]["DiskCheckpoint"][];
+            /** @description The source may have a snapshot of this import. */
+            has_snapshot?: boolean;
+            /** @description `virt-v2v` has been started on the copy since the last pass. */
+            is_converting?: boolean;
+            /** @description The last pass over the disks that was completed. */
+            last_pass?: components["schemas"]["CopyPass"] | null;
+            /** @description The name of the copy. */
+            name: components["schemas"]["Name"];
+            /** @description The read rate of the last pass that copied a whole disk, in bytes per second. */
+            rate?: components["schemas"]["Bytes"] | null;
+            /** @description The result of the last job that ended. */
+            result?: components["schemas"]["ImportJobResult"] | null;
+            /** @description The source's settings differ from those at `start`, which the copy has. */
+            settings_changed?: boolean;
+            /** @description The source was running when a cutover asked it to shut down, and has not been started since. */
+            stopped_source?: boolean;
+            /**
+             * Format: uuid
+             * @description The UID of the copy.
+             */
+            vm_uid: string;
         };
         ImportRequest: {
             /** @description The id of an OVF deployment option. */
             configuration?: string | null;
             /** @description The text of an OVF descriptor, a `.vmx`, a libvirt domain XML or a Proxmox `.conf`. */
             definition: string;
+            /** @description The discovered VM that `definition` was exported from, as `HYPERVISOR.ID`. The plan then also checks that its disks can be read. Needs the permission `discovered-vm:export`. */
+            discovered_vm?: string | null;
             /** @description The bus of every disk. By default, one that the guest is known to have a driver for. */
             disk_bus?: components["schemas"]["DiskBus"] | null;
             /** @description Defaults to the name in the definition. */
@@ -8877,12 +9429,149 @@ export interface components {
             networks?: components["schemas"]["ImportNetwork"][];
             /** @description Give the NICs new MAC addresses, as for a copy that runs alongside the original. */
             new_macs?: boolean;
+            /** @description Give the VM a new SMBIOS UUID instead of the source's. */
+            new_uuid?: boolean;
             /** @description The model of every NIC. By default, one that the guest is known to have a driver for. */
             nic_model?: components["schemas"]["NicModel"] | null;
             /** @description The pool of the VM's volumes. */
             pool?: components["schemas"]["Name"] | null;
+            /** @description The VM is to start after the import, so it must fit on a node while it runs. */
+            start?: boolean;
             /** @description The id or name of one VM of an OVF descriptor that has several. */
             system?: string | null;
+        };
+        /** @description The VM that another one was imported from. */
+        ImportSource: {
+            /** @description The name of the hypervisor that has the source. */
+            hypervisor: components["schemas"]["Name"];
+            /** @description The source's ID on that hypervisor. */
+            id: string;
+            /** @description Distinguishes the source from a later VM that reuses its ID. */
+            uuid: string;
+        };
+        /** @description The VM that another one was imported from. */
+        ImportSourcePatch: {
+            /** @description The name of the hypervisor that has the source. */
+            hypervisor?: components["schemas"]["Name"];
+            /** @description The source's ID on that hypervisor. */
+            id?: string;
+            /** @description Distinguishes the source from a later VM that reuses its ID. */
+            uuid?: string;
+        };
+        /** @description Body of `start`. */
+        ImportStartRequest: {
+            /** @description Start even if the copies cannot all run, or seem to need more space than their pools have. Zeros take no space here, so thick disks often need less than their sources. */
+            ignore_capacity?: boolean;
+        };
+        /** @enum {string} */
+        ImportState: "created" | "pending" | "copying" | "ready" | "testing" | "cutting_over" | "completed" | "rolling_back" | "rolled_back" | "failed" | "deleting";
+        /** @enum {string} */
+        ImportStep: "create" | "idle" | "copy" | "clean_up" | "test" | "end_test" | "prepare" | "shut_down" | "final_copy" | "convert" | "start" | "completed" | "stop_copy" | "start_source" | "rolled_back" | "unlock" | "abandoned";
+        /** @description Body of `test`. */
+        ImportTestRequest: {
+            /** @description The names of the copies to test. Defaults to all that can be tested. */
+            vms?: components["schemas"]["Name"][];
+        };
+        /** @description The result of booting a copy for a test. */
+        ImportTestResult: {
+            /**
+             * Format: int64
+             * @description From the start of the guest to the signal or the timeout.
+             */
+            boot_ms: number;
+            /** @description Whether a screenshot was stored. */
+            has_screenshot: boolean;
+            /** @description What showed that the guest came up; absent if it did not. */
+            signal?: components["schemas"]["ImportTestSignal"] | null;
+            /** @description When the test ended. */
+            tested_at: components["schemas"]["Time"];
+        };
+        /** @enum {string} */
+        ImportTestSignal: "guest_agent" | "login_prompt" | "disk_writes";
+        /** @description A disk of a source, and its counterpart. */
+        ImportedDisk: {
+            /** @description The hypervisor's key of the disk within its VM. */
+            key: string;
+            /** @description The disk's name in the copy. */
+            name: components["schemas"]["Name"];
+            /** @description The disk's size when it was last seen. */
+            size: components["schemas"]["Bytes"];
+        };
+        /** @description One VM of a plan. */
+        ImportedVm: {
+            /** @description The disks are copied only at the cutover. */
+            cold: boolean;
+            /** @description `virt-v2v` converts the copy before it starts. */
+            convert: boolean;
+            /** @description The source's disks. */
+            disks: components["schemas"]["ImportedDisk"][];
+            /**
+             * Format: int64
+             * @description The measured time from the source's power-off to the copy's start.
+             */
+            downtime_ms?: number | null;
+            /** @description The spec of the copy, until it is created. */
+            draft?: components["schemas"]["VmSpec"] | null;
+            /** @description Why the last step failed. */
+            error?: string | null;
+            /**
+             * Format: int64
+             * @description The estimated time from the source's power-off to the copy's start.
+             */
+            expected_downtime_ms?: number | null;
+            /** @description The last request of each action that has ended. */
+            finished?: components["schemas"]["BulkImportRequest"][];
+            /** @description A guest may have written to the copy's disks, so the plan never writes to them again. */
+            handed_over?: boolean;
+            /** @description The work that a node has been given. */
+            job?: components["schemas"]["ImportJob"] | null;
+            /**
+             * Format: int64
+             * @description The number of jobs that have been given out.
+             */
+            job_count?: number;
+            /** @description The result of the last test. */
+            last_test?: components["schemas"]["ImportTestResult"] | null;
+            /** @description The name that the copy was given. */
+            name: components["schemas"]["Name"];
+            /**
+             * Format: int32
+             * @description Its place in the order of cutovers; lower numbers come first.
+             */
+            order: number;
+            /** @description The requests that have not ended; at most one of each action. */
+            requests?: components["schemas"]["BulkImportRequest"][];
+            /** @description A digest of the source's settings at `start`, by which later changes are noticed. */
+            settings_digest: string;
+            /** @description The source's ID on the hypervisor. */
+            source_id: string;
+            /** @description The source's name on the hypervisor. */
+            source_name: string;
+            /** @description When the cutover found the source powered off. */
+            source_stopped_at?: components["schemas"]["Time"] | null;
+            /** @description Distinguishes the source from a later VM that reuses its ID. */
+            source_uuid: string;
+            /** @description The copy was asked to start, and a guest may have written to it before the start failed. */
+            start_failed?: boolean;
+            /** @description The VM's state, derived from the other fields. */
+            state?: components["schemas"]["ImportState"];
+            /** @description The cluster's state was restored, so the plan cannot know what has happened to the copy. */
+            state_restored?: boolean;
+            /** @description What is being done for the VM. */
+            step: components["schemas"]["ImportStep"];
+            /** @description When that step began. */
+            step_started_at: components["schemas"]["Time"];
+            /** @description When the last pass over the source's disks ended without an error. */
+            synced_at?: components["schemas"]["Time"] | null;
+            /** @description The space that the source took on its datastores at `start`. */
+            used: components["schemas"]["Bytes"];
+            /**
+             * Format: uuid
+             * @description The UID of the copy, once it exists.
+             */
+            vm_uid?: string | null;
+            /** @description What the current step waits for, if that may need attention. */
+            waiting_for?: string | null;
         };
         /** @description I/O limits for reads and writes combined. */
         IoLimits: {
@@ -10116,6 +10805,11 @@ export interface components {
             model?: components["schemas"]["NicModel"] | null;
             /** @description The network that the NIC is connected to. Defaults to the project's default network. */
             network?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description The number of the NIC's PCI slot as the guest sees it. Linux names the interface after it: `ens192` for 192. A NIC with a slot is added or removed only when the VM starts.
+             */
+            pci_slot?: number | null;
             /** @description Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`. */
             ports?: components["schemas"]["PortForward"][];
             /** @description The security groups that filter the NIC's traffic; without any, all traffic passes. Only on managed and filtered networks. */
@@ -10142,6 +10836,11 @@ export interface components {
             model?: components["schemas"]["NicModel"] | null;
             /** @description The network that the NIC is connected to. Defaults to the project's default network. */
             network?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description The number of the NIC's PCI slot as the guest sees it. Linux names the interface after it: `ens192` for 192. A NIC with a slot is added or removed only when the VM starts.
+             */
+            pci_slot?: number | null;
             /** @description Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`. */
             port_forwards?: components["schemas"]["PortForward"][];
             /** @description Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`. */
@@ -10628,6 +11327,12 @@ export interface components {
         };
         /** @enum {string} */
         PoolKind: "dir" | "lvm" | "rbd";
+        PoolMapping: {
+            /** @description The name of a datastore. */
+            from: string;
+            /** @description The pool that receives the disks on that datastore. */
+            to: components["schemas"]["Name"];
+        };
         /** @description The mounted file system that holds a pool's directory. */
         PoolMount: {
             /** @description Its type, such as `ext4` or `nfs4`. */
@@ -12017,6 +12722,13 @@ export interface components {
             permissions?: string[] | null;
         };
         RoleStatus: Record<string, never>;
+        /** @description Body of `rollback`. */
+        RollbackRequest: {
+            /** @description Power the copies off at once, instead of giving their guests a minute to shut down. */
+            force?: boolean;
+            /** @description The names of the copies to roll back. Defaults to all whose cutover has begun. */
+            vms?: components["schemas"]["Name"][];
+        };
         /**
          * @description The desired run state of a VM.
          * @enum {string}
@@ -14331,6 +15043,8 @@ export interface components {
             ha?: components["schemas"]["Ha"];
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
+            /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
+            import_source?: components["schemas"]["ImportSource"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
             /**
@@ -14423,6 +15137,8 @@ export interface components {
             ha?: components["schemas"]["Ha"];
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
+            /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
+            import_source?: components["schemas"]["ImportSource"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
             /**
@@ -14520,6 +15236,8 @@ export interface components {
             ha?: components["schemas"]["Ha"] | null;
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
+            /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
+            import_source?: components["schemas"]["ImportSourcePatch"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
             /** @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at least 8. A VM without it changes its CPUs, memory and NICs only when it restarts. */
@@ -14588,6 +15306,8 @@ export interface components {
             departure?: components["schemas"]["MigrationSide"] | null;
             /** @description The addresses at which the VM's node reaches its NICs on managed networks. Derived when read. */
             host_addresses?: string[];
+            /** @description Set while an import plan controls the VM. */
+            import?: components["schemas"]["ImportLock"] | null;
             /** @description Nodes that still have to clean up after a migration of this VM. */
             left?: components["schemas"]["Left"][];
             /** @description The migration in progress. */
@@ -21367,6 +22087,505 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_bulk_imports: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Respond with `text/event-stream` instead of a page: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImportPage"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_bulk_import: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BulkImportDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImport"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImport"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_bulk_import: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImport"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_bulk_import: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_bulk_import: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BulkImportPatch"];
+                "application/merge-patch+json": components["schemas"]["BulkImportPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImport"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    check_bulk_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The problems, warnings and changes of each VM. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImportCheck"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    cutover_bulk_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["CutoverRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_bulk_import_progress: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The progress. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkImportProgress"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    rollback_bulk_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["RollbackRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_bulk_import_screenshot: {
+        parameters: {
+            query: {
+                /** @description The name of the copy. */
+                vm: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The screenshot. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "image/png": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    start_bulk_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["ImportStartRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    test_bulk_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["ImportTestRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];

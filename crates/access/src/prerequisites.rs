@@ -16,6 +16,8 @@ const PREREQUISITES: &[(&str, &[&str], (&str, &str))] = &[
     ("backup", &["restore"], ("vm", "create")),
     ("boot-test", &["create"], ("vm", "create")),
     ("dr-plan", &["test", "failover"], ("vm", "create")),
+    ("bulk-import", &["start"], ("vm", "create")),
+    ("bulk-import", &["delete"], ("vm", "delete")),
     ("backup-policy", &["create", "update", "prune"], ("backup", "delete")),
     ("backup-policy", &["preview-prune"], ("backup", "read")),
     ("volume", &["archive"], ("backup", "create")),

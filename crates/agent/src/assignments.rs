@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::actors::ActorSlot;
 use crate::cluster::rejoin;
-use crate::compute::{stale_guests, vm};
+use crate::compute::{import, stale_guests, vm};
 use crate::node::{Node, project_of};
 use crate::storage::{image, volume};
 
@@ -143,7 +143,7 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
             }
         }),
         AgentWork::VmSnapshot => wake_for_snapshot(node, object_key),
-        AgentWork::BackupActor => {
+        AgentWork::BackupActor | AgentWork::ImportActor => {
             wake(node, object_key);
             Ok(())
         }
@@ -220,6 +220,7 @@ pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
         AgentWork::VolumeActor => spawn_actor(node, volume::run(node.clone(), slot)),
         AgentWork::ImageActor => spawn_actor(node, image::run(node.clone(), slot)),
         AgentWork::BackupActor => spawn_actor(node, crate::backup::run(node.clone(), slot)),
+        AgentWork::ImportActor => spawn_actor(node, import::run(node.clone(), slot)),
         AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
 }

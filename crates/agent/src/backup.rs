@@ -4,10 +4,10 @@
 
 pub(crate) mod archive;
 mod bitmaps;
-mod boot_test;
+pub(crate) mod boot_test;
 mod create;
 mod delete;
-mod disks;
+pub(crate) mod disks;
 pub(crate) mod files;
 mod job;
 mod known;
@@ -156,7 +156,7 @@ fn driver(node: &Node) -> Result<&dyn Backups> {
 
 /// Converts an error of the engine. Only the codes `Unavailable` and `StorageFull` are retried.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
-fn engine_error(error: novacron_backup::Error) -> Error {
+pub(crate) fn engine_error(error: novacron_backup::Error) -> Error {
     use novacron_backup::Error as Engine;
     let code = match error {
         Engine::Full(_) => Code::StorageFull,

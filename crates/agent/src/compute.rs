@@ -6,6 +6,7 @@ pub mod cidata;
 pub(crate) mod directories;
 pub(crate) mod drivers;
 pub(crate) mod file_mode;
+pub(crate) mod import;
 pub(crate) mod migration_transport;
 pub(crate) mod stale_guests;
 pub mod vm;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_driver::Hypervisor;
+use novacron_driver::remote::RemoteConnector;
 use novacron_host::metrics::Load;
 use novacron_model::cluster::keyring;
 use novacron_model::cluster::node::Cell;
@@ -30,6 +31,8 @@ pub struct AgentConfig {
     pub pools: Arc<dyn Pools>,
     pub network: Arc<dyn NetworkDriver>,
     pub peers: Arc<dyn PeerClient>,
+    /// For imports; absent on a worker.
+    pub remote_connector: Option<Arc<dyn RemoteConnector>>,
     pub cidata: Arc<dyn Cidata>,
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,

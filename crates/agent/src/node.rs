@@ -63,6 +63,7 @@ pub(crate) struct Node {
     pub starts: Semaphore,
     pub file_readers: crate::backup::files::ReaderLimit,
     pub exports: Arc<Semaphore>,
+    pub rejected_logins: crate::compute::import::RejectedLogins,
     /// By uid, each with the Ceph settings that it was opened with.
     pools: Mutex<HashMap<Uuid, (Option<RbdPool>, OpenedOnce)>>,
     tasks: TaskTracker,
@@ -99,6 +100,7 @@ impl Node {
             starts: Semaphore::new(STARTS),
             file_readers: crate::backup::files::ReaderLimit::default(),
             exports: Arc::new(Semaphore::new(EXPORTS)),
+            rejected_logins: crate::compute::import::RejectedLogins::default(),
             pools: Mutex::default(),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),

@@ -1,6 +1,7 @@
 //! Storage pools, volumes, images and snapshots.
 
 pub(crate) mod export;
+pub(crate) mod file_reader;
 pub(crate) mod image;
 pub mod pool;
 pub(crate) mod upload;

@@ -6,9 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::future::BoxFuture;
-use novacron_model::compute::hypervisor::HypervisorSpec;
-use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
 use novacron_model::{Bytes, Error, Result};
 
@@ -45,8 +42,8 @@ pub struct ApiConfig {
     pub store_space: StoreSpace,
     /// Produces a state backup.
     pub backup: Backup,
-    /// Reads the disks of VMs on remote hypervisors.
-    pub remote_disks: Option<RemoteDisks>,
+    /// Reads the VMs of remote hypervisors.
+    pub sources: Option<Arc<dyn crate::sources::Sources>>,
     /// Connects to the APIs of other nodes.
     pub nodes: Arc<dyn Nodes>,
     /// On a worker: connects to the API of a member with a replica.
@@ -68,11 +65,6 @@ pub struct ApiConfig {
 }
 
 pub type Backup = Arc<dyn Fn() -> Result<ByteStream> + Send + Sync>;
-
-/// Opens the disk at a position of a hypervisor's VM.
-pub type RemoteDisks = Arc<
-    dyn Fn(HypervisorSpec, VmInfo, usize) -> BoxFuture<'static, Result<ByteStream>> + Send + Sync,
->;
 
 pub type StoreSpace = Arc<dyn Fn() -> (Bytes, bool) + Send + Sync>;
 
@@ -106,7 +98,7 @@ impl ApiConfig {
             backup: Arc::new(|| {
                 Err(Error::unsupported("this server does not support state backups"))
             }),
-            remote_disks: None,
+            sources: None,
             nodes: Arc::new(NoPeers),
             upstream: None,
             history: None,

@@ -2,6 +2,7 @@
 //! [`crate::operation`] explains how.
 
 mod backup_files;
+mod bulk_imports;
 mod cluster;
 mod consoles;
 mod discovered;
@@ -43,6 +44,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         guests::operations,
         history::operations,
         import::operations,
+        bulk_imports::operations,
         logs::operations,
         metrics::operations,
         network_check::operations,

@@ -42,6 +42,7 @@ pub mod resource_metrics;
 mod rest;
 pub mod route_table;
 pub mod server;
+pub mod sources;
 pub mod state;
 mod trace;
 mod verbs;

@@ -4,6 +4,7 @@ use novacron_access::AccessScope;
 use novacron_control::autoscaling::template;
 use novacron_control::backup::{dr_plan, pin, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
+use novacron_control::compute::import::bulk;
 use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
 use novacron_control::storage::archive;
@@ -12,14 +13,17 @@ use novacron_model::AlertRoute;
 use novacron_model::autoscaling::template::LaunchRequest;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
+use novacron_model::compute::bulk_import::{
+    CutoverRequest, ImportStartRequest, ImportTestRequest, RollbackRequest,
+};
 use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, RestoreRequest, StopRequest};
 use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
-    Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object,
-    Project, Snapshot, Task, User, Vm, standard_names,
+    Backup, BackupKey, BackupPolicy, BulkImport, DrPlan, Error, Kind, KindId, Member, Name, Node,
+    Object, Project, Snapshot, Task, User, Vm, standard_names,
 };
 use novacron_store::object::{self, expect};
 use serde::de::DeserializeOwned;
@@ -51,7 +55,12 @@ pub async fn perform(
     if (row.kind, verb.name) == (Vm::KIND, "restore") {
         authorize_restore(api, caller, target, &mut body)?;
     }
-    let command = VerbCommand::read(row.kind, verb.name, &body)?;
+    let mut command = VerbCommand::read(row.kind, verb.name, &body)?;
+    if let VerbCommand::Import(ImportVerb::Start(_, inspection)) = &mut command {
+        let state = api.store.snapshot();
+        let plan = expect(&state, resource::scope_uid(&state, target.project)?, target.name)?;
+        *inspection = crate::sources::inspect_plan(api, &plan).await?;
+    }
     if let VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) = &command {
         let draft = serde_json::json!({"spec": {"initial_node": node}});
         visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
@@ -166,6 +175,37 @@ enum VerbCommand {
     CancelTask,
     Adopt(AdoptRequest),
     Release(ReleaseRequest),
+    Import(ImportVerb),
+}
+
+/// A verb of an import plan.
+enum ImportVerb {
+    /// With what the hypervisor reports, which admission cannot read itself.
+    Start(ImportStartRequest, bulk::Inspection),
+    Test(ImportTestRequest),
+    Cutover(CutoverRequest),
+    Rollback(RollbackRequest),
+}
+
+impl ImportVerb {
+    fn read(verb: &str, body: &Value) -> ApiResult<Self> {
+        Ok(match verb {
+            "start" => Self::Start(body::strict(body)?, bulk::Inspection::default()),
+            "test" => Self::Test(body::strict(body)?),
+            "cutover" => Self::Cutover(body::strict(body)?),
+            "rollback" => Self::Rollback(body::strict(body)?),
+            _ => return Err(Error::internal(format!("verb {verb} has no handler")).into()),
+        })
+    }
+
+    fn admit(&self, request: &mut Request<'_>, plan: &Object<BulkImport>) -> ApiResult<Admitted> {
+        Ok(match self {
+            Self::Start(body, inspection) => bulk::start(request, plan, inspection, *body),
+            Self::Test(body) => bulk::test(request, plan, body),
+            Self::Cutover(body) => bulk::cutover(request, plan, body),
+            Self::Rollback(body) => bulk::rollback(request, plan, body),
+        }?)
+    }
 }
 
 impl VerbCommand {
@@ -231,6 +271,7 @@ impl VerbCommand {
             (DrPlan::KIND, "failover") => {
                 Ok(Self::RunDrPlan(DrMode::Failover, body::strict(body)?))
             }
+            (BulkImport::KIND, _) => Ok(Self::Import(ImportVerb::read(verb, body)?)),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             (Hypervisor::KIND, "adopt") => Ok(Self::Adopt(body::strict(body)?)),
             (Hypervisor::KIND, "release") => Ok(Self::Release(body::strict(body)?)),
@@ -268,6 +309,7 @@ impl VerbCommand {
                 Ok(verb(request, &node)?)
             }
             Self::Member(verb) => Ok(verb(request, &object::expect(state, None, name)?)?),
+            Self::Import(verb) => verb.admit(request, &expect(state, scope, name)?),
             Self::Adopt(body) => Ok(vm::remote::adopt(request, name, body)?),
             Self::Release(body) => Ok(vm::remote::release(request, name, body)?),
             Self::Rename(kind, new) => Ok(rename::rename(request, *kind, name, new)?),
@@ -286,10 +328,7 @@ impl VerbCommand {
                 let model = object::expect(request.state, None, name)?;
                 Ok(novacron_control::learned_model::train(request, &model)?)
             }
-            Self::UnlockUser => {
-                let user = object::expect::<User>(request.state, None, name)?;
-                Ok(user::account::unlock(request, &user)?)
-            }
+            Self::UnlockUser => Ok(user::account::unlock(request, &expect(state, None, name)?)?),
             Self::MoveVolume(body) => {
                 let volume = object::expect(request.state, scope, name)?;
                 Ok(novacron_control::storage::volume_move::start(request, &volume, body)?)

@@ -1,4 +1,4 @@
-//! The Network Block Device protocol: a client that reads disks and dirty bitmaps from QEMU, and a
+//! The Network Block Device protocol: a client for the disks and dirty bitmaps of QEMU, and a
 //! read-only server. Both use fixed newstyle negotiation, without TLS or extended headers.
 
 mod client;

@@ -3,12 +3,13 @@
 use clap::Command;
 
 /// What `--force` does, by the noun before `delete`. The VM commands also work without a noun.
-const FORCE: [(&str, &str); 6] = [
+const FORCE: [(&str, &str); 7] = [
     ("novacron", "Power off a running VM and delete it"),
     ("vm", "Power off a running VM and delete it"),
     ("volume", "For a volume that is already being deleted, give up removing its archive"),
     ("backup", "Only forget the backup, and keep its data in the repository"),
     ("key", "Also delete the only key to the data of forgotten backups"),
+    ("import-plan", "Do not wait until its snapshots are removed from an unreachable hypervisor"),
     ("provider", "Also delete the provider's users"),
 ];
 

@@ -156,6 +156,9 @@ pub enum Command {
     /// Manage remote hypervisors (vSphere, Hyper-V) and adopt their VMs
     #[command(subcommand)]
     Hypervisor(Box<compute::hypervisor::HypervisorCommand>),
+    /// Move many VMs from vSphere, copying their disks while they run
+    #[command(subcommand, alias = "bulk-import")]
+    ImportPlan(Box<compute::import_plan::ImportPlanCommand>),
     /// Simulate a node failure or drain (dry run)
     #[command(subcommand)]
     WhatIf(compute::what_if::WhatIf),
@@ -306,6 +309,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Backup(command) => backup::run(&session, command).await,
         Command::Hypervisor(command) => compute::hypervisor::run(&session, *command).await,
         Command::Repository(command) => backup::repository::run(&session, command).await,
+        Command::ImportPlan(command) => compute::import_plan::run(&session, *command).await,
         Command::Dr(command) => backup::dr::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,
         Command::Tiering(command) => storage::tiering::run(&session, command).await,

@@ -162,6 +162,12 @@ pub async fn finish(session: &Session, response: ApiResponse) -> Result<()> {
     }
 }
 
+/// Prints a line to stderr while a wait may be drawing its progress there.
+pub fn note_above_progress(line: &String) {
+    let erase = if std::io::IsTerminal::is_terminal(&std::io::stderr()) { "\r\x1b[K" } else { "" };
+    output::note(format!("{erase}{line}"));
+}
+
 fn format_target(target: &ObjectRef) -> String {
     format!("{} \"{}\"", display_kind(&target.kind), target.name)
 }

@@ -9,7 +9,6 @@
 
 pub(crate) mod alerts;
 pub(crate) mod boot_test;
-mod controller;
 pub mod dr_plan;
 pub mod job;
 pub mod key;
@@ -21,6 +20,7 @@ pub mod restore;
 mod scan;
 pub mod secrets;
 pub mod series;
+mod usable;
 mod verification;
 
 use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus, order};
@@ -222,7 +222,7 @@ fn check_source(
 ) -> Result<Name> {
     vm.spec.driver.require(Capability::Backups)?;
     let name = vm.name();
-    vm::check_not_deleting_or_migrating(vm)?;
+    vm::check_not_busy(vm)?;
     if vm.spec.disks.is_empty() {
         return Err(Error::conflict(format!("VM \"{name}\" has no disks to back up")));
     }

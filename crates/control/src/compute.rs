@@ -6,6 +6,7 @@ mod device_class;
 pub(crate) mod failover;
 pub mod group;
 pub mod hypervisor;
+pub mod import;
 pub(crate) mod migration;
 pub(crate) mod profile;
 pub mod scheduler;

@@ -73,6 +73,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::BackupPolicy => V::visit::<model::BackupPolicy>(),
         KindId::BootTest => V::visit::<model::BootTest>(),
         KindId::DrPlan => V::visit::<model::DrPlan>(),
+        KindId::BulkImport => V::visit::<model::BulkImport>(),
     }
 }
 

@@ -10,6 +10,8 @@ const NICS_MAX: usize = 8;
 const NOTES_BYTES_MAX: usize = 8192;
 const CHANGES_MAX: usize = 500;
 const MIB: u64 = 1 << 20;
+/// Guests number the slots of the root bus below this.
+const FIRST_PCI_SLOT: u16 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -41,7 +43,7 @@ pub enum NicModel {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     pub format: Format,
-    /// As in the source; see [`valid_name`].
+    /// As in the source; see [`crate::valid_name`].
     pub name: String,
     pub cpus: u32,
     pub max_cpus: Option<u32>,
@@ -53,6 +55,8 @@ pub struct Definition {
     pub firmware: Firmware,
     pub tpm: bool,
     pub windows: bool,
+    /// The system UUID as the guest reads it from SMBIOS.
+    pub uuid: Option<u128>,
     /// In the order of the source.
     pub disks: Vec<Disk>,
     pub cdroms: Vec<Cdrom>,
@@ -96,6 +100,8 @@ pub struct Nic {
     pub mac: Option<String>,
     /// The source's network or bridge.
     pub network: Option<String>,
+    /// The number of the PCI slot after which Linux has named the interface.
+    pub pci_slot: Option<u16>,
 }
 
 /// A setting of the source that the imported VM does not have in the same form.
@@ -110,14 +116,6 @@ pub struct Change {
 pub enum ChangeKind {
     Changed,
     Dropped,
-}
-
-/// A name of at most 40 lower-case letters, digits and hyphens; `None` if nothing is left.
-pub fn valid_name(name: &str) -> Option<String> {
-    let name = name.to_ascii_lowercase();
-    let words = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let name: String = words.collect::<Vec<_>>().join("-").chars().take(40).collect();
-    Some(name.trim_end_matches('-').to_owned()).filter(|name| !name.is_empty())
 }
 
 impl Disk {
@@ -148,6 +146,7 @@ impl Definition {
             firmware: Firmware::Bios,
             tpm: false,
             windows: false,
+            uuid: None,
             disks: Vec::new(),
             cdroms: Vec::new(),
             nics: Vec::new(),
@@ -251,7 +250,32 @@ impl Definition {
             model: NicModel::E1000e,
             mac: valid,
             network: network.map(printable),
+            pci_slot: None,
         });
+    }
+
+    /// Sets the slot of a NIC from VMware's `pciSlotNumber`. Its bits from 10 on select a function
+    /// of a bridge, whose slot number is that much higher: 1184 is `ens161`.
+    pub(crate) fn set_vmware_slot(&mut self, nic: &str, number: Option<&str>) {
+        let number = number.and_then(|text| text.trim().parse::<u16>().ok());
+        let slot = number.map(|number| (number & 0x3ff) + (number >> 10));
+        let is_free = |slot: &u16| self.nics.iter().all(|other| other.pci_slot != Some(*slot));
+        let slot = slot.filter(|slot| *slot >= FIRST_PCI_SLOT).filter(is_free);
+        if let Some(nic) = self.nics.iter_mut().find(|known| known.slot == nic) {
+            nic.pci_slot = slot;
+        }
+    }
+
+    /// Keeps a system UUID, or reports that it cannot be read.
+    pub(crate) fn set_uuid(&mut self, setting: &str, uuid: Option<u128>) {
+        self.uuid = uuid;
+        if uuid.is_none() {
+            self.dropped(setting, "it is not a UUID; the VM gets a new one");
+        }
+    }
+
+    pub(crate) fn drop_generation_id(&mut self, setting: &str) {
+        self.dropped(setting, "the VM has no generation ID, which a domain controller notices");
     }
 
     /// Records the parts of a CPU's description that are not kept.
@@ -282,7 +306,7 @@ impl Definition {
         if self.firmware != Firmware::Bios {
             self.dropped(
                 "UEFI variables",
-                "boot entries and enrolled keys start from the defaults",
+                "enrolled keys start from the defaults; a boot entry is added for the disk's loader",
             );
         }
         if self.tpm {
@@ -341,6 +365,9 @@ impl Definition {
             let name = if nic.model == NicModel::Virtio { "virtio" } else { "e1000e" };
             if !nic.adapter.starts_with(name) {
                 changes.push((nic.slot.clone(), format!("{} → {name}", nic.adapter)));
+            }
+            if nic.pci_slot.is_none() && !self.windows {
+                changes.push((nic.slot.clone(), "Linux may give the interface a new name".into()));
             }
         }
         for (slot, detail) in changes {

@@ -2,18 +2,23 @@
 //! Proxmox VE `.conf`.
 //!
 //! [`read`] returns the VM in terms of the hardware that NovaCron has, with a list of the settings
-//! that it changed or dropped. It opens no files: disks are only named.
+//! that it changed or dropped. It opens no files: disks are only named. [`vma`] reads the
+//! backup archives of Proxmox VE.
 
 mod definition;
 mod libvirt;
+mod name;
 mod ovf;
 mod proxmox;
+mod uuid;
+pub mod vma;
 mod vmx;
 mod xml;
 
 pub use definition::{
-    Bus, Cdrom, Change, ChangeKind, Definition, Disk, Firmware, Format, Nic, NicModel, valid_name,
+    Bus, Cdrom, Change, ChangeKind, Definition, Disk, Firmware, Format, Nic, NicModel,
 };
+pub use name::valid_name;
 
 /// The largest definition, in bytes.
 pub const BYTES_MAX: usize = 4 << 20;

@@ -24,8 +24,11 @@ pub fn read(root: &Element, vm: &mut Definition) -> Result<()> {
     guest_os(domain, vm);
     let order = devices::read(domain.child("devices").unwrap_or(&empty), vm)?;
     boot_order(os, order, vm);
-    if domain.text_of("uuid").is_some() {
-        vm.dropped("uuid", "the VM gets a new UUID, which may affect licences and activation");
+    if let Some(text) = domain.text_of("uuid") {
+        vm.set_uuid("uuid", crate::uuid::parse(text));
+    }
+    if domain.child("genid").is_some() {
+        vm.drop_generation_id("genid");
     }
     let names = domain.children.iter().map(|child| child.name.as_str());
     vm.dropped_names(

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use crate::definition::is_windows;
 use crate::xml::Element;
-use crate::{Definition, Error, Firmware, Options, Result, printable};
+use crate::{Definition, Error, Firmware, Options, Result, printable, uuid};
 
 /// The versions of Windows among the values of `CIM_OperatingSystem.OSType`.
 const CIM_WINDOWS: [RangeInclusive<u16>; 8] =
@@ -127,8 +127,18 @@ fn vmware_settings(hardware: &Element, vm: &mut Definition) {
     if settings.remove("firmware").is_some_and(|name| name.starts_with("efi")) {
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
+    if let Some(text) = ["uuid", "uuid.bios"].into_iter().find_map(|key| settings.remove(key)) {
+        let version = vmware_hardware_version(hardware);
+        vm.set_uuid("uuid", uuid::parse(&text).map(|uuid| uuid::of_vmware(uuid, version)));
+    }
     let used = settings.iter().filter(|(_, value)| *value != "false");
     vm.dropped_names("other settings", used.filter_map(|(key, _)| key.split('.').next()));
+}
+
+/// The highest of the versions in a system type such as `vmx-11 vmx-13`.
+fn vmware_hardware_version(hardware: &Element) -> Option<u32> {
+    let types = hardware.child("System")?.text_of("VirtualSystemType")?.split([' ', ',']);
+    types.filter_map(|name| name.strip_prefix("vmx-")?.parse().ok()).max()
 }
 
 /// `VirtualBox` states the firmware, the boot order and the MAC addresses only in its own section.
@@ -136,6 +146,11 @@ fn virtualbox_settings(system: &Element, vm: &mut Definition) {
     let Some(hardware) = system.child("Machine").and_then(|it| it.child("Hardware")) else {
         return;
     };
+    let uuid = hardware.attribute("uuid").or_else(|| system.attribute_of("Machine", "uuid"));
+    if uuid.is_some() {
+        // VirtualBox has changed the byte order in which it shows the UUID, and does not state it.
+        vm.dropped("uuid", "the VM gets a new UUID, which may affect licences and activation");
+    }
     let firmware = hardware.attribute_of("Firmware", "type").unwrap_or_default();
     if firmware.to_ascii_lowercase().starts_with("efi") {
         vm.firmware = Firmware::Uefi;

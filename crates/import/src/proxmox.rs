@@ -9,7 +9,7 @@ use crate::{Definition, Error, Firmware, Result, bytes, number, printable, unesc
 const BUSES: [&str; 4] = ["ide", "sata", "scsi", "virtio"];
 
 /// Settings that have no counterpart, by their key without its number.
-const DROPPED: [(&str, &str); 13] = [
+const DROPPED: [(&str, &str); 12] = [
     ("hostpci", "PCI passthrough; assign a device class after the import"),
     ("usb", "USB passthrough; assign a device class after the import"),
     ("unused", "a volume that is not attached"),
@@ -20,13 +20,12 @@ const DROPPED: [(&str, &str); 13] = [
     ("vga", "the VM has a standard VGA display"),
     ("args", "custom QEMU arguments are not supported"),
     ("hookscript", "hook scripts are not supported"),
-    ("smbios", "the VM gets a new UUID, which may affect licences and activation"),
     ("balloon", "the memory size is fixed"),
     ("ipconfig", "cloud-init network settings; the guest keeps what it has applied"),
 ];
 
 /// Keys that describe the file or Proxmox's own state rather than the VM.
-const BOOKKEEPING: [&str; 6] = ["meta", "parent", "digest", "lock", "vmgenid", "agent"];
+const BOOKKEEPING: [&str; 5] = ["meta", "parent", "digest", "lock", "agent"];
 
 type Settings<'a> = BTreeMap<&'a str, &'a str>;
 
@@ -86,6 +85,10 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     for bus in BUSES {
         let controller = if bus == "scsi" { scsi } else { bus };
         for (slot, value) in take_numbered(&mut settings, bus) {
+            if is_left_out_of_backup(text, slot, value) {
+                vm.dropped(slot, "the backup does not have this disk");
+                continue;
+            }
             drive(slot, controller, properties(value), vm)?;
         }
     }
@@ -103,6 +106,14 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     });
     vm.dropped_names("other settings", settings.keys());
     Ok(())
+}
+
+/// The configuration in a backup has a line for each disk that the backup holds.
+fn is_left_out_of_backup(text: &str, slot: &str, value: &str) -> bool {
+    const MAP: &str = "#qmdump#map:";
+    let is_excluded =
+        properties(value).get("backup").is_some_and(|flag| matches!(*flag, "0" | "no" | "off"));
+    is_excluded && text.contains(MAP) && !text.contains(&format!("{MAP}{slot}:"))
 }
 
 /// Removes the settings `KIND0`, `KIND1` and so on, and returns them in that order.
@@ -152,9 +163,21 @@ fn machine(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
         }
     }
     if !settings.remove("machine").is_some_and(|machine| machine.contains("q35")) {
-        vm.changed("machine", "i440fx → q35; NICs may get new names in the guest");
+        vm.changed("machine", "i440fx → q35");
     }
+    identity(settings, vm);
     Ok(())
+}
+
+fn identity(settings: &mut Settings<'_>, vm: &mut Definition) {
+    let mut smbios = properties(settings.remove("smbios1").unwrap_or_default());
+    if let Some(text) = smbios.remove("uuid") {
+        vm.set_uuid("smbios1", crate::uuid::parse(text));
+    }
+    vm.dropped_names("smbios1", smbios.keys().filter(|key| **key != "base64"));
+    if settings.remove("vmgenid").is_some_and(|id| id != "0") {
+        vm.drop_generation_id("vmgenid");
+    }
 }
 
 fn drive(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::definition::is_windows;
+use crate::uuid;
 use crate::{Definition, Error, Firmware, Result, bytes, number, printable, unescape};
 
 /// In the order in which their disks are imported.
@@ -107,6 +108,11 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
         nic(&name, settings.take_device(&name), vm);
     }
     boot_order(&mut settings, vm);
+    if settings.take_flag("novacron.frominventory") {
+        let detail = "the hypervisor could not be asked, so the UUID, the boot order and the NICs' \
+                      slots are unknown";
+        vm.dropped("settings outside the inventory", detail);
+    }
     let keys = settings.0.keys().map(|key| key.split('.').next().unwrap_or_default().to_owned());
     let mut others = Vec::new();
     for name in keys.collect::<std::collections::BTreeSet<_>>() {
@@ -142,8 +148,12 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
     vm.tpm = settings.take_device("vtpm").take_flag("present");
-    if settings.take("uuid.bios").is_some() {
-        vm.dropped("uuid.bios", "the VM gets a new UUID, which may affect licences and activation");
+    let version = settings.take("virtualhw.version").and_then(|text| text.parse().ok());
+    if let Some(text) = settings.take("uuid.bios") {
+        vm.set_uuid("uuid.bios", uuid::parse(&text).map(|uuid| uuid::of_vmware(uuid, version)));
+    }
+    if ["vm.genid", "vm.genidx"].map(|key| settings.0.remove(key)).iter().any(Option::is_some) {
+        vm.drop_generation_id("vm.genid");
     }
     // Nested virtualization needs the host's CPU features.
     vm.host_cpu = settings.take_flag("vhv.enable");
@@ -182,7 +192,7 @@ fn disk(slot: &str, model: &str, file: &str, mut device: Settings, vm: &mut Defi
     let suffix = stem.rsplit_once('-').map_or("", |(_, suffix)| suffix);
     if suffix.len() == 6 && suffix.starts_with("00") && suffix.bytes().all(|it| it.is_ascii_digit())
     {
-        vm.dropped(slot, "its file looks like a snapshot; delete all snapshots in VMware first");
+        vm.changed(slot, "its snapshots are merged, and only its present state is imported");
     }
     if let Some(mode) = device.take("mode").filter(|mode| mode.contains("nonpersistent")) {
         vm.changed(slot, format!("{} → persistent", printable(&mode)));
@@ -203,6 +213,7 @@ fn nic(slot: &str, mut device: Settings, vm: &mut Definition) {
     let network = keys.into_iter().find_map(|key| device.take(key));
     let adapter = device.take("virtualdev").unwrap_or_else(|| "vlance".to_owned());
     vm.add_nic(slot, &adapter, mac.as_deref(), network.as_deref());
+    vm.set_vmware_slot(slot, device.take("pcislotnumber").as_deref());
     if device.take("startconnected").is_some_and(|value| !is_true(&value)) {
         vm.changed(slot, "disconnected → connected");
     }

@@ -1,6 +1,7 @@
 //! Virtual machines: their lifecycle, placement and migration.
 
 pub mod balance;
+pub mod bulk_import;
 pub mod cpu_set;
 pub mod device_class;
 pub mod driver;

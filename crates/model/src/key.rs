@@ -72,6 +72,7 @@ pub fn list_command(kind: &str) -> String {
         "backup-key" => "backup key",
         "backup-policy" => "backup policy",
         "boot-test" => "backup boot-test",
+        "bulk-import" => "import-plan",
         "discovered-vm" => "hypervisor",
         "dr-plan" => "dr",
         "join-token" => "cluster token",

@@ -66,6 +66,7 @@ pub enum KindId {
     BackupPolicy,
     BootTest,
     DrPlan,
+    BulkImport,
     Template,
     ScalingGroup,
 }
@@ -115,6 +116,7 @@ impl KindId {
         Self::BackupPolicy,
         Self::BootTest,
         Self::DrPlan,
+        Self::BulkImport,
         Self::Template,
         Self::ScalingGroup,
     ];
@@ -165,6 +167,7 @@ impl KindId {
             Self::BackupPolicy => &const { KindInfo::of::<crate::BackupPolicy>() },
             Self::BootTest => &const { KindInfo::of::<crate::BootTest>() },
             Self::DrPlan => &const { KindInfo::of::<crate::DrPlan>() },
+            Self::BulkImport => &const { KindInfo::of::<crate::BulkImport>() },
         }
     }
 

@@ -122,6 +122,10 @@ pub enum Action {
     Archive,
     /// Moves an archived volume back to its pool.
     Recall,
+    /// Replaces the sources of an import plan with their copies.
+    Cutover,
+    /// Replaces the copies of an import plan with their sources.
+    Rollback,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -265,6 +269,11 @@ pub mod step {
     pub const SCAN: &str = "scanning";
     pub const SYNC: &str = "copying backups";
     pub const BOOT_TEST: &str = "waiting for the guest";
+    pub const PREPARE_SOURCE: &str = "preparing the source";
+    pub const SHUT_DOWN_SOURCE: &str = "waiting for the source to shut down";
+    pub const START_SOURCE: &str = "starting the source";
+    pub const REMOVE_SNAPSHOT: &str = "removing the source's snapshot";
+    pub const COMPARE_DISKS: &str = "comparing disks";
 }
 
 impl TaskSpec {

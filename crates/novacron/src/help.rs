@@ -21,7 +21,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Backup", "backup repository dr"),
     ("Network", "network security-group floating-ip address-pool port lb"),
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
-    ("Remote hypervisor", "hypervisor"),
+    ("Remote hypervisor", "hypervisor import-plan"),
     ("Monitoring", "top metrics logs task events audit history"),
     ("Alerting and tracing", "alert alert-rule alert-route silence dashboard trace"),
     ("Anomaly and forecast", "anomaly forecast recommend model"),
@@ -87,6 +87,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "--from vc1 old-vm",
         ],
     ),
+    ("import-plan create", &["wave-1 --from vc1 --folder /prod/web --network lan --pool nvme"]),
+    ("import-plan cutover", &["wave-1", "wave-1 --vm db --at 22:00 --deadline 23:30"]),
     (
         "scaling-group create",
         &["web --template web-v1 --min 2 --max 20 --target cpu=60% --predictive --lb shop"],

@@ -8,6 +8,7 @@ use novacron_agent::compute::cidata::CidataDisks;
 use novacron_agent::storage::pool::HostPools;
 use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Timing};
 use novacron_cluster::{AgentDeps, clock};
+use novacron_driver::remote::RemoteConnector;
 use novacron_host::hardware::Hardware;
 use novacron_host::metrics::HostLoad;
 use novacron_host::watchdog::ProcessWatchdog;
@@ -26,6 +27,7 @@ pub async fn start_agent(
     config: &Config,
     data: &DataDir,
     deps: AgentDeps,
+    remote_connector: Option<Arc<dyn RemoteConnector>>,
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
@@ -52,6 +54,7 @@ pub async fn start_agent(
         pools: Arc::new(pools),
         network: Arc::new(network),
         peers: neighbours,
+        remote_connector,
         cidata: Arc::new(CidataDisks::new(data.path())),
         secrets,
         clock: Arc::new(clock::HostClocks),
@@ -104,11 +107,13 @@ pub async fn start_simulated(
     count: usize,
     config: &Config,
     keys: Keyring,
+    remote_connector: Option<Arc<dyn RemoteConnector>>,
     store: &Arc<dyn Store>,
 ) -> Result<Vec<AgentHandle>> {
     let options = SimOptions {
         clock: Arc::new(clock::HostClocks),
         keys,
+        remote_connector,
         timing: timing(config),
         cells: 2,
         ..SimOptions::default()

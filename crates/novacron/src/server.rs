@@ -219,10 +219,18 @@ impl Node {
 
     async fn start_agents(&self) -> Result<Vec<AgentHandle>> {
         let store = self.role.store();
+        let connector = crate::services::hypervisors::for_agent(&self.role);
         // A worker cannot create its `Node` object; the replica that it connects to does that.
         if let Role::Replica { member, .. } = &self.role {
             if let Some(count) = self.simulated_hosts {
-                return nodes::start_simulated(count, &self.config, member.keyring(), &store).await;
+                return nodes::start_simulated(
+                    count,
+                    &self.config,
+                    member.keyring(),
+                    connector,
+                    &store,
+                )
+                .await;
             }
             if member.is_witness()? {
                 return Ok(Vec::new());
@@ -230,7 +238,7 @@ impl Node {
             register_node(&*store, &member.name).await?;
         }
         let deps = self.role.agent_deps();
-        let agent = nodes::start_agent(&self.config, &self.data, deps, &store).await?;
+        let agent = nodes::start_agent(&self.config, &self.data, deps, connector, &store).await?;
         self.role.peer_services().serve_agent(agent.clone());
         Ok(vec![agent])
     }

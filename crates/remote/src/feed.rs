@@ -6,7 +6,7 @@ use std::time::Duration;
 use novacron_base::Backoff;
 use novacron_control::compute::hypervisor::inventory::{Inventory, Mirror, stored_vms};
 use novacron_control::compute::hypervisor::{COUNTERPART_INDEX, VMS_INDEX};
-use novacron_driver::remote::Changes;
+use novacron_driver::remote::{Changes, RemoteConnector};
 use novacron_model::compute::hypervisor::discovered::object_name;
 use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::{Code, Error, Result};

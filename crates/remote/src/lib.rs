@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use novacron_driver::remote::{Endpoint, RemoteHypervisor};
+use novacron_driver::remote::{Endpoint, RemoteConnector, RemoteHypervisor};
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::{Error, Hypervisor, Keyring, Name, Object, Result, Time, key};
@@ -53,8 +53,9 @@ pub struct Connector {
     pub new_driver: NewDriver,
 }
 
-impl Connector {
-    pub async fn connect(&self, spec: &HypervisorSpec) -> Result<Arc<dyn RemoteHypervisor>> {
+#[async_trait]
+impl RemoteConnector for Connector {
+    async fn connect(&self, spec: &HypervisorSpec) -> Result<Arc<dyn RemoteHypervisor>> {
         let password = spec.password.as_ref().map(|secret| self.keys.open(secret)).transpose()?;
         let endpoint = Endpoint {
             url: spec.url.clone(),

@@ -38,7 +38,9 @@ mod tables;
 pub(crate) mod transfer;
 mod upload;
 mod vhdx;
+mod vma;
 mod vmdk;
+mod vmfs_sparse;
 mod writeback;
 
 use std::collections::BTreeMap;

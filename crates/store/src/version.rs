@@ -94,6 +94,8 @@ pub const CLUSTER_SETTINGS: u32 = 5;
 pub const VM_ADMINISTRATION: u32 = 5;
 /// Added backup policies that name their VMs.
 pub const POLICY_VMS: u32 = 5;
+/// Added import plans, the source of an imported VM, and the PCI slots of NICs.
+pub const BULK_IMPORTS: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

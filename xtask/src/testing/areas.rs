@@ -181,9 +181,10 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "vsphere",
-        covers: "Remote hypervisors and the vSphere driver, against the govmomi simulator",
+        covers: "Remote hypervisors, the vSphere driver and import plans, against the govmomi simulator",
         packages: &["novacron-driver-vsphere", "novacron-remote"],
         other_tests: Some("test(/^hypervisors::/)"),
+        after: &[phases::VIRT_V2V_TESTS],
         ..DEFAULTS
     },
     Area {

@@ -88,6 +88,11 @@ pub const OPENTOFU_TESTS: Phase = Phase::new("provider in OpenTofu", |shell| {
     tofu.run_with(shell, &ignored_tests("binary(journeys) & test(/^automation::/)"))
 });
 
+pub const VIRT_V2V_TESTS: Phase = Phase::new("conversion with virt-v2v", |shell| {
+    shell.run(&["setup/install", "convert"])?;
+    shell.run(&ignored_tests("binary(journeys) & test(/^vsphere::/)"))
+});
+
 pub const PROMQL_CASES: Phase =
     Phase::new("PromQL cases", |shell| shell.run(&ignored_tests("package(novacron-tsdb)")))
         .with_data_set("promql");

@@ -10,7 +10,7 @@ use super::sources::Source;
 use crate::workspace::{Dependency, Package};
 
 /// Dependencies whose library is not named after the package: (package, library).
-const LIBRARY_NAMES: &[(&str, &str)] = &[("rustls-webpki", "webpki")];
+const LIBRARY_NAMES: &[(&str, &str)] = &[("md-5", "md5"), ("rustls-webpki", "webpki")];
 
 pub fn violations(root: &Path, packages: &[Package], sources: &[Source]) -> Result<Vec<String>> {
     let manifest: toml::Table = fs::read_to_string(root.join("Cargo.toml"))?.parse()?;

@@ -60,7 +60,7 @@ fn process(node: &Node, key: &Key, guest: &BootTestGuest) -> Option<(Handle, Tim
     Some((handle_of(&runtime)?, runtime.started.unwrap_or(runtime.since)))
 }
 
-async fn probe_guest(node: &Node, handle: &Handle) -> Option<BootSignal> {
+pub(crate) async fn probe_guest(node: &Node, handle: &Handle) -> Option<BootSignal> {
     let hypervisor = &node.config.hypervisor;
     if let Some(agent) = hypervisor.guest_agent()
         && let Ok(Ok(_)) = timeout(AGENT_TIMEOUT, agent.info(handle)).await
@@ -86,7 +86,7 @@ fn has_login_prompt(output: &str) -> bool {
 }
 
 /// A test without a screenshot still has a result.
-async fn capture(node: &Node, handle: &Handle) -> Option<String> {
+pub(crate) async fn capture(node: &Node, handle: &Handle) -> Option<String> {
     let screen = node.config.hypervisor.screen()?;
     let png = async { screenshot::take(screen.open(handle).await.ok()?).await.ok() };
     let png = timeout(SCREENSHOT_TIMEOUT, png).await.ok().flatten();

@@ -51,7 +51,7 @@ pub(super) async fn of_vm(
 }
 
 /// `key` is that of any object in the volume's project.
-pub(super) async fn layers_of(
+pub(crate) async fn layers_of(
     node: &Node,
     state: &Snapshot,
     key: &Key,

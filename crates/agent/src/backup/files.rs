@@ -1,29 +1,21 @@
 //! Lists and downloads the files in a backup. `novacron file-reader` parses the disk; this side
-//! holds the key, serves its reads, and trusts nothing that it sends.
+//! holds the key.
 
-use std::io;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use novacron_backup::{BlockSource, DiskReader};
-use novacron_guestfs::protocol::{CHUNK_BYTES_MAX, Message, Request};
+use novacron_guestfs::protocol::Message;
 use novacron_model::backup::BackupData;
 use novacron_model::backup::files::{FileEntry, FileKind, FileListing};
 use novacron_model::{Backup, Bytes, Code, Error, Object, Project, Result, key};
 use novacron_store::{Key, object};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
 use super::{engine_error, repository};
 use crate::node::Node;
+use crate::storage::file_reader::{Reader, reader_failed};
 use crate::storage::pool::Content;
 
-/// For a listing, for planning an archive, and for each piece of a download.
-const STEP_TIMEOUT: Duration = Duration::from_mins(2);
-const LINE_BYTES_MAX: u64 = 16 << 20;
 const READERS_PER_PROJECT: usize = 4;
 const READERS_PER_NODE: usize = 12;
 
@@ -64,7 +56,7 @@ pub(crate) async fn list(
             total: disks.len() as u64,
         });
     }
-    match Reader::start(node, backup, path, false).await?.next().await? {
+    match BackupReader::start(node, backup, path, false).await?.next().await? {
         (Message::Listing(listing), _) => Ok(*listing),
         _ => Err(reader_failed()),
     }
@@ -76,7 +68,7 @@ pub(crate) async fn download(
     backup: &Object<Backup>,
     path: &[String],
 ) -> Result<(Content, bool)> {
-    let mut reader = Reader::start(node, backup, path, true).await?;
+    let mut reader = BackupReader::start(node, backup, path, true).await?;
     let (Message::Download { size, is_archive }, _) = reader.next().await? else {
         return Err(reader_failed());
     };
@@ -96,21 +88,13 @@ fn data(backup: &Object<Backup>) -> Result<&BackupData> {
     data.ok_or_else(|| Error::conflict(format!("backup \"{}\" is not ready", backup.name())))
 }
 
-fn reader_failed() -> Error {
-    Error::conflict("the file system cannot be read: it is damaged or too large")
-}
-
-/// The process is killed when this is dropped.
-struct Reader {
+struct BackupReader {
     backup: String,
-    disk: DiskReader,
-    input: ChildStdin,
-    output: BufReader<ChildStdout>,
-    _process: Child,
+    process: Reader,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Reader {
+impl BackupReader {
     async fn start(
         node: &Node,
         backup: &Object<Backup>,
@@ -135,73 +119,18 @@ impl Reader {
         let namespace = repository::open_namespace(node, &key, &spec.repository, &spec.key).await?;
         let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
         let disk = disk.map_err(engine_error)?;
-        let request = Request { disk_size: disk.size(), path: path.to_vec(), download };
-        Self::spawn(backup.name(), &request, disk, permit).await.map_err(|error| {
-            Error::unavailable(format!("cannot start the process that reads the disk: {error}"))
-        })
+        let process = Reader::spawn(Arc::new(disk), path, download).await?;
+        Ok(Self { backup: backup.name().to_owned(), process, _permit: permit })
     }
 
-    async fn spawn(
-        backup: &str,
-        request: &Request,
-        disk: DiskReader,
-        permit: OwnedSemaphorePermit,
-    ) -> io::Result<Self> {
-        // The running executable, even if an upgrade has replaced the file on disk.
-        let mut command = Command::new("/proc/self/exe");
-        command.arg("file-reader").env_clear().current_dir("/").kill_on_drop(true);
-        let mut process =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let (mut input, output) =
-            process.stdin.take().zip(process.stdout.take()).ok_or(io::ErrorKind::Other)?;
-        input.write_all(&[serde_json::to_vec(request)?, vec![b'\n']].concat()).await?;
-        Ok(Self {
-            backup: backup.to_owned(),
-            disk,
-            input,
-            output: BufReader::new(output),
-            _process: process,
-            _permit: permit,
-        })
-    }
-
-    /// The next message that is not a read, with its bytes.
     async fn next(&mut self) -> Result<(Message, Vec<u8>)> {
-        let result = tokio::time::timeout(STEP_TIMEOUT, self.serve_reads()).await;
-        let too_slow = |_| Err(Error::new(Code::Timeout, "reading the file system took too long"));
-        result.unwrap_or_else(too_slow).map_err(|error| match error.code {
+        self.process.next().await.map_err(|error| match error.code {
             Code::Conflict | Code::Timeout if error.hint.is_none() => error.hint(format!(
                 "`novacron backup attach {}` gives the disk to a VM, which can mount it",
                 self.backup
             )),
             _ => error,
         })
-    }
-
-    async fn serve_reads(&mut self) -> Result<(Message, Vec<u8>)> {
-        loop {
-            let mut line = Vec::new();
-            let mut limited = (&mut self.output).take(LINE_BYTES_MAX);
-            limited.read_until(b'\n', &mut line).await.map_err(|_| reader_failed())?;
-            match serde_json::from_slice(&line).map_err(|_| reader_failed())? {
-                Message::Read { length, .. } | Message::Data { length }
-                    if length > CHUNK_BYTES_MAX =>
-                {
-                    return Err(reader_failed());
-                }
-                Message::Read { offset, length } => {
-                    let bytes = self.disk.read_at(offset, length).await.map_err(engine_error)?;
-                    self.input.write_all(&bytes).await.map_err(|_| reader_failed())?;
-                }
-                Message::Data { length } => {
-                    let mut bytes = vec![0; length];
-                    self.output.read_exact(&mut bytes).await.map_err(|_| reader_failed())?;
-                    return Ok((Message::Data { length }, bytes));
-                }
-                Message::Failed(error) => return Err(error),
-                message => return Ok((message, Vec::new())),
-            }
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! decides, reports and acts, one step at a time.
 
 pub(crate) mod actor;
+mod boot_loader;
 pub(crate) mod bridges;
 mod claim;
 mod container;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use novacron_model::compute::bulk_import::ImportLock;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Kind, Object, Result, Snapshot as VmSnapshot, Volume, key};
@@ -94,6 +95,15 @@ fn reread(state: &Snapshot, key: &Key, requested: &Object<Volume>) -> Result<Obj
     let volume = volume.filter(|volume| volume.meta.deleting.is_none());
     let volume = volume.ok_or_else(|| Error::not_found(Volume::KIND, name))?;
     check_ready(&volume)?;
+    if let Some(attachment) = &volume.status.attachment {
+        let vm_key = novacron_model::key::object::<novacron_model::Vm>(
+            Some(crate::node::project_of(key)?),
+            attachment.vm.as_str(),
+        );
+        if state.get(&novacron_model::key::section(&vm_key, ImportLock::SECTION)).is_some() {
+            return Err(Error::conflict(format!("volume \"{name}\" is being imported")));
+        }
+    }
     Ok(volume)
 }
 

@@ -8,7 +8,9 @@ use novacron_control::identity::user;
 use novacron_model::identity::grant::GRANTEE_INDEX;
 use novacron_model::kind::{self, Redaction, TenantKind, WriteCheck};
 use novacron_model::tenancy::project::organization_of;
-use novacron_model::{Code, Error, Grant, Kind, KindId, Name, User, UserRef, Volume, key};
+use novacron_model::{
+    Code, DiscoveredVm, Error, Grant, Kind, KindId, Name, User, UserRef, Vm, Volume, key,
+};
 use novacron_store::{Snapshot, object};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -331,6 +333,10 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
             )?;
         }
         WriteCheck::OnCreate { .. } | WriteCheck::None => {}
+    }
+    if row.kind == Vm::KIND && !spec["import_source"].is_null() {
+        let export = permission(DiscoveredVm::KIND, "export")?;
+        require_permission(caller, &visibility.permissions, export, AccessScope::System)?;
     }
     authorize_alert_scope(caller, &visibility, row, "create", spec)?;
     let kind::Visibility::PerObject(tenant_kind) = descriptor.visibility else { return Ok(()) };

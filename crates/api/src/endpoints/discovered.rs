@@ -4,8 +4,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use novacron_model::compute::hypervisor::vmx;
 use novacron_model::text::count;
-use novacron_model::{DiscoveredVm, Error, Hypervisor};
-use novacron_store::object;
+use novacron_model::{DiscoveredVm, Error};
 
 use super::exports::file;
 use crate::agents::Content;
@@ -13,6 +12,7 @@ use crate::authz::requirements::Access::System;
 use crate::operation::{BYTES, Operation, Param, Schema, TEXT};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
+use crate::sources;
 
 /// The highest position of a disk.
 const DISK_MAX: u64 = 63;
@@ -41,15 +41,17 @@ async fn export(call: RequestContext) -> ApiResult<Response> {
     let spec = call.find::<DiscoveredVm>()?.spec;
     let Some(position) = call.params.number::<usize>("disk") else {
         let media = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
-        return Ok((media, vmx::definition(&spec.vm)).into_response());
+        // The inventory has fewer settings, but it has them for every hypervisor and at any time.
+        let definition = match sources::inspect_one(&call.api, &spec).await {
+            Ok(source) => source.definition,
+            Err(_) => vmx::definition(&spec.vm),
+        };
+        return Ok((media, definition).into_response());
     };
     let missing =
         || Error::invalid("disk", format!("the VM has {}", count(spec.vm.disks.len(), "disk")));
     let size = spec.vm.disks.get(position).ok_or_else(missing)?.size.0;
-    let state = call.api.store.snapshot();
-    let hypervisor = object::expect::<Hypervisor>(&state, None, spec.hypervisor.as_str())?;
-    let unsupported = || Error::unsupported("this server cannot connect to hypervisors");
-    let read = call.api.config.remote_disks.as_ref().ok_or_else(unsupported)?;
-    let bytes = read(hypervisor.spec, spec.vm, position).await?;
+    let (sources, hypervisor) = sources::connect(&call.api, &spec.hypervisor)?;
+    let bytes = sources.read_disk(&hypervisor, spec.vm, position).await?;
     Ok(file(&call, Content { size, bytes }, &format!("{}-{position}.raw", call.name)))
 }

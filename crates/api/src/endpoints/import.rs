@@ -1,29 +1,24 @@
-//! Plans the import of another hypervisor's VM: translates its definition into a spec, maps its
-//! networks, and tries admission. Nothing is changed.
+//! Plans the import of another hypervisor's VM: translates its definition into a spec, and tries
+//! admission and placement. Nothing is changed.
 
-use std::collections::BTreeSet;
-
-use novacron_import as source;
-use novacron_model::compute::import::{
-    ImportAction, ImportChange, ImportDisk, ImportFormat, ImportPlan, ImportRequest,
-};
-use novacron_model::compute::vm::{
-    Cdrom, CpuModel, Disk, DiskBus, Firmware, Nic, NicModel, Preset, VmSpec,
-};
-use novacron_model::storage::image::ImageFormat;
-use novacron_model::text::excerpt;
-use novacron_model::{Bytes, Error, Kind, Name, Network, Project, Result, Vm, network};
-use novacron_store::{Snapshot, object};
+use novacron_access::AccessScope;
+use novacron_control::compute::import::preview::Preview;
+use novacron_control::compute::import::translate;
+use novacron_model::compute::hypervisor::inventory::PowerState;
+use novacron_model::compute::hypervisor::source::{ImportSource, SourceVm};
+use novacron_model::compute::import::{ImportPlan, ImportRequest};
+use novacron_model::compute::vm::{Run, VmSpec};
+use novacron_model::storage::pool;
+use novacron_model::{Bytes, DiscoveredVm, Error, Kind, Name, Object, Project, Vm};
+use novacron_store::{Snapshot, object, version};
 use serde_json::json;
 
 use crate::authz::requirements::Access::InProject;
+use crate::authz::{self, visibility};
 use crate::operation::Operation;
 use crate::problem::ApiResult;
-use crate::resource;
 use crate::rest::context::RequestContext;
-use crate::route_table;
-
-const MAPPINGS_MAX: usize = 16;
+use crate::{entropy, resource, route_table, sources};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -42,175 +37,88 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn plan(call: RequestContext, request: ImportRequest) -> ApiResult<ImportPlan> {
     let RequestContext { api, caller, .. } = &call;
-    let project = call.project().unwrap_or_default();
+    let project_name = call.project().unwrap_or_default();
     let state = api.store.snapshot();
-    resource::project_uid(&state, project)?;
-    let mut plan = translate(&state, project, &request)?;
+    resource::project_uid(&state, project_name)?;
+    let project = object::expect::<Project>(&state, None, project_name)?;
+    let mut plan = translate(&state, &project, &request)?;
+    plan.warnings.extend(duplicate_uuid(&state, &project, &plan.spec));
+    let source = match &request.discovered_vm {
+        Some(name) => Some(add_source(&call, name, &mut plan).await?),
+        None => None,
+    };
     // Empty disks stand in for the images that have not been uploaded yet.
-    let mut spec = plan.spec.clone();
+    let run = if request.start { Run::Running } else { Run::Stopped };
+    let mut spec = VmSpec { run, ..plan.spec.clone() };
     for (disk, imported) in spec.disks.iter_mut().zip(&plan.disks) {
         disk.size = Some(imported.size.unwrap_or_default().max(Bytes::mib(1)));
     }
     let draft = json!({"meta": {"name": plan.name}, "spec": spec});
-    let preview =
-        route_table::row_of(Vm::KIND).preview_create(api, caller, Some(project), draft).await;
-    plan.refusal = preview.err().map(|refused| refused.error);
+    let row = route_table::row_of(Vm::KIND);
+    let admitted = row.preview_create(api, caller, Some(project_name), draft).await;
+    plan.refusal =
+        source.as_ref().and_then(obstacle).or(admitted.err().map(|refused| refused.error));
+    // A worker knows only its own part of the cluster.
+    if plan.refusal.is_none() && api.config.upstream.is_none() {
+        let preview = Preview::new(&state, &project, entropy::now());
+        plan.refusal = place(preview, &request, spec, source.as_ref(), &mut plan).err();
+    }
     Ok(plan)
 }
 
-fn translate(state: &Snapshot, project: &str, request: &ImportRequest) -> Result<ImportPlan> {
-    let vm = source::read(&request.definition, &options(request)).map_err(|error| Error {
-        hint: error.hint,
-        ..Error::invalid("definition", error.message)
-    })?;
-    let name = match &request.name {
-        Some(name) => name.clone(),
-        None => Name::new(source::valid_name(&vm.name).ok_or_else(|| {
-            Error::invalid("name", "the definition has no usable name").hint("name the VM")
-        })?)?,
+/// Other projects are not searched, because their VMs are not the caller's to know.
+fn duplicate_uuid(state: &Snapshot, project: &Object<Project>, spec: &VmSpec) -> Option<String> {
+    let uuid = spec.smbios_uuid?;
+    let vms = object::list::<Vm>(state, Some(project.meta.uid));
+    let twin = vms.iter().find(|vm| vm.spec.smbios_uuid.unwrap_or(vm.meta.uid) == uuid)?;
+    Some(format!("VM \"{}\" has the same UUID; --new-uuid gives this one another", twin.name()))
+}
+
+/// Reads the VM that the definition was exported from, and completes the plan with it.
+async fn add_source(
+    call: &RequestContext,
+    name: &str,
+    plan: &mut ImportPlan,
+) -> ApiResult<SourceVm> {
+    let state = call.api.store.snapshot();
+    if let Some(granted) = authz::caller_permissions(&state, &call.caller) {
+        let permission = visibility::permission(DiscoveredVm::KIND, "export")?;
+        authz::require_permission(&call.caller, &granted, permission, AccessScope::System)?;
+    }
+    let discovered: Object<DiscoveredVm> = object::expect(&state, None, name)?;
+    let source = sources::inspect_one(&call.api, &discovered.spec).await?;
+    for disk in &mut plan.disks {
+        let original =
+            source.disks.iter().find(|original| disk.source.as_ref() == Some(&original.path));
+        disk.size = original.map(|original| original.size).or(disk.size);
+    }
+    if version::active(state.state()) >= version::BULK_IMPORTS {
+        let (id, uuid) = (source.id.clone(), source.uuid.clone());
+        plan.spec.import_source =
+            Some(ImportSource { hypervisor: discovered.spec.hypervisor, id, uuid });
+    }
+    Ok(source)
+}
+
+fn obstacle(source: &SourceVm) -> Option<Error> {
+    let running = || {
+        Error::conflict(format!("VM \"{}\" is not powered off", source.name))
+            .hint("shut it down first, or copy it while it runs with an import plan")
     };
-    let mut changes: Vec<_> = vm.changes.iter().map(change).collect();
-    let nics = nics(state, project, request, &vm.nics, &mut changes)?;
-    let mut spec = VmSpec { nics: Some(nics), ..machine(&vm) };
-    let mut disks = Vec::new();
-    for disk in &vm.disks {
-        let (name, size) = (Name::new(disk.name.as_str())?, disk.size.map(Bytes));
-        spec.disks.push(Disk {
-            name: name.clone(),
-            volume: None,
-            size: size.filter(|_| disk.source.is_none()),
-            pool: request.pool.clone(),
-            image: None,
-            owned: true,
-            bus: Some(if disk.bus == source::Bus::Virtio {
-                DiskBus::Virtio
-            } else {
-                DiskBus::Sata
-            }),
-        });
-        let (slot, file) = (disk.slot.clone(), disk.file_name().map(str::to_owned));
-        let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);
-        let format = stated.or_else(|| ImageFormat::of_file_name(file.as_deref()?));
-        disks.push(ImportDisk { name, slot, source: disk.source.clone(), file, size, format });
-    }
-    for drive in &vm.cdroms {
-        spec.cdroms.push(Cdrom { name: Name::new(drive.name.as_str())?, image: None });
-    }
-    let format = match vm.format {
-        source::Format::Ovf => ImportFormat::Ovf,
-        source::Format::Vmx => ImportFormat::Vmx,
-        source::Format::Libvirt => ImportFormat::Libvirt,
-        source::Format::Proxmox => ImportFormat::Proxmox,
-    };
-    let named: BTreeSet<_> = vm.nics.iter().filter_map(|nic| nic.network.clone()).collect();
-    let source_networks = named.into_iter().collect();
-    Ok(ImportPlan { format, name, spec, disks, source_networks, changes, refusal: None })
+    let first = source.obstacles(false, None).into_iter().next();
+    first.or_else(|| (source.power != PowerState::Stopped).then(running))
 }
 
-fn options(request: &ImportRequest) -> source::Options {
-    source::Options {
-        system: request.system.clone(),
-        configuration: request.configuration.clone(),
-        bus: request.disk_bus.map(|bus| match bus {
-            DiskBus::Virtio => source::Bus::Virtio,
-            DiskBus::Sata => source::Bus::Sata,
-        }),
-        nic_model: request.nic_model.map(|model| match model {
-            NicModel::Virtio => source::NicModel::Virtio,
-            NicModel::E1000e => source::NicModel::E1000e,
-        }),
-    }
-}
-
-/// The spec without its drives and NICs.
-fn machine(vm: &source::Definition) -> VmSpec {
-    VmSpec {
-        cpus: vm.cpus,
-        max_cpus: vm.max_cpus,
-        memory: Bytes(vm.memory),
-        max_memory: vm.max_memory.map(Bytes),
-        cpu_model: if vm.host_cpu { CpuModel::Host } else { CpuModel::default() },
-        preset: if vm.windows { Preset::Windows } else { Preset::Linux },
-        firmware: match vm.firmware {
-            source::Firmware::Bios => Firmware::Bios,
-            source::Firmware::Uefi => Firmware::Uefi,
-            source::Firmware::UefiSecure => Firmware::UefiSecure,
-        },
-        tpm: vm.tpm,
-        boot: vm.boot.clone(),
-        notes: vm.notes.clone(),
-        ..VmSpec::default()
-    }
-}
-
-fn change(change: &source::Change) -> ImportChange {
-    let action = match change.kind {
-        source::ChangeKind::Changed => ImportAction::Changed,
-        source::ChangeKind::Dropped => ImportAction::Dropped,
-    };
-    ImportChange { setting: change.setting.clone(), action, detail: change.detail.clone() }
-}
-
-fn nics(
-    state: &Snapshot,
-    project: &str,
+fn place(
+    mut preview: Preview<'_>,
     request: &ImportRequest,
-    imported: &[source::Nic],
-    changes: &mut Vec<ImportChange>,
-) -> Result<Vec<Nic>> {
-    check_mappings(request, imported)?;
-    let project = object::expect::<Project>(state, None, project)?;
-    let find =
-        |name: &str| object::get::<Network>(state, Some(project.meta.uid), name).ok().flatten();
-    let default = project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str);
-    let mut nics = Vec::new();
-    for nic in imported {
-        let mapped =
-            |from: Option<&String>| request.networks.iter().find(|it| it.from.as_ref() == from);
-        let mapped =
-            mapped(nic.network.as_ref()).or_else(|| mapped(None)).map(|it| it.to.to_string());
-        let namesake = nic.network.as_deref().and_then(source::valid_name);
-        let namesake = namesake.filter(|name| find(name).is_some());
-        let name = mapped.or(namesake).unwrap_or_else(|| default.to_owned());
-        let mut note = |detail: String| {
-            changes.push(ImportChange {
-                setting: nic.slot.clone(),
-                action: ImportAction::Changed,
-                detail,
-            });
-        };
-        if let Some(from) = nic.network.as_ref().filter(|from| **from != name) {
-            note(format!("network \"{from}\" → \"{name}\""));
-        }
-        let is_filtered = find(&name).is_some_and(|network| network.spec.filter);
-        let mut mac = nic.mac.as_deref();
-        if let Some(old) = mac.take_if(|_| request.new_macs || is_filtered) {
-            let reason =
-                if request.new_macs { "" } else { ", because the network blocks spoofing" };
-            note(format!("MAC address {old} → a new one{reason}"));
-        }
-        let is_virtio = nic.model == source::NicModel::Virtio;
-        nics.push(Nic {
-            network: Some(Name::new(name)?),
-            model: Some(if is_virtio { NicModel::Virtio } else { NicModel::E1000e }),
-            mac: mac.map(str::parse).transpose()?,
-            ..Nic::default()
-        });
-    }
-    Ok(nics)
-}
-
-/// A mapping that matches no NIC is probably misspelled.
-fn check_mappings(request: &ImportRequest, nics: &[source::Nic]) -> Result<()> {
-    if request.networks.len() > MAPPINGS_MAX {
-        return Err(Error::invalid(
-            "networks",
-            format!("at most {MAPPINGS_MAX} networks are mapped"),
-        ));
-    }
-    let used: Vec<&str> = nics.iter().filter_map(|nic| nic.network.as_deref()).collect();
-    let mut named = request.networks.iter().filter_map(|mapping| mapping.from.as_deref());
-    let Some(unknown) = named.find(|from| !used.contains(from)) else { return Ok(()) };
-    let message = format!("the definition has no network \"{}\"", excerpt(unknown));
-    Err(Error::invalid("networks", message).hint(format!("its networks are: {}", used.join(", "))))
+    spec: VmSpec,
+    source: Option<&SourceVm>,
+    plan: &mut ImportPlan,
+) -> Result<(), Error> {
+    let node = preview.add(&plan.name, spec)?;
+    let pool = request.pool.clone().map_or_else(|| Name::new(pool::DEFAULT), Ok)?;
+    let shortage = source.and_then(|source| preview.take_space(&pool, &node, source.used).err());
+    plan.warnings.extend(shortage.map(|error| error.message));
+    Ok(())
 }

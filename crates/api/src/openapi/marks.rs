@@ -12,6 +12,11 @@ pub(crate) const STANDARD_NAME: &str = "x-standard-name";
 /// The state that controllers and agents exchange. It is served because it was released.
 const INTERNAL: &[(&str, &[&str])] = &[
     ("VmStatus", &["arrival", "departure", "left", "orders", "relocation"]),
+    (
+        "ImportedVm",
+        &["draft", "finished", "job_count", "settings_digest", "start_failed", "state_restored"],
+    ),
+    ("ImportReport", &["disks", "has_snapshot", "is_converting", "result"]),
     ("Runtime", &["begun", "done", "epoch", "handle", "leased", "plugging"]),
     (
         "VolumeStatus",

@@ -132,6 +132,9 @@ async fn graphql_reaches_every_kind_and_verb() {
             "get" if noun == "project_usage" => queries.contains(&"usage".to_owned()),
             // Upload progress is read from the upload URL.
             "get" if noun == "upload" => of_images.contains(&"contentUrl".to_owned()),
+            "get" if noun == "bulk_import_screenshot" => {
+                fields("BulkImport").await.contains(&"screenshotUrl".to_owned())
+            }
             "get" => queries.contains(&(joined[..1].to_lowercase() + &joined[1..])),
             "delete" => {
                 let preview = format!("previewDelete{}", &camel["delete".len()..]);

@@ -1,4 +1,4 @@
-//! An NBD client for reading a disk, its allocation and a dirty bitmap.
+//! An NBD client for reading and writing a disk, and for its allocation and a dirty bitmap.
 
 use std::fmt;
 use std::io;
@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 
 use super::client_handshake::{Export, negotiate};
 use super::protocol::{
-    BASE_ALLOCATION, Request, STATE_DIRTY, STATE_HOLE, STATE_ZERO, command, send,
+    BASE_ALLOCATION, ERROR_NO_SPACE, Request, STATE_DIRTY, STATE_HOLE, STATE_ZERO, command, send,
 };
-use super::replies::{Outstanding, Reply};
+use super::replies::{Failure, Outstanding, Reply};
 use crate::block::{checked_range, push_merged};
-use crate::{BlockSource, Error, Result};
+use crate::{BlockSink, BlockSource, Error, Result};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const STATUS_LENGTH_MAX: u64 = 1 << 30;
@@ -30,7 +30,7 @@ pub struct NbdClient {
     export: Export,
     bitmap_context: Option<u32>,
     outstanding: Arc<Outstanding>,
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::UnboundedSender<(Request, Bytes)>,
 }
 
 impl NbdClient {
@@ -116,12 +116,26 @@ impl NbdClient {
     }
 
     async fn request(&self, command: u16, offset: u64, length: u64) -> Result<Reply> {
+        self.request_with(command, offset, length, Bytes::new()).await
+    }
+
+    async fn request_with(
+        &self,
+        command: u16,
+        offset: u64,
+        length: u64,
+        payload: Bytes,
+    ) -> Result<Reply> {
         let mut request = Request { command, offset, length: length as u32, ..Request::default() };
         let reply = self.outstanding.register(&mut request);
         // If the connection has closed, `reply` fails.
-        let _ = self.requests.send(request);
-        let outcome = reply.await.unwrap_or_else(|_| Err(self.outstanding.close_reason()));
-        outcome.map_err(|why| failure(&self.name, format!("at offset {offset}, {why}")))
+        let _ = self.requests.send((request, payload));
+        let outcome =
+            reply.await.unwrap_or_else(|_| Err(Failure::other(self.outstanding.close_reason())));
+        outcome.map_err(|why| match why.number {
+            Some(ERROR_NO_SPACE) => Error::Full(why.text),
+            _ => failure(&self.name, format!("at offset {offset}, {}", why.text)),
+        })
     }
 }
 
@@ -156,6 +170,31 @@ impl BlockSource for NbdClient {
     }
 }
 
+/// The export must be writable, and ranges must be aligned to its blocks.
+#[async_trait]
+impl BlockSink for NbdClient {
+    async fn write_at(&self, mut offset: u64, mut data: Bytes) -> Result<()> {
+        while !data.is_empty() {
+            let piece = data.split_to(data.len().min(self.export.payload_max as usize));
+            let length = piece.len() as u64;
+            self.request_with(command::WRITE, offset, length, piece).await?;
+            offset += length;
+        }
+        Ok(())
+    }
+
+    async fn write_zeros(&self, range: Range<u64>) -> Result<()> {
+        for at in range.clone().step_by(STATUS_LENGTH_MAX as usize) {
+            self.request(command::WRITE_ZEROES, at, STATUS_LENGTH_MAX.min(range.end - at)).await?;
+        }
+        Ok(())
+    }
+
+    async fn flush(&self) -> Result<()> {
+        self.request(command::FLUSH, 0, 0).await.map(drop)
+    }
+}
+
 impl fmt::Debug for NbdClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "NbdClient({:?}, {:?})", self.name, self.export)
@@ -169,13 +208,14 @@ fn failure(export: &str, why: impl fmt::Display) -> Error {
 /// Owns the stream, so that a cancelled caller never leaves half a message on it.
 async fn run_connection(
     stream: impl AsyncRead + AsyncWrite,
-    mut queue: mpsc::UnboundedReceiver<Request>,
+    mut queue: mpsc::UnboundedReceiver<(Request, Bytes)>,
     outstanding: Arc<Outstanding>,
 ) {
     let (reader, mut writer) = tokio::io::split(stream);
     let transmit = async {
-        while let Some(request) = queue.recv().await {
-            send(&mut writer, &request.encode()).await?;
+        while let Some((request, payload)) = queue.recv().await {
+            writer.write_all(&request.encode()).await?;
+            send(&mut writer, &payload).await?;
         }
         let disconnect = Request { command: command::DISCONNECT, ..Request::default() };
         send(&mut writer, &disconnect.encode()).await?;

@@ -48,6 +48,7 @@ pub mod command {
     pub const READ: u16 = 0;
     pub const WRITE: u16 = 1;
     pub const DISCONNECT: u16 = 2;
+    pub const FLUSH: u16 = 3;
     pub const TRIM: u16 = 4;
     pub const WRITE_ZEROES: u16 = 6;
     pub const BLOCK_STATUS: u16 = 7;
@@ -64,6 +65,8 @@ pub mod chunk {
     pub const ERROR: u16 = ERROR_BIT + 1;
     pub const FLAG_DONE: u16 = 1;
 }
+
+pub const ERROR_NO_SPACE: u32 = 28;
 
 pub const BASE_ALLOCATION: &str = "base:allocation";
 pub const STATE_HOLE: u32 = 1;

@@ -22,14 +22,32 @@ pub struct Reply {
     pub extents: BTreeMap<u32, Vec<(u32, u32)>>,
 }
 
-type Outcome = Result<Reply, String>;
+/// Why a request failed.
+pub struct Failure {
+    /// The server's error number, if it sent one.
+    pub number: Option<u32>,
+    pub text: String,
+}
+
+impl Failure {
+    pub fn other(text: impl Into<String>) -> Self {
+        Self { number: None, text: text.into() }
+    }
+
+    fn reported(number: u32, text: &str) -> Self {
+        let text = format!("the server reported error {number} {text}");
+        Self { number: Some(number), text: text.trim_end().to_owned() }
+    }
+}
+
+type Outcome = Result<Reply, Failure>;
 
 struct Pending {
     request: Request,
     reply: Reply,
     /// The parts of `reply.data` that the server has sent.
     covered: Vec<Range<usize>>,
-    error: Option<String>,
+    error: Option<Failure>,
     done: oneshot::Sender<Outcome>,
 }
 
@@ -117,7 +135,7 @@ impl Pending {
             stream.read_exact(&mut self.reply.data).await?;
             self.covered.push(0..self.reply.data.len());
         } else {
-            self.error = Some(format!("the server reported error {error}"));
+            self.error = Some(Failure::reported(error, ""));
         }
         Ok(())
     }
@@ -153,7 +171,7 @@ impl Pending {
                 let text =
                     payload.get(..usize::from(length)).ok_or_else(|| violation("bad error"))?;
                 let text = String::from_utf8_lossy(text);
-                self.error = Some(format!("the server reported error {error} {text}"));
+                self.error = Some(Failure::reported(error, &text));
             }
             _ => return Err(violation("unknown chunk type")),
         }
@@ -178,7 +196,7 @@ impl Pending {
         let outcome = match self.error {
             Some(error) => Err(error),
             None if end == Some(self.reply.data.len()) => Ok(self.reply),
-            None => Err("the server's reply has gaps or overlaps".into()),
+            None => Err(Failure::other("the server's reply has gaps or overlaps")),
         };
         // The caller may have been cancelled.
         let _ = self.done.send(outcome);

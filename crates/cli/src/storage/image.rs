@@ -18,7 +18,7 @@ mod import;
 mod pipe;
 mod upload;
 
-pub use import::{ensure_imported, import_file, import_stream, import_vm_export};
+pub use import::{ensure_imported, import_file, import_stream, import_vm_export, name_from};
 
 pub const NOUN: ResourceKind<Image> = ResourceKind::new(&[
     Column::NAME,

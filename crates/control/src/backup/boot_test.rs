@@ -17,17 +17,15 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
 use novacron_model::{
-    Backup, BootTest, Bytes, Code, Error, Level, Meta, Name, Object, Result, Seconds, Task, Time,
-    Vm, key,
+    Backup, BootTest, Bytes, Code, Error, Level, Name, Object, Result, Seconds, Task, Time, Vm, key,
 };
 use novacron_store::{Snapshot, Txn, object};
-use serde::Deserialize;
 use uuid::Uuid;
 
-use super::controller::{Controller, with_task};
 use super::restore;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged};
 use crate::compute::vm;
+use crate::controller::{Controller, created_uid, with_task};
 use crate::index::{self, row};
 use crate::plan::Plan;
 use crate::storage::storage_placement::{self, LOCATION};
@@ -152,17 +150,6 @@ pub(super) fn start(
     object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
     let task = task::start(request, &mut txn, Action::Run, &test, 0)?;
     Ok((txn, (task, guest)))
-}
-
-/// The uid of an object that a transaction creates.
-fn created_uid(txn: &Txn, object_key: &str) -> Result<Uuid> {
-    #[derive(Deserialize)]
-    struct Record {
-        meta: Meta,
-    }
-    let put = txn.puts.iter().find(|put| put.key.as_str() == object_key);
-    let record = put.and_then(|put| serde_json::from_str::<Record>(put.value.get()).ok());
-    record.map(|it| it.meta.uid).ok_or_else(|| Error::internal("the restore created no VM"))
 }
 
 pub(crate) fn plan(state: &Snapshot, test_key: &str, now: Time) -> Result<Plan> {

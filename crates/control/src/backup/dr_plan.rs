@@ -15,11 +15,11 @@ use novacron_model::{DrPlan, Error, Object, Repository, Result, Seconds, Task, T
 use novacron_store::{Snapshot, Txn, object};
 
 use super::boot_test;
-use super::controller::{Controller, check_count};
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged,
     require_unchanged_record,
 };
+use crate::controller::{Controller, check_count};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::task::Verdict;

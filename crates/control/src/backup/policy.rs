@@ -24,13 +24,13 @@ use novacron_model::{
 use novacron_store::version::{BACKUP_INTEGRITY, POLICY_VMS};
 use novacron_store::{Snapshot, Txn, object};
 
-use super::controller::{Controller, check_count};
 use super::{boot_test, check_bandwidth, check_excluded_disks};
 use crate::admission::{
     Admitted, ProjectRef, Request, Resource, check_immutable, require_unchanged,
     require_unchanged_record,
 };
 use crate::cluster::member::version;
+use crate::controller::{Controller, check_count};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::task::Verdict;

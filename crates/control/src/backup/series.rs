@@ -9,7 +9,7 @@ use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::{Backup, BackupPolicy, DrPlan, Meta, Object, ProjectName, Time};
 use novacron_store::{Snapshot, object};
 
-use super::controller::usable_since;
+use crate::backup::usable::usable_since;
 
 /// Adds the series of the whole cluster.
 pub fn collect(state: &Snapshot, now: Time, out: &mut Scrape) {

@@ -437,6 +437,7 @@ pub(crate) fn check_volume_not_migrating(
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     if let Some(vm) = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str())? {
         check_not_migrating(&vm)?;
+        super::import::lock::check_unlocked(&vm)?;
         require_unchanged(txn, Some(project.uid), &vm);
     }
     Ok(())

@@ -16,8 +16,8 @@ use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_not_deleting};
-use crate::compute::migration;
 use crate::compute::scheduler::{self, NodeCache};
+use crate::compute::{import, migration};
 use crate::plan::Plan;
 use crate::storage::pending_image;
 
@@ -109,6 +109,9 @@ impl Resource for Vm {
         }
         let remote = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
         vm.status.addresses.extend(remote.iter().flat_map(|info| &info.addresses).cloned());
+        if let Some(warning) = import::exclusive::warning(state, vm) {
+            vm.status.warning = Some(warning);
+        }
     }
 
     fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
@@ -166,8 +169,13 @@ pub(crate) fn plan(
     scheduler::plan(state, vm_key, &vm, now, cache)
 }
 
-/// Rejects a VM that is being deleted or migrated.
-pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
+/// Rejects a VM that is being deleted, migrated or imported.
+pub(crate) fn check_not_busy(vm: &Object<Vm>) -> Result<()> {
+    import::lock::check_unlocked(vm)?;
+    check_not_deleting_or_migrating(vm)
+}
+
+fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
     check_not_deleting(vm)?;
     remote::check_available(vm)?;
     migration::check_not_migrating(vm)

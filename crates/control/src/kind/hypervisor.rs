@@ -1,10 +1,11 @@
-//! Hooks of remote hypervisors and their discovered VMs.
+//! Hooks of remote hypervisors, their discovered VMs and import plans.
 
-use novacron_model::{DiscoveredVm, Hypervisor};
-use novacron_store::version::DRIVERS;
+use novacron_model::{BulkImport, DiscoveredVm, Hypervisor};
+use novacron_store::version::{BULK_IMPORTS, DRIVERS};
 
-use super::{Controlled, Hooks, QuotaUsage, Since};
+use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
 use crate::compute::hypervisor;
+use crate::compute::import::bulk;
 
 impl Controlled for Hypervisor {
     const HOOKS: Hooks = Hooks {
@@ -24,6 +25,21 @@ impl Controlled for DiscoveredVm {
         related: None,
         quota: QuotaUsage::None,
         tasks: None,
+        worker: None,
+    };
+}
+
+impl Controlled for BulkImport {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(BULK_IMPORTS, "an import plan"),
+        planner: Some(|state, key, now, _| bulk::plan(state, key, now)),
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| bulk::goal(state, project, task),
+            progress_node: |_, _| None,
+        }),
+        // A worker never gets a hypervisor's password.
         worker: None,
     };
 }

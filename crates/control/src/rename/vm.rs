@@ -14,7 +14,7 @@ use super::changes::Changes;
 use crate::admission::{check_not_deleting, require_unchanged};
 use crate::cluster::member::version;
 use crate::compute::migration::MIGRATION;
-use crate::compute::vm::{ORDERS, PLACEMENT, check_not_deleting_or_migrating, is_stopped};
+use crate::compute::vm::{ORDERS, PLACEMENT, check_not_busy, is_stopped};
 use crate::index;
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::volume::ATTACHMENT;
@@ -128,7 +128,7 @@ pub(super) fn rename_snapshot(
 
 /// Requires that nothing is in progress on a VM, now or at commit. Returns its snapshots.
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     changes.require_no_waiters(vm)?;
     volume_copy::require_no_copies(changes.state, &mut changes.txn, vm)?;
     crate::backup::require_no_running_backup(changes.state, &mut changes.txn, vm)?;

@@ -80,7 +80,7 @@ impl<'a> Subject<'a> {
         volume_copy::require_no_copies(state, txn, self.volume)?;
         let Some(owner) = self.vm()? else { return Ok(()) };
         owner.spec.driver.require(Capability::Backups)?;
-        vm::check_not_deleting_or_migrating(&owner)?;
+        vm::check_not_busy(&owner)?;
         if !vm::is_stopped(&owner) {
             let message = format!("volume \"{name}\" is in use by VM \"{}\"", owner.name());
             return Err(Error::conflict(message).hint("stop the VM, or detach the volume"));

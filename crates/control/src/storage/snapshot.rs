@@ -99,7 +99,7 @@ pub(crate) fn take(
     vm: &Object<Vm>,
     draft: Draft<Snapshot>,
 ) -> Result<Object<Snapshot>> {
-    crate::compute::vm::check_not_deleting_or_migrating(vm)?;
+    crate::compute::vm::check_not_busy(vm)?;
     check_snapshot_support(request.state, vm)?;
     let project = request.project_ref()?;
     require_unchanged(txn, Some(project.uid), vm);

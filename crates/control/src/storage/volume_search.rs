@@ -21,7 +21,7 @@ use crate::plan::Plan;
 /// How often a found volume checks for the pool, repository or key that it needs.
 const RETRY_DELAY: Seconds = Seconds(5);
 
-/// Requests a search for every volume that may have data.
+/// Requests a search for every volume that may have data, and stops the imports that write to any.
 pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     for volume in object::list::<Volume>(state, None) {
         let status = &volume.status;
@@ -33,7 +33,7 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
         object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
         delete_section(txn, state, &volume_key, RESULT);
     }
-    Ok(())
+    crate::compute::import::bulk::abandon_all(txn, state, now)
 }
 
 /// Rejects a volume whose object may not describe its data.

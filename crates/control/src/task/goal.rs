@@ -154,6 +154,8 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Move => "move",
         Action::Archive => "archiving",
         Action::Recall => "recall",
+        Action::Cutover => "cutover",
+        Action::Rollback => "rollback",
     }
 }
 

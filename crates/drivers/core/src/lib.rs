@@ -17,6 +17,7 @@ mod guest;
 mod machine;
 pub mod migration;
 mod missing;
+pub mod offline;
 mod passthrough;
 pub mod remote;
 mod streaming;
@@ -41,7 +42,7 @@ pub use error::{
 pub use freeze::{Freeze, Frozen, while_frozen};
 pub use guest::{GuestEvent, Observed, Phase, Stop, event_stream};
 pub use machine::{
-    CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort,
+    CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort, TestBoot,
 };
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
@@ -184,6 +185,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     fn metrics(&self) -> Option<&dyn Metrics> {
+        None
+    }
+
+    /// Reading, writing and converting the disks of stopped VMs.
+    fn offline_disks(&self) -> Option<&dyn offline::OfflineDisks> {
         None
     }
 

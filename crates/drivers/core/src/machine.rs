@@ -65,6 +65,19 @@ pub struct Machine {
     /// Slots for CPU, memory and NIC hot-plug. With them, `cpus`, `memory` and `cells` are the
     /// sizes at boot, which stay the same on every host that the guest migrates to.
     pub slots: Option<HotplugSlots>,
+    /// The guest must change neither its disks nor any network. Requires the `offline_disks`
+    /// capability.
+    pub test_boot: Option<TestBoot>,
+    /// The path of a boot loader on an EFI system partition, such as `\EFI\debian\shimx64.efi`. UEFI
+    /// variables that are created for this start get a boot entry for it.
+    pub uefi_loader: Option<String>,
+}
+
+/// A start on throwaway overlays, with NICs that lead nowhere.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TestBoot {
+    /// The size of each drive.
+    pub disk_sizes: Vec<Bytes>,
 }
 
 impl Machine {
@@ -146,6 +159,8 @@ pub struct NicPort {
     /// Six bytes, locally administered, derived from the VM's uid and the NIC's index.
     pub mac: [u8; 6],
     pub model: NicModel,
+    /// The number of its PCI slot, as the guest sees it.
+    pub pci_slot: Option<u16>,
     /// The host bridge that the NIC is attached to directly.
     pub bridge: Option<String>,
     /// The network with ports in whose namespace the NIC is attached. A NIC with neither this nor

@@ -10,10 +10,16 @@
 //! | `Unauthenticated` | the credentials were rejected, also after a new login |
 //! | any other | the hypervisor refused the operation, or its task failed |
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bytes::Bytes as Chunk;
 use futures::stream::BoxStream;
+use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::compute::hypervisor::inventory::{HostInfo, VmInfo};
+use novacron_model::compute::hypervisor::source::SourceVm;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Bytes, MilliCpu, Result};
 
@@ -152,9 +158,61 @@ pub trait RemoteMigration: Send + Sync {
     async fn migrate(&self, id: &str, host: &str) -> Result<()>;
 }
 
-/// Read-only access to the disks of a stopped VM.
+/// Reading VMs for an import. Disks are named by the `key` that [`Self::inspect`] gives them.
 #[async_trait]
 pub trait RemoteExport: Send + Sync {
-    /// The raw content of the disk at this position in [`VmInfo::disks`].
-    async fn read_disk(&self, id: &str, disk: usize) -> Result<BoxStream<'static, Result<Chunk>>>;
+    /// The paths by which the folder of each VM is known, by the VM's ID.
+    async fn folders(&self) -> Result<BTreeMap<String, Vec<String>>>;
+
+    /// Reads one VM from the hypervisor, not from a cache.
+    async fn inspect(&self, id: &str) -> Result<SourceVm>;
+
+    /// Turns changed-block tracking on, from the next snapshot. The VM must have none.
+    async fn enable_tracking(&self, id: &str) -> Result<()>;
+
+    /// Takes a snapshot, under which the disks' files do not change.
+    async fn take_snapshot(&self, id: &str, snapshot: &str) -> Result<()>;
+
+    /// Removes the snapshots of this name, also one that is still being taken, and waits until the
+    /// disks' files have received the changes since.
+    async fn remove_snapshot(&self, id: &str, snapshot: &str) -> Result<()>;
+
+    /// Opens a flat file: as it is under the VM's only snapshot, or that of a stopped VM with none.
+    async fn open_disk<'a>(
+        &'a self,
+        id: &str,
+        snapshot: Option<&str>,
+        key: &str,
+    ) -> Result<Box<dyn RemoteDisk + 'a>>;
+
+    /// Reads any disk of a stopped VM from start to end.
+    async fn export_disk<'a>(&'a self, id: &str, key: &str) -> Result<Extents<'a>>;
+}
+
+/// The data of a disk with its offsets, in ascending order. The rest of the disk is zeros.
+pub type Extents<'a> = BoxStream<'a, Result<(u64, Chunk)>>;
+
+/// A disk that does not change while it is read. Ranges are in bytes, and in any order.
+#[async_trait]
+pub trait RemoteDisk: Send + Sync {
+    fn size(&self) -> u64;
+
+    /// Names this point in the disk's history, if changes are tracked.
+    fn change_id(&self) -> Option<&str>;
+
+    /// The ranges that may hold other bytes than zeros.
+    async fn allocated(&self) -> Result<Vec<Range<u64>>>;
+
+    /// `None` if that is no longer known.
+    async fn changed_since(&self, change_id: &str) -> Result<Option<Vec<Range<u64>>>>;
+
+    /// Reads a range that is not empty. Calls may be concurrent.
+    async fn read(&self, range: Range<u64>) -> Result<Chunk>;
+}
+
+/// Opens connections to hypervisors. Only a node that can decrypt their passwords has one.
+#[async_trait]
+pub trait RemoteConnector: Send + Sync + 'static {
+    /// Does not log in yet.
+    async fn connect(&self, spec: &HypervisorSpec) -> Result<Arc<dyn RemoteHypervisor>>;
 }

@@ -3,7 +3,7 @@
 
 mod fill;
 mod live;
-mod offline;
+pub(crate) mod offline;
 mod scratch;
 mod server;
 

@@ -7,6 +7,7 @@
 mod drives;
 mod firmware;
 pub(crate) mod host_devices;
+mod numbered_slots;
 pub(crate) mod slots;
 mod syntax;
 pub(super) mod tuning;
@@ -82,6 +83,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     let mut args = Args {
         backends: context.backends.clone(),
         io_threads: tuning::io_threads(machine),
+        is_isolated: machine.test_boot.is_some(),
         nic_mtus: machine.platform.iter().flat_map(|platform| platform.nic_mtus.clone()).collect(),
         ..Args::default()
     };
@@ -101,11 +103,18 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     if let Some(cidata) = &machine.cidata {
         args.cidata(cidata, machine.drives.len())?;
     }
-    for (index, nic) in machine.nics.iter().enumerate() {
+    let (numbered, others): (Vec<_>, Vec<_>) =
+        machine.nics.iter().enumerate().partition(|(_, nic)| nic.pci_slot.is_some());
+    for (index, nic) in others {
         args.nic(index, nic, context.taps.get(&index))?;
     }
     args.fixed_devices(machine);
     args.host_devices(&context.backends.host_devices);
+    // These come last, because QEMU puts a PCI device that names no bus on the newest root bus.
+    args.numbered_slots(&machine.nics);
+    for (index, nic) in numbered {
+        args.nic(index, nic, context.taps.get(&index))?;
+    }
     if machine.paused || machine.incoming {
         args.arg("-S");
     }
@@ -125,6 +134,8 @@ struct Args {
     backends: Backends,
     /// The MTUs that the guest knows already, if it has run before in another process.
     nic_mtus: Vec<u32>,
+    /// Each NIC is alone on a hub.
+    is_isolated: bool,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
@@ -262,7 +273,9 @@ impl Args {
 
     fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
         let id = format!("net{index}");
-        if let Some(tap) = tap {
+        if self.is_isolated {
+            self.netdev(json!({"type": "hubport", "id": id, "hubid": index}));
+        } else if let Some(tap) = tap {
             let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
             let queues: Vec<_> = tap.queues().map(number).collect();
             let vhost: Vec<_> = tap.vhost.iter().map(number).collect();
@@ -287,6 +300,9 @@ impl Args {
         }
         tuning::multiqueue(tap.map_or(1, |tap| tap.queues().count()), &mut device);
         self.place_nic(index, &mut device);
+        if nic.pci_slot.is_some() {
+            numbered_slots::place(index, &mut device);
+        }
         self.json("-device", device);
         Ok(())
     }

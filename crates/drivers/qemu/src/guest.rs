@@ -102,10 +102,11 @@ impl Guest {
         let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(&error))?;
         let response = qmp.call("query-uuid", Value::Null).await;
         let response = response.map_err(|error| self.qmp_error(&error))?;
-        if response["UUID"] != self.handle.uid.to_string() {
+        let expected = self.run.read_uuid()?.unwrap_or(self.handle.uid);
+        if response["UUID"] != expected.to_string() {
             return Err(Error::internal(format!(
-                "process {} identifies as guest {}, not {}",
-                self.handle.pid, response["UUID"], self.handle.uid
+                "process {} identifies as guest {}, not {expected}",
+                self.handle.pid, response["UUID"]
             )));
         }
         Ok((qmp, events))

@@ -46,7 +46,9 @@ mod memory_snapshot;
 mod metrics;
 mod migration;
 mod mirror;
+mod offline;
 mod oob_monitor;
+mod overlays;
 mod passthrough;
 mod platform;
 mod post_copy;
@@ -76,6 +78,7 @@ use futures::stream::BoxStream;
 use novacron_base::process::Process;
 use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::vm::Platform;
+use novacron_model::compute::vm::platform::VIRT_V2V;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::sync::broadcast;
@@ -251,6 +254,7 @@ impl QemuHypervisor {
             optional: CAPABILITIES.into_iter().chain(bridges).chain(post_copy).collect(),
             lacks: vm_state::missing()
                 .chain((!tpm::is_installed()).then_some("tpm"))
+                .chain((!offline::can_convert()).then_some(VIRT_V2V))
                 .chain(shared.features.lacks.iter().copied())
                 .collect(),
             cpu: cpu.as_ref().ok().cloned(),
@@ -443,6 +447,10 @@ impl Hypervisor for QemuHypervisor {
     }
 
     fn disk_moves(&self) -> Option<&dyn novacron_driver::disk_move::DiskMoves> {
+        Some(self)
+    }
+
+    fn offline_disks(&self) -> Option<&dyn novacron_driver::offline::OfflineDisks> {
         Some(self)
     }
 

@@ -24,6 +24,7 @@ use uuid::Uuid;
 pub(super) const QMP: &str = "qmp.sock";
 pub(super) const SERIAL: &str = "serial.sock";
 pub(super) const AGENT: &str = "agent.sock";
+const UUID: &str = "uuid";
 const SOCKETS: [&str; 3] = [QMP, SERIAL, AGENT];
 /// Exists while disks are exported over NBD for storage migration.
 pub(super) const DISKS: &str = "disks.sock";
@@ -96,6 +97,17 @@ impl RunDir {
         written.map_err(|error| self.failed("write to", &error))
     }
 
+    /// Records the UUID that QEMU is given, which differs from the VM's UID if it keeps another's.
+    pub fn write_uuid(&self, uuid: Uuid) -> Result<()> {
+        let written = fs::write(self.path.join(UUID), uuid.to_string());
+        written.map_err(|error| self.failed("write to", &error))
+    }
+
+    /// `None` for a guest that an earlier version has started.
+    pub fn read_uuid(&self) -> Result<Option<Uuid>> {
+        self.parse(&self.path.join(UUID))
+    }
+
     /// QEMU writes the same number, but later.
     pub fn write_pid(&self, pid: u32) -> Result<()> {
         let written = fs::write(self.pid_file(), format!("{pid}\n"));
@@ -103,15 +115,15 @@ impl RunDir {
     }
 
     pub fn read_epoch(&self) -> Result<Option<u64>> {
-        self.number(&self.epoch_file())
+        self.parse(&self.epoch_file())
     }
 
     pub fn read_pid(&self) -> Result<Option<u32>> {
-        self.number(&self.pid_file())
+        self.parse(&self.pid_file())
     }
 
-    /// Parses the number in a file; `None` if the file is missing or a crash left it empty.
-    fn number<T: FromStr>(&self, file: &Path) -> Result<Option<T>> {
+    /// Parses the value in a file; `None` if the file is missing or a crash left it empty.
+    fn parse<T: FromStr>(&self, file: &Path) -> Result<Option<T>> {
         match fs::read_to_string(file) {
             Ok(text) => Ok(text.trim().parse().ok()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -272,6 +284,8 @@ impl RunDir {
             for name in SOCKETS {
                 remove_if_exists(&self.path.join(name))?;
             }
+            crate::overlays::remove(&self.path)?;
+            remove_if_exists(&self.path.join(UUID))?;
             remove_if_exists(&self.pid_file())?;
             remove_if_exists(&self.epoch_file())
         };

@@ -28,7 +28,7 @@ impl Shared {
         if !machine.tpm {
             return self.start_guest(machine).await;
         }
-        let state = VmStateDir::new(&self.config.data_dir, machine.uid).tpm_path();
+        let state = self.state_dir(machine).tpm_path();
         tpm::stop(&state).await?;
         let started = self.start_guest(machine).await;
         if started.is_err() {
@@ -38,12 +38,23 @@ impl Shared {
         started
     }
 
+    /// The UEFI variables and the TPM state of a test are discarded with its overlays.
+    fn state_dir(&self, machine: &Machine) -> VmStateDir {
+        if machine.test_boot.is_none() {
+            return VmStateDir::new(&self.config.data_dir, machine.uid);
+        }
+        let run = RunDir::new(&self.runs, machine.uid);
+        VmStateDir::new(&super::overlays::directory(&run), machine.uid)
+    }
+
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
         lock(&self.exit_reasons).remove(&machine.uid);
         run.create()?;
         self.tuning_record(machine).write(&run)?;
-        let machine = &self.supported(machine);
+        let mut machine = self.supported(machine);
+        super::overlays::create(&mut machine, &run)?;
+        let machine = &machine;
         let taps = self.taps(machine).await?;
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let claimed = self.devices.claim(machine.uid, &machine.devices, user).await;
@@ -109,8 +120,8 @@ impl Shared {
         let in_run = |error| io_failed("write the logs in", run.path(), &error);
         let serial_log = self.serial_log(run);
         serial_log.prepare().map_err(in_run)?;
-        let state_dir = VmStateDir::new(&self.config.data_dir, machine.uid);
-        let firmware = state_dir.firmware(machine.firmware)?;
+        let state_dir = self.state_dir(machine);
+        let firmware = state_dir.firmware(machine.firmware, machine.uefi_loader.as_deref())?;
         let (tpm, swtpm) = machine.tpm.then(tpm::sockets).transpose()?.unzip();
         let context = command::LaunchContext {
             accelerator: self.accelerator,
@@ -135,6 +146,7 @@ impl Shared {
             tpm::start(&state_dir.tpm()?, &socket, log.try_clone().map_err(in_run)?)?;
         }
         run.write_epoch(machine.epoch)?;
+        run.write_uuid(machine.smbios_uuid.unwrap_or(machine.uid))?;
         let launch = Launch {
             binary: &self.config.binary,
             arguments: &arguments,

@@ -2,6 +2,7 @@
 //! `<data>/vms/<uid>/` (mode 0700).
 
 mod archive;
+mod boot_entry;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -58,8 +59,13 @@ impl VmStateDir {
         Self { path: data.join("vms").join(uid.to_string()) }
     }
 
-    /// Returns the firmware files, created on first use; `None` for QEMU's built-in BIOS.
-    pub fn firmware(&self, firmware: Firmware) -> Result<Option<FirmwareFiles>> {
+    /// Returns the firmware files, created on first use; `None` for QEMU's built-in BIOS. New
+    /// variables get a boot entry for `loader`.
+    pub fn firmware(
+        &self,
+        firmware: Firmware,
+        loader: Option<&str>,
+    ) -> Result<Option<FirmwareFiles>> {
         let (found, name) = match firmware {
             Firmware::Bios => return Ok(None),
             Firmware::Uefi => (find(&UEFI), VARIABLES),
@@ -72,7 +78,8 @@ impl VmStateDir {
         let variables = self.path.join(name);
         if !variables.exists() {
             self.create()?;
-            copy(Path::new(template), &variables)
+            initial_variables(template, loader)
+                .and_then(|content| AtomicFile::new(&variables).write(content))
                 .map_err(|error| io_failed("write the UEFI variables in", &self.path, &error))?;
         }
         Ok(Some(FirmwareFiles { code: code.into(), variables }))
@@ -121,6 +128,15 @@ impl VmStateDir {
     }
 }
 
+fn initial_variables(template: &str, loader: Option<&str>) -> std::io::Result<Vec<u8>> {
+    let template = fs::read(template)?;
+    let Some(loader) = loader else { return Ok(template) };
+    Ok(boot_entry::add(template.clone(), loader).unwrap_or_else(|| {
+        tracing::warn!(loader, "cannot add a boot entry to this firmware's variables");
+        template
+    }))
+}
+
 /// Copies a file atomically and durably.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     AtomicFile::new(to).write(fs::read(from)?)
@@ -134,17 +150,17 @@ mod tests {
     fn uefi_variables_are_created_once_per_vm() {
         let data = tempfile::tempdir().unwrap();
         let state_dir = VmStateDir::new(data.path(), Uuid::nil());
-        assert_eq!(state_dir.firmware(Firmware::Bios).unwrap(), None);
-        let plain = state_dir.firmware(Firmware::Uefi).unwrap().unwrap();
-        let secure = state_dir.firmware(Firmware::UefiSecure).unwrap().unwrap();
+        assert_eq!(state_dir.firmware(Firmware::Bios, None).unwrap(), None);
+        let plain = state_dir.firmware(Firmware::Uefi, None).unwrap().unwrap();
+        let secure = state_dir.firmware(Firmware::UefiSecure, None).unwrap().unwrap();
         assert_ne!(plain.variables, secure.variables);
         fs::write(&plain.variables, "written by the guest").unwrap();
-        let again = state_dir.firmware(Firmware::Uefi).unwrap().unwrap();
+        let again = state_dir.firmware(Firmware::Uefi, None).unwrap().unwrap();
         assert_eq!(fs::read(again.variables).unwrap(), b"written by the guest");
         let clone = VmStateDir::new(data.path(), Uuid::max());
         for own in ["written by the guest", "its own"] {
             clone.inherit(&state_dir).unwrap();
-            let variables = clone.firmware(Firmware::Uefi).unwrap().unwrap().variables;
+            let variables = clone.firmware(Firmware::Uefi, None).unwrap().unwrap().variables;
             assert_eq!(fs::read(&variables).unwrap(), own.as_bytes());
             fs::write(variables, "its own").unwrap();
         }

@@ -14,6 +14,7 @@ mod hotplug;
 mod memory_snapshot;
 mod metrics;
 mod migration;
+mod offline;
 mod rfb;
 mod serial;
 mod shell;
@@ -181,6 +182,10 @@ impl Hypervisor for SimHypervisor {
     }
 
     fn disk_moves(&self) -> Option<&dyn novacron_driver::disk_move::DiskMoves> {
+        Some(self)
+    }
+
+    fn offline_disks(&self) -> Option<&dyn novacron_driver::offline::OfflineDisks> {
         Some(self)
     }
 

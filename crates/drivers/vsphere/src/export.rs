@@ -1,70 +1,103 @@
-//! Reads a disk's flat file through the datastore's HTTP interface, which changes nothing there.
+//! Reads VMs for an import: their settings, and their disks through the datastore's HTTP interface.
+
+mod definition;
+mod flat_file;
+mod folders;
+mod lease;
+mod source;
+mod stream_optimized;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes as Chunk;
-use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
-use novacron_driver::remote::RemoteExport;
-use novacron_model::text::excerpt;
-use novacron_model::{Error, Result};
-use reqwest::header::COOKIE;
+use novacron_driver::remote::{Extents, RemoteDisk, RemoteExport, RemoteSnapshots};
+use novacron_model::compute::hypervisor::source::SourceVm;
+use novacron_model::{Code, Error, Result};
 
+use self::flat_file::FlatFile;
 use crate::Vsphere;
-use crate::create::Location;
-use crate::objects::{DEVICES, VM, disks};
-use crate::soap::transport_error;
-use crate::xml::Element;
+use crate::objects::VM;
+use crate::xml::{reference, tag};
 
-const OVA_HINT: &str = "export the VM as an OVA with vSphere's tools, and import that file";
+const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SNAPSHOT_DESCRIPTION: &str =
+    "NovaCron copies the disks below this snapshot, and then removes it.";
 
 #[async_trait]
 impl RemoteExport for Vsphere {
-    async fn read_disk(&self, id: &str, disk: usize) -> Result<BoxStream<'static, Result<Chunk>>> {
-        let client = &self.client;
-        let vm = client.get(VM, id, &[DEVICES, "runtime.host", "runtime.powerState"]).await?;
-        if vm.text("runtime.powerState") != "poweredOff" {
-            return Err(Error::conflict("the VM is not powered off, so its disks may change")
-                .hint("shut it down first"));
+    async fn folders(&self) -> Result<BTreeMap<String, Vec<String>>> {
+        folders::of_all_vms(&self.client).await
+    }
+
+    async fn inspect(&self, id: &str) -> Result<SourceVm> {
+        source::inspect(&self.client, id).await
+    }
+
+    async fn enable_tracking(&self, id: &str) -> Result<()> {
+        let spec = tag("changeTrackingEnabled", true);
+        let arguments = format!("{}<spec>{spec}</spec>", reference("_this", VM, id));
+        self.client.run_task("ReconfigVM_Task", &arguments).await.map(drop)
+    }
+
+    async fn take_snapshot(&self, id: &str, snapshot: &str) -> Result<()> {
+        self.create_snapshot(id, snapshot, SNAPSHOT_DESCRIPTION).await
+    }
+
+    async fn remove_snapshot(&self, id: &str, snapshot: &str) -> Result<()> {
+        self.wait_for_tasks(id).await?;
+        while self.find_snapshot(id, snapshot).await?.is_some() {
+            self.delete_snapshot(id, snapshot).await?;
         }
-        let device = disks(vm.items(DEVICES)).get(disk).copied();
-        let device = device.ok_or_else(|| Error::conflict(format!("the VM has no disk {disk}")))?;
-        let (datastore, path) = flat_file(device)?;
-        let size = device.number_at("capacityInKB").unwrap_or(0).saturating_mul(1024);
-        let location = Location::of_host(client, vm.text("runtime.host")).await?;
-        let mut url = client.url.clone();
-        if let Ok(mut segments) = url.path_segments_mut() {
-            segments.clear().push("folder").extend(path.split('/'));
+        // A removal that could not merge the changes still succeeds, and sets this flag.
+        let vm = self.client.get(VM, id, &["runtime.consolidationNeeded"]).await?;
+        if vm.text("runtime.consolidationNeeded") == "true" {
+            self.client.run_task("ConsolidateVMDisks_Task", &reference("_this", VM, id)).await?;
         }
-        url.query_pairs_mut()
-            .append_pair("dcPath", &location.datacenter_path)
-            .append_pair("dsName", datastore);
-        let request = client.http.get(url).header(COOKIE, client.session().await?.cookie.as_str());
-        let response = request.send().await.map_err(transport_error)?;
-        let (status, length) = (response.status(), response.content_length());
-        if status != reqwest::StatusCode::OK {
-            let message = format!("the download of \"{}\" returned {status}", excerpt(&path));
-            return Err(Error::conflict(message).hint(OVA_HINT));
-        }
-        if let Some(length) = length.filter(|length| *length != size) {
-            let message = format!("\"{}\" has {length} bytes instead of {size}", excerpt(&path));
-            return Err(Error::conflict(message).hint(OVA_HINT));
-        }
-        Ok(response.bytes_stream().map_err(transport_error).boxed())
+        Ok(())
+    }
+
+    async fn open_disk<'a>(
+        &'a self,
+        id: &str,
+        snapshot: Option<&str>,
+        key: &str,
+    ) -> Result<Box<dyn RemoteDisk + 'a>> {
+        let snapshot = match snapshot {
+            Some(name) => Some(self.find_snapshot(id, name).await?.ok_or_else(|| {
+                Error::unavailable("the import's snapshot was removed from the source")
+            })?),
+            None => None,
+        };
+        Ok(Box::new(FlatFile::open(&self.client, id, snapshot, key).await?))
+    }
+
+    async fn export_disk<'a>(&'a self, id: &str, key: &str) -> Result<Extents<'a>> {
+        lease::export(&self.client, id, key).await
     }
 }
 
-/// The datastore and the path of the file that holds a disk's whole content.
-fn flat_file(disk: &Element) -> Result<(&str, String)> {
-    let name = disk.text_at("backing.fileName");
-    let refused = |reason: &str| Error::conflict(format!("disk \"{}\" {reason}", excerpt(name)));
-    if disk.at("backing.parent").is_some() {
-        return Err(refused("is based on a snapshot").hint("delete the VM's snapshots first"));
+impl Vsphere {
+    /// Waits for the VM's snapshot tasks, which a process that has died may have left running.
+    async fn wait_for_tasks(&self, id: &str) -> Result<()> {
+        loop {
+            let vm = self.client.get(VM, id, &["recentTask"]).await?;
+            let tasks: Vec<&str> = vm.items("recentTask").iter().map(|task| &*task.text).collect();
+            let tasks = match self.client.retrieve("Task", &tasks, &["info"]).await {
+                // A finished task has just expired.
+                Err(error) if error.code == Code::NotFound => None,
+                other => Some(other?),
+            };
+            let mut infos = tasks.iter().flatten().filter_map(|task| task.values.get("info"));
+            let is_busy = infos.any(|info| {
+                let kind = info.text_at("descriptionId").to_ascii_lowercase();
+                matches!(info.text_at("state"), "queued" | "running")
+                    && (kind.contains("snapshot") || kind.contains("consolidate"))
+            });
+            if tasks.is_some() && !is_busy {
+                return Ok(());
+            }
+            tokio::time::sleep(TASK_POLL_INTERVAL).await;
+        }
     }
-    let is_flat = disk.at("backing").is_some_and(|it| it.class == "VirtualDiskFlatVer2BackingInfo")
-        && disk.at("backing.keyId").is_none();
-    let parts = name.strip_prefix('[').and_then(|rest| rest.split_once("] ")).filter(|_| is_flat);
-    let file = parts.and_then(|(datastore, path)| Some((datastore, path.strip_suffix(".vmdk")?)));
-    let (datastore, stem) =
-        file.ok_or_else(|| refused("is not an unencrypted flat file").hint(OVA_HINT))?;
-    Ok((datastore, format!("{stem}-flat.vmdk")))
 }

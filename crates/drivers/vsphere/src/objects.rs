@@ -137,7 +137,7 @@ pub(crate) fn mebibytes(text: &str) -> Bytes {
     Bytes::mib(u64::from(text.parse::<u32>().unwrap_or(0)))
 }
 
-fn power_state(text: &str) -> PowerState {
+pub(crate) fn power_state(text: &str) -> PowerState {
     match text {
         "poweredOn" => PowerState::Running,
         "poweredOff" => PowerState::Stopped,
@@ -153,30 +153,37 @@ pub(crate) fn disks(all: &[Element]) -> Vec<&Element> {
     disks
 }
 
+pub(crate) fn disk_size(disk: &Element) -> Bytes {
+    let kibibytes = disk.number_at("capacityInKB").unwrap_or(0).saturating_mul(Bytes::KIB);
+    Bytes(disk.number_at("capacityInBytes").unwrap_or(0).max(kibibytes))
+}
+
+/// The name of a NIC's network, or the ID of its distributed port group.
+pub(crate) fn nic_network(nic: &Element) -> String {
+    let names = ["backing.deviceName", "backing.port.portgroupKey", "backing.opaqueNetworkId"];
+    let network = names.iter().map(|path| nic.text_at(path)).find(|name| !name.is_empty());
+    unescape_name(network.unwrap_or_default())
+}
+
 fn devices(all: &[Element]) -> (Vec<DiskInfo>, Vec<NicInfo>) {
     let disk = |disk: &Element| {
         let controller = all.iter().find(|it| it.text_at("key") == disk.text_at("controllerKey"));
-        let kibibytes = disk.number_at("capacityInKB").unwrap_or(0).saturating_mul(Bytes::KIB);
         DiskInfo {
             path: disk.text_at("backing.fileName").to_owned(),
-            size: Bytes(disk.number_at("capacityInBytes").unwrap_or(0).max(kibibytes)),
+            size: disk_size(disk),
             controller: controller_model(controller.map_or("", |it| it.class.as_str())).to_owned(),
         }
     };
-    let nic = |nic: &Element| {
-        let names = ["backing.deviceName", "backing.port.portgroupKey", "backing.opaqueNetworkId"];
-        let network = names.iter().map(|path| nic.text_at(path)).find(|name| !name.is_empty());
-        NicInfo {
-            network: unescape_name(network.unwrap_or_default()),
-            mac: nic.text_at("macAddress").to_ascii_lowercase(),
-            model: nic.class.trim_start_matches("Virtual").to_ascii_lowercase(),
-        }
+    let nic = |nic: &Element| NicInfo {
+        network: nic_network(nic),
+        mac: nic.text_at("macAddress").to_ascii_lowercase(),
+        model: nic.class.trim_start_matches("Virtual").to_ascii_lowercase(),
     };
     let nics = all.iter().filter(|device| device.at("macAddress").is_some());
     (disks(all).into_iter().map(disk).collect(), nics.map(nic).collect())
 }
 
-fn other_device(device: &Element) -> Option<String> {
+pub(crate) fn other_device(device: &Element) -> Option<String> {
     let kind = match device.class.as_str() {
         "VirtualCdrom" => "cdrom",
         "VirtualTPM" => "vtpm",
@@ -192,7 +199,7 @@ fn other_device(device: &Element) -> Option<String> {
     Some(kind.to_owned())
 }
 
-fn controller_model(class: &str) -> &'static str {
+pub(crate) fn controller_model(class: &str) -> &'static str {
     match class {
         "VirtualIDEController" => "ide",
         "VirtualAHCIController" => "sata",

@@ -6,22 +6,28 @@ use novacron_model::{Error, Result};
 
 use crate::Vsphere;
 use crate::objects::VM;
+use crate::soap::Properties;
 use crate::xml::{Element, reference, tag};
 
+pub(crate) const SNAPSHOT: &str = "VirtualMachineSnapshot";
+
+/// Every node of the tree in a VM's property `snapshot`.
+pub(crate) fn snapshot_trees(vm: &Properties) -> Vec<&Element> {
+    let roots = vm.items("snapshot").iter().filter(|item| item.name == "rootSnapshotList");
+    let (mut open, mut all): (Vec<&Element>, _) = (roots.collect(), Vec::new());
+    while let Some(tree) = open.pop() {
+        open.extend(tree.named("childSnapshotList"));
+        all.push(tree);
+    }
+    all
+}
+
 impl Vsphere {
-    /// The `_this` argument for the VM's snapshot with this name.
-    async fn find_snapshot(&self, id: &str, name: &str) -> Result<Option<String>> {
+    /// The ID of the VM's snapshot with this name.
+    pub(crate) async fn find_snapshot(&self, id: &str, name: &str) -> Result<Option<String>> {
         let vm = self.client.get(VM, id, &["snapshot"]).await?;
-        let roots = vm.items("snapshot").iter().filter(|it| it.name == "rootSnapshotList");
-        let mut open: Vec<&Element> = roots.collect();
-        while let Some(tree) = open.pop() {
-            if tree.text_at("name") == name {
-                let snapshot = tree.text_at("snapshot");
-                return Ok(Some(reference("_this", "VirtualMachineSnapshot", snapshot)));
-            }
-            open.extend(tree.named("childSnapshotList"));
-        }
-        Ok(None)
+        let found = snapshot_trees(&vm).into_iter().find(|tree| tree.text_at("name") == name);
+        Ok(found.map(|tree| tree.text_at("snapshot").to_owned()))
     }
 }
 
@@ -43,13 +49,15 @@ impl RemoteSnapshots for Vsphere {
 
     async fn restore_snapshot(&self, id: &str, name: &str) -> Result<()> {
         let missing = || Error::conflict("the snapshot was deleted outside NovaCron");
-        let this = self.find_snapshot(id, name).await?.ok_or_else(missing)?;
+        let snapshot = self.find_snapshot(id, name).await?.ok_or_else(missing)?;
+        let this = reference("_this", SNAPSHOT, &snapshot);
         let arguments = this + tag("suppressPowerOn", true).as_str();
         self.client.run_task("RevertToSnapshot_Task", &arguments).await.map(drop)
     }
 
     async fn delete_snapshot(&self, id: &str, name: &str) -> Result<()> {
-        let Some(this) = self.find_snapshot(id, name).await? else { return Ok(()) };
+        let Some(snapshot) = self.find_snapshot(id, name).await? else { return Ok(()) };
+        let this = reference("_this", SNAPSHOT, &snapshot);
         let arguments = this + tag("removeChildren", false).as_str();
         self.client.run_task("RemoveSnapshot_Task", &arguments).await.map(drop)
     }

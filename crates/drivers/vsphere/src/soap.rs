@@ -15,8 +15,9 @@ use tokio::sync::Mutex;
 
 use crate::xml::{self, Element, RESPONSE_BYTES_MAX, reference, tag};
 
-/// The oldest API version that has every property in use: vSphere 6.5.
-const SOAP_ACTION: &str = "urn:vim25/6.5";
+/// The oldest API version that has every property in use. A server describes devices that are newer
+/// than the version of a request, such as a TPM, only as devices.
+const OLDEST_VERSION: &str = "6.5";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest silence within a response. It exceeds the wait of the change feed.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,6 +34,13 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// The server's own API version, once that is known.
+    fn version(&self) -> &str {
+        let version = self.content.text_at("about.apiVersion");
+        let is_number = version.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+        if is_number && !version.is_empty() { version } else { OLDEST_VERSION }
+    }
+
     /// The `_this` argument for one of the well-known objects, such as `propertyCollector`.
     pub fn this(&self, service: &str) -> String {
         let class = self.content.at(service).map_or("", |object| object.target.as_str());
@@ -76,18 +84,7 @@ impl Client {
         if !url.path().trim_end_matches('/').ends_with("/sdk") {
             url.set_path("/sdk");
         }
-        let policy = Policy {
-            trust: Trust::Custom(Box::new(tls)),
-            proxy: Proxy::None,
-            addresses: Addresses::Any,
-            redirects: Redirects::None,
-            timeouts: Timeouts {
-                connect: Some(CONNECT_TIMEOUT),
-                read: Some(READ_TIMEOUT),
-                ..Timeouts::default()
-            },
-        };
-        let http = policy.client().map_err(|error| Error::internal(error.to_string()))?;
+        let http = http_client(tls)?;
         Ok(Self { http, url, endpoint, session: Mutex::default() })
     }
 
@@ -111,22 +108,24 @@ impl Client {
 
     async fn login(&self) -> Result<Arc<Session>> {
         let instance = reference("_this", "ServiceInstance", "ServiceInstance");
-        let (mut response, _) = self.post("", "RetrieveServiceContent", &instance).await?;
-        let content = response.take("returnval").unwrap_or_default();
-        let mut session = Session { cookie: String::new(), content };
+        let mut session = Session { cookie: String::new(), content: Element::default() };
+        let (mut response, _) = self.post(&session, "RetrieveServiceContent", &instance).await?;
+        session.content = response.take("returnval").unwrap_or_default();
         let arguments = [
             session.this("sessionManager"),
             tag("userName", &self.endpoint.user),
             tag("password", &self.endpoint.password),
             tag("locale", "en_US"),
         ];
-        let (_, cookie) = self.post("", "Login", &arguments.concat()).await.map_err(|error| {
-            if error.code != Code::Denied && !error.message.contains("InvalidLogin") {
-                return Error { code: Code::Unavailable, ..error };
-            }
-            let message = format!("the login as \"{}\" failed: {error}", self.endpoint.user);
-            Error::new(Code::Unauthenticated, message).hint("check the user name and the password")
-        })?;
+        let (_, cookie) =
+            self.post(&session, "Login", &arguments.concat()).await.map_err(|error| {
+                if error.code != Code::Denied && !error.message.contains("InvalidLogin") {
+                    return Error { code: Code::Unavailable, ..error };
+                }
+                let message = format!("the login as \"{}\" failed: {error}", self.endpoint.user);
+                Error::new(Code::Unauthenticated, message)
+                    .hint("check the user name and the password")
+            })?;
         session.cookie = cookie.ok_or_else(|| Error::unavailable("the login gave no session"))?;
         Ok(Arc::new(session))
     }
@@ -135,7 +134,7 @@ impl Client {
         let session = self.session.lock().await.take();
         if let Some(Ok(session)) = session {
             // The server expires the session if this fails.
-            let _ = self.post(&session.cookie, "Logout", &session.this("sessionManager")).await;
+            let _ = self.post(&session, "Logout", &session.this("sessionManager")).await;
         }
     }
 
@@ -160,18 +159,23 @@ impl Client {
         method: &str,
         arguments: &str,
     ) -> Result<Element> {
-        let result = self.post(&session.cookie, method, arguments).await;
+        let result = self.post(session, method, arguments).await;
         if result.as_ref().is_err_and(|error| error.code == Code::PreconditionFailed) {
-            let is_same = |it: &Arc<Session>| Arc::ptr_eq(it, session);
-            self.session.lock().await.take_if(|current| current.as_ref().is_ok_and(is_same));
+            self.forget(session).await;
         }
         result.map(|(response, _)| response)
+    }
+
+    /// Drops a session that has expired, unless a new one has replaced it.
+    pub async fn forget(&self, expired: &Arc<Session>) {
+        let is_same = |session: &Arc<Session>| Arc::ptr_eq(session, expired);
+        self.session.lock().await.take_if(|current| current.as_ref().is_ok_and(is_same));
     }
 
     /// Returns the response element, and the session cookie if the server has set one.
     async fn post(
         &self,
-        cookie: &str,
+        session: &Session,
         method: &str,
         arguments: &str,
     ) -> Result<(Element, Option<String>)> {
@@ -183,9 +187,9 @@ impl Client {
         );
         let mut request = self.http.post(self.url.clone()).body(body);
         request = request.header(CONTENT_TYPE, "text/xml; charset=utf-8");
-        request = request.header("SOAPAction", SOAP_ACTION);
-        if !cookie.is_empty() {
-            request = request.header(COOKIE, cookie);
+        request = request.header("SOAPAction", format!("urn:vim25/{}", session.version()));
+        if !session.cookie.is_empty() {
+            request = request.header(COOKIE, &session.cookie);
         }
         let response = request.send().await.map_err(transport_error)?;
         let (status, cookie) = (response.status(), session_cookie(&response));
@@ -218,6 +222,11 @@ impl Client {
         }
         let object = |id: &&str| format!("<objectSet>{}</objectSet>", reference("obj", class, id));
         let spec = property_set(class, paths) + &ids.iter().map(object).collect::<String>();
+        self.retrieve_spec(&spec).await
+    }
+
+    /// Reads the properties that the content of a `PropertyFilterSpec` selects.
+    pub async fn retrieve_spec(&self, spec: &str) -> Result<Vec<Properties>> {
         let this = self.session().await?.this("propertyCollector");
         let options = tag("maxObjects", PAGE);
         let arguments = format!("{this}<specSet>{spec}</specSet><options>{options}</options>");
@@ -259,6 +268,21 @@ impl Client {
             }
         }
     }
+}
+
+pub(crate) fn http_client(tls: ClientConfig) -> Result<reqwest::Client> {
+    let policy = Policy {
+        trust: Trust::Custom(Box::new(tls)),
+        proxy: Proxy::None,
+        addresses: Addresses::Any,
+        redirects: Redirects::None,
+        timeouts: Timeouts {
+            connect: Some(CONNECT_TIMEOUT),
+            read: Some(READ_TIMEOUT),
+            ..Timeouts::default()
+        },
+    };
+    policy.client().map_err(|error| Error::internal(error.to_string()))
 }
 
 /// The `propSet` element of a filter.

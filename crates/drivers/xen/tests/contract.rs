@@ -90,6 +90,8 @@ impl Fixture for Dom0 {
             incoming: false,
             smbios_uuid: None,
             slots: None,
+            test_boot: None,
+            uefi_loader: None,
         }
     }
 

@@ -6,6 +6,9 @@ use super::Package;
 use crate::xml::Element;
 use crate::{Definition, Error, Result, bytes, number, printable};
 
+/// The key of VMware's setting for the slot of a device.
+const PCI_SLOT: &str = "slotInfo.pciSlotNumber";
+
 const ITEMS_MAX: usize = 1000;
 const MEMORY_DEFAULT: u64 = 1 << 30;
 
@@ -153,6 +156,9 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
         }
         let fields = element.children.iter().map(|child| match child.name.as_str() {
             "InstanceId" => ("InstanceID", child.text()),
+            "Config" if child.attribute("key") == Some(PCI_SLOT) => {
+                (PCI_SLOT, child.attribute("value").unwrap_or_default())
+            }
             name => (name, child.text()),
         });
         let item: Item<'a> = fields.filter(|(_, text)| !text.is_empty()).collect();
@@ -217,6 +223,7 @@ fn nic(package: &Package<'_>, item: &Item<'_>, slot: &str, vm: &mut Definition) 
     let mac = field(item, "Address").or(field(item, "MACAddress")).or(of_vcloud);
     let adapter = field(item, "ResourceSubType").unwrap_or("e1000");
     vm.add_nic(slot, adapter, mac, field(item, "Connection"));
+    vm.set_vmware_slot(slot, field(item, PCI_SLOT));
     if field(item, "AutomaticAllocation") == Some("false") {
         vm.changed(slot, "disconnected → connected");
     }

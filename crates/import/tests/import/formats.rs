@@ -242,9 +242,29 @@ fn a_proxmox_configuration_from_a_backup_may_have_only_defaults() {
 }
 
 #[test]
-fn the_uuid_of_a_vmx_is_reported_as_dropped() {
+fn an_invalid_uuid_is_reported_as_dropped() {
     let vm = definition(&format!("{VMX}uuid.bios = \"56 4d\""));
-    assert!(mentions(&vm, "uuid.bios", "new UUID"));
+    assert!(mentions(&vm, "uuid.bios", "not a UUID"));
+}
+
+#[test]
+fn an_ovf_descriptor_keeps_the_uuid_that_vmware_has_exported() {
+    let uuid = |version: &str| {
+        let end = format!(
+            "<o:System><VirtualSystemType>{version}</VirtualSystemType></o:System>
+            <Config key='uuid' value='421a2b3c-4d5e-6f70-8192-a3b4c5d6e7f8'/>
+            </o:VirtualHardwareSection>"
+        );
+        definition(&OVF.replace("</o:VirtualHardwareSection>", &end)).uuid
+    };
+    assert_eq!(uuid("vmx-07"), Some(0x421a2b3c_4d5e_6f70_8192_a3b4c5d6e7f8));
+    assert_eq!(uuid("vmx-11 vmx-19"), Some(0x3c2b1a42_5e4d_706f_8192_a3b4c5d6e7f8));
+}
+
+#[test]
+fn a_definition_from_the_inventory_says_what_it_lacks() {
+    let vm = definition(&format!("{VMX}novacron.fromInventory = \"true\""));
+    assert!(mentions(&vm, "settings outside the inventory", "boot order"));
 }
 
 #[test]

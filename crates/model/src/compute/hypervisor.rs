@@ -3,6 +3,7 @@
 
 pub mod discovered;
 pub mod inventory;
+pub mod source;
 pub mod vmx;
 
 use serde::{Deserialize, Serialize};

@@ -38,6 +38,16 @@ pub struct ImportRequest {
     /// The pool of the VM's volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
+    /// Give the VM a new SMBIOS UUID instead of the source's.
+    #[serde(default)]
+    pub new_uuid: bool,
+    /// The VM is to start after the import, so it must fit on a node while it runs.
+    #[serde(default)]
+    pub start: bool,
+    /// The discovered VM that `definition` was exported from, as `HYPERVISOR.ID`. The plan then
+    /// also checks that its disks can be read. Needs the permission `discovered-vm:export`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discovered_vm: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -67,6 +77,9 @@ pub struct ImportPlan {
     pub source_networks: Vec<String>,
     /// Every setting of the definition that is changed or dropped.
     pub changes: Vec<ImportChange>,
+    /// What may make the import fail, but cannot be known in advance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Why the VM could not be created now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Error>,

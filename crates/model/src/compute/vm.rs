@@ -18,8 +18,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::compute::bulk_import::ImportLock;
 use crate::compute::driver::{Capability, Driver};
 use crate::compute::host_device::{AssignedDevice, DeviceRequest};
+use crate::compute::hypervisor::source::ImportSource;
 use crate::compute::profile::ProfileSpec;
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
@@ -106,6 +108,7 @@ impl Kind for Vm {
             Reference::new("nics.security_groups", KindId::SecurityGroup, OnDelete::ByAdmission),
             Reference::new("disks.volume", KindId::Volume, OnDelete::ByAdmission),
             Reference::new("remote.hypervisor", KindId::Hypervisor, OnDelete::ByAdmission),
+            Reference::new("import_source.hypervisor", KindId::Hypervisor, OnDelete::Keep),
             Reference::new("profile", KindId::Profile, OnDelete::Keep),
         ],
         agent: AgentWork::VmActor,
@@ -321,6 +324,10 @@ pub struct VmSpec {
     /// Needs the system-wide permission `vm:migrate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initial_node: Option<Name>,
+    /// The VM that this one is a copy of. Neither starts with a connected NIC while the other runs.
+    /// It can be removed. Setting it needs the permission `discovered-vm:export`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import_source: Option<ImportSource>,
     /// Protects the VM from deletion.
     #[serde(default)]
     pub protected: bool,
@@ -369,6 +376,7 @@ impl Default for VmSpec {
             groups: Vec::new(),
             on: None,
             initial_node: None,
+            import_source: None,
             protected: false,
             snapshots: None,
             notes: String::new(),
@@ -453,6 +461,9 @@ pub struct VmStatus {
     /// Derived: the capabilities that the VM's driver lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsupported: Vec<Capability>,
+    /// Set while an import plan controls the VM. Writer: the import controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<ImportLock>,
     /// The addresses of its ports. Derived when read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,

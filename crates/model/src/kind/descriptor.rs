@@ -145,6 +145,7 @@ pub enum AgentWork {
     ImageActor,
     /// For repositories, backups and backup jobs.
     BackupActor,
+    ImportActor,
     /// The actor of the snapshot's VM does the work.
     VmSnapshot,
 }

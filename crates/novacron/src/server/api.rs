@@ -45,7 +45,7 @@ fn role_config(node: &Node) -> ApiConfig {
                 }),
                 backup: Arc::new(move || source.stream()),
                 cluster: Arc::new(ReplicaClusterApi { member: member.clone() }),
-                remote_disks: crate::services::hypervisors::remote_disks(&node.role),
+                sources: crate::services::hypervisors::for_api(&node.role),
                 history: Some(history::for_api(node.history.clone(), store)),
                 ..base_config(node, Some(member.clone()))
             }

@@ -4,15 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::FutureExt;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
-use novacron_api::config::RemoteDisks;
+use novacron_api::agents::ByteStream;
+use novacron_api::sources::Sources;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_cluster::{clock, identity};
-use novacron_driver::remote::{Endpoint, RemoteHypervisor};
+use novacron_control::compute::import::bulk::Folders;
+use novacron_driver::remote::{Endpoint, RemoteConnector, RemoteHypervisor};
 use novacron_driver_hyperv::HyperV;
 use novacron_driver_vsphere::Vsphere;
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::hypervisor::HypervisorSpec;
+use novacron_model::compute::hypervisor::inventory::VmInfo;
+use novacron_model::compute::hypervisor::source::SourceVm;
 use novacron_model::{Error, Result};
 use novacron_remote::{Connector, NodeLease, RemoteHypervisors, RemoteMetrics};
 use rustls::ClientConfig;
@@ -40,12 +44,40 @@ fn connector(role: &Role) -> Option<Connector> {
     Some(Connector { keys: member.keyring(), new_driver: connect })
 }
 
-/// Lets the API read the disks of discovered VMs.
-pub fn remote_disks(role: &Role) -> Option<RemoteDisks> {
-    let connector = connector(role)?;
-    Some(Arc::new(move |hypervisor, vm, position| {
-        connector.clone().read_disk(hypervisor, vm, position).boxed()
-    }))
+/// Lets the agent copy VMs from hypervisors.
+pub fn for_agent(role: &Role) -> Option<Arc<dyn RemoteConnector>> {
+    Some(Arc::new(connector(role)?))
+}
+
+/// Lets the API read discovered VMs.
+pub fn for_api(role: &Role) -> Option<Arc<dyn Sources>> {
+    Some(Arc::new(ApiSources(connector(role)?)))
+}
+
+struct ApiSources(Connector);
+
+#[async_trait]
+impl Sources for ApiSources {
+    async fn folders(&self, hypervisor: &HypervisorSpec) -> Result<Folders> {
+        self.0.folders(hypervisor).await
+    }
+
+    async fn inspect(
+        &self,
+        hypervisor: &HypervisorSpec,
+        ids: &[String],
+    ) -> Result<Vec<Result<SourceVm>>> {
+        self.0.inspect(hypervisor, ids).await
+    }
+
+    async fn read_disk(
+        &self,
+        hypervisor: &HypervisorSpec,
+        vm: VmInfo,
+        position: usize,
+    ) -> Result<ByteStream> {
+        self.0.read_disk(hypervisor, vm, position).await
+    }
 }
 
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {

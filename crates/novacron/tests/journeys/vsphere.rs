@@ -5,4 +5,5 @@ mod failures;
 mod fixture;
 mod import;
 mod lifecycle;
+mod plans;
 mod three_drivers;

@@ -20,7 +20,7 @@ use super::record::{self, Disk, Record};
 use super::writeback::BackgroundWriteback;
 use super::{
     CD, CONTAINER, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive,
-    checksum, extents, extract, report, step, vmdk,
+    checksum, extents, extract, report, step, vma, vmdk,
 };
 use crate::qemu_img::{Check, Format};
 use crate::{io_error, layers};
@@ -169,6 +169,12 @@ impl Importer {
                 step(build.progress, steps::UNPACK);
                 bundle::unpack(main, build.work, self.limits.virtual_size).await?
             }
+            Detected::Vma => {
+                step(build.progress, steps::UNPACK);
+                let (from, to) = (main.to_owned(), build.unpacked.to_owned());
+                extract::run(self.limits, move |extractor| vma::unpack(extractor, &from, &to))
+                    .await?
+            }
             Detected::Ovf => self.read_ovf(main, build).await?,
             Detected::Iso => {
                 keep(main, &build.work.join(CD))?;
@@ -257,11 +263,11 @@ impl Importer {
             Detected::VmdkDescriptor => {
                 let to = build.unpacked.join(format!("extents-{}", name.map_or("", Name::as_str)));
                 std::fs::create_dir(&to).map_err(io_error::at(&to, "create"))?;
-                let (path, size) = extents::prepare(&read_descriptor(&from)?, &build.files, &to)?;
+                let (path, size) = extents::prepare(&from, &build.files, &to)?;
                 from = path;
                 (Format::Vmdk, size, false)
             }
-            what @ (Detected::Bundle | Detected::Ovf | Detected::Iso) => {
+            what @ (Detected::Bundle | Detected::Vma | Detected::Ovf | Detected::Iso) => {
                 let what = if what == Detected::Iso { "an ISO" } else { "itself a bundle" };
                 return Err(Error::invalid("spec.source", format!("a bundle's disk is {what}"))
                     .hint("a bundle's disk is a qcow2 or a raw file"));
@@ -294,7 +300,7 @@ fn require_format(stated: Option<ImageFormat>, found: ImageFormat) -> Result<()>
         .hint("compare the file with the original"))
 }
 
-fn read_descriptor(path: &Path) -> Result<Vec<u8>> {
+pub(super) fn read_descriptor(path: &Path) -> Result<Vec<u8>> {
     file_set::read_descriptor(path)?.ok_or_else(|| {
         let message = format!("the descriptor is larger than {}", Bytes(descriptor::BYTES_MAX));
         Error::invalid("spec.source", message).hint("compare the file with the original")

@@ -26,7 +26,7 @@ pub enum Detected {
     Vhdx(Bytes),
     /// A disk of another hypervisor, and its virtual size.
     Foreign(Format, Bytes),
-    /// A text file that lists the extents of a VMDK disk.
+    /// A text file that lists the extents of a VMDK disk, or a single-file VMDK with a parent.
     VmdkDescriptor,
     /// An XML file that describes a VM and lists its disks.
     Ovf,
@@ -34,6 +34,8 @@ pub enum Detected {
     Iso,
     /// A tar archive.
     Bundle,
+    /// A Proxmox backup archive.
+    Vma,
 }
 
 impl Detected {
@@ -56,7 +58,7 @@ impl Detected {
             Self::Ovf => ImageFormat::Ova,
             Self::Vhdx(_) => ImageFormat::Vhdx,
             Self::Iso => ImageFormat::Iso,
-            Self::Bundle => ImageFormat::Bundle,
+            Self::Bundle | Self::Vma => ImageFormat::Bundle,
         }
     }
 }
@@ -83,8 +85,7 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
 ];
 
 /// Files that hold a disk or a part of one, but are none: magic, what it is, what to do.
-const NOT_DISKS: [(&[u8], &str, &str); 9] = [
-    (b"VMA\0", "a Proxmox backup archive (VMA)", "unpack it first: vma extract FILE DIRECTORY"),
+const NOT_DISKS: [(&[u8], &str, &str); 8] = [
     (b"\xbe\xba\xfe\xca\0\0\0\0", "a VMware snapshot (seSparse)", CONSOLIDATE),
     (b"MSWIM\0\0\0", "a Windows image (WIM)", "apply it to a disk, and import that disk"),
     (b"\0\0\0\0\0\0\0\0\xac\xcb\xba\xf5\x02\0\0\0", "a ZFS send stream", RESTORE_FIRST),
@@ -94,7 +95,7 @@ const NOT_DISKS: [(&[u8], &str, &str); 9] = [
     (b"partclone-image", "a Partclone image", RESTORE_FIRST),
     (b"LibvirtQemudSave", "the saved memory of a libvirt domain", "import the domain's disk"),
 ];
-const CONSOLIDATE: &str = "consolidate the VM's snapshots, then import its base disk";
+const CONSOLIDATE: &str = "import its descriptor, which is the small .vmdk file that names it";
 const RESTORE_FIRST: &str = "restore it with the program that made it, and import the disk";
 
 /// Whether a file's name says that it is a raw disk, which may be compressed.
@@ -127,7 +128,13 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if head[257..].starts_with(b"ustar") {
         return Ok(Detected::Bundle);
     }
+    if head.starts_with(novacron_import::vma::MAGIC) {
+        return Ok(Detected::Vma);
+    }
     if head.starts_with(&vmdk::MAGIC) {
+        if descriptor::vmdk_parent(&super::file_set::read_head(path)?)?.is_some() {
+            return Ok(Detected::VmdkDescriptor);
+        }
         return vmdk::check(&file, length).map(Detected::Vmdk);
     }
     if head.starts_with(vhdx::MAGIC) {

@@ -1,4 +1,5 @@
-//! Prepares a VMDK disk that consists of a descriptor and extent files for conversion.
+//! Prepares a VMDK disk that consists of a descriptor and extent files, or of a chain of
+//! snapshots, for conversion.
 //!
 //! QEMU never sees the original descriptor, which could name any file. It gets a generated one that
 //! lists only validated files of the import, under generated names.
@@ -7,39 +8,106 @@ use std::fmt::Write;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use novacron_model::storage::image::descriptor::{self, ExtentData};
+use novacron_model::storage::image::descriptor::{self, ExtentData, SparseFormat};
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::file_set::FileSet;
-use super::vmdk;
+use super::{vmdk, vmfs_sparse};
 use crate::io_error;
 
 const SECTOR: u64 = 512;
-const PREAMBLE: &str = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\nparentCID=ffffffff\n\
-                        createType=\"twoGbMaxExtentFlat\"\n";
+/// VMware's own limit.
+const SNAPSHOTS_MAX: usize = 32;
 
-/// Writes the generated descriptor and links to its extents into the empty directory `to`. Returns
-/// the descriptor's path and the virtual size.
-pub fn prepare(content: &[u8], files: &FileSet, to: &Path) -> Result<(PathBuf, Bytes)> {
-    let (mut text, mut total) = (PREAMBLE.to_owned(), 0_u64);
+/// Writes generated descriptors and links to their extents into the empty directory `to`, for the
+/// disk at `from` and for each disk that it is based on. Returns the path of the first descriptor
+/// and the virtual size.
+pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Bytes)> {
+    let (mut layer, mut size) = (from, None);
+    let mut content = read_layer(layer)?;
+    for depth in 0..=SNAPSHOTS_MAX {
+        let parent = descriptor::vmdk_parent(&content)?;
+        let mut text = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\n".to_owned();
+        if parent.is_some() {
+            let _ =
+                writeln!(text, "parentCID=fffffffe\nparentFileNameHint=\"{}\"", name_of(depth + 1));
+        } else {
+            text += "parentCID=ffffffff\n";
+        }
+        text += "createType=\"twoGbMaxExtentFlat\"\n";
+        let own_size = add_extents(&mut text, layer, &content, files, to, depth)?;
+        let size = *size.get_or_insert(own_size);
+        let path = to.join(name_of(depth));
+        std::fs::write(&path, text).map_err(io_error::at(&path, "write"))?;
+        let Some(parent) = parent else { return Ok((to.join(name_of(0)), size)) };
+        layer = files.resolve(&parent.file).map_err(|error| Error {
+            message: format!("the VMDK snapshot needs its parent disk: {}", error.message),
+            ..error
+        })?;
+        content = read_layer(layer)?;
+        if descriptor::vmdk_content_id(&content) != parent.content_id || parent.content_id.is_none()
+        {
+            let message = format!(
+                "\"{}\" is not the disk that its snapshot was taken of, or has changed since",
+                parent.file
+            );
+            return Err(Error::invalid("spec.source", message)
+                .hint("copy all of the VM's files again, while it is off"));
+        }
+    }
+    let message = format!("the VMDK disk has more than {SNAPSHOTS_MAX} snapshots");
+    Err(Error::invalid("spec.source", message).hint("consolidate them in VMware"))
+}
+
+fn name_of(depth: usize) -> String {
+    format!("disk-{depth}.vmdk")
+}
+
+/// A descriptor, or the start of a file that has its descriptor inside.
+fn read_layer(path: &Path) -> Result<Vec<u8>> {
+    let head = super::file_set::read_head(path)?;
+    if head.starts_with(&vmdk::MAGIC) { Ok(head) } else { super::build::read_descriptor(path) }
+}
+
+/// Links the extents of one disk, appends their lines to `text`, and returns their total size.
+fn add_extents(
+    text: &mut String,
+    layer: &Path,
+    content: &[u8],
+    files: &FileSet,
+    to: &Path,
+    depth: usize,
+) -> Result<Bytes> {
+    // Such a file is its own extent, whatever name it had when it was made.
+    let resolve = |file: &str| {
+        if content.starts_with(&vmdk::MAGIC) { Ok(layer) } else { files.resolve(file) }
+    };
+    let mut total = 0_u64;
     for (n, extent) in descriptor::vmdk_extents(content)?.into_iter().enumerate() {
-        let (name, sectors) = (format!("extent-{n}"), extent.sectors);
+        let (name, sectors) = (format!("extent-{depth}-{n}"), extent.sectors);
         let (path, size) = (to.join(&name), sectors.saturating_mul(SECTOR));
         let line = match &extent.data {
             ExtentData::Flat { file, offset } => {
-                let (_, length) = link(files.resolve(file)?, &path)?;
+                let (_, length) = link(resolve(file)?, &path)?;
                 if length < offset.saturating_mul(SECTOR).saturating_add(size) {
                     return Err(mismatch(file));
                 }
                 format!("FLAT \"{name}\" {offset}")
             }
-            ExtentData::Sparse { file } => {
-                let (opened, length) = link(files.resolve(file)?, &path)?;
-                if vmdk::check_extent(&opened, length)? != Bytes(size) {
+            ExtentData::Sparse { file, format } => {
+                let (opened, length) = link(resolve(file)?, &path)?;
+                let (kind, capacity) = match format {
+                    SparseFormat::Hosted => ("SPARSE", vmdk::check_extent(&opened, length)?),
+                    SparseFormat::Vmfs => ("VMFSSPARSE", vmfs_sparse::check_cowd(&opened, length)?),
+                    SparseFormat::Se => {
+                        ("SESPARSE", vmfs_sparse::check_se_sparse(&opened, length)?)
+                    }
+                };
+                if capacity != Bytes(size) {
                     return Err(mismatch(file));
                 }
-                format!("SPARSE \"{name}\"")
+                format!("{kind} \"{name}\"")
             }
             // QEMU silently skips extents of type `ZERO`.
             ExtentData::Zero => {
@@ -50,9 +118,7 @@ pub fn prepare(content: &[u8], files: &FileSet, to: &Path) -> Result<(PathBuf, B
         let _ = writeln!(text, "RW {sectors} {line}");
         total = total.saturating_add(size);
     }
-    let path = to.join("disk.vmdk");
-    std::fs::write(&path, text).map_err(io_error::at(&path, "write"))?;
-    Ok((path, Bytes(total)))
+    Ok(Bytes(total))
 }
 
 /// Creates a sparse file of `size` zeros.

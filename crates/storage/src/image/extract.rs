@@ -64,6 +64,17 @@ impl Extractor {
         }
     }
 
+    /// Writes a part of an open file, which is at `path`.
+    pub fn write_at(
+        &mut self,
+        (file, path): (&File, &Path),
+        data: &[u8],
+        offset: u64,
+    ) -> Result<()> {
+        self.charge(data, path)?;
+        sparse::write_at(file, data, offset).map_err(io_error::at(path, "write"))
+    }
+
     /// Fails if `length` more bytes would exceed the virtual size limit.
     pub fn check_length(&self, length: u64) -> Result<()> {
         // A disk's tables and an archive's other files add a little to the virtual size.

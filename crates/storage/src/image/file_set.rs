@@ -13,6 +13,7 @@ use reqwest::Url;
 
 use super::archive::Files;
 use super::compression::Compression;
+use super::detect::is_named_raw;
 use super::fetch::{self, FetchError};
 use super::sink::Sink;
 use super::{Progress, detect};
@@ -51,6 +52,7 @@ impl FileSet {
         for (name, path) in &files {
             ranked.extend(rank(name, path)?.map(|rank| (rank, name.as_str())));
         }
+        drop_parents(&files, &mut ranked)?;
         let best = ranked.iter().map(|(rank, _)| *rank).min();
         ranked.retain(|(rank, _)| Some(*rank) == best);
         let names: Vec<&str> = ranked.into_iter().map(|(_, name)| name).collect();
@@ -111,6 +113,34 @@ fn check_referenced(name: &str, path: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Removes the disks that a VMDK snapshot among the candidates is based on.
+fn drop_parents(files: &Files, ranked: &mut Vec<(u8, &str)>) -> Result<()> {
+    let mut below = Vec::new();
+    for (_, name) in ranked.iter().filter(|(rank, _)| *rank > 0) {
+        let head = read_head(&files[*name])?;
+        let is_vmdk = head.starts_with(&super::vmdk::MAGIC) || descriptor::is_vmdk(&head);
+        if !is_vmdk || is_named_raw(name) {
+            continue;
+        }
+        let directory = name.rfind('/').map_or("", |slash| &name[..=slash]);
+        // The conversion reports a descriptor that cannot be read.
+        let referenced = descriptor::referenced_files(&head).unwrap_or_default();
+        below.extend(referenced.iter().map(|file| format!("{directory}{file}")));
+    }
+    if ranked.iter().any(|(_, name)| below.iter().all(|other| other != name)) {
+        ranked.retain(|(_, name)| below.iter().all(|other| other != name));
+    }
+    Ok(())
+}
+
+/// The start of a file, which has the descriptor of a single-file VMDK.
+pub fn read_head(path: &Path) -> Result<Vec<u8>> {
+    let mut head = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(descriptor::HEAD_BYTES).read_to_end(&mut head));
+    read.map(|_| head).map_err(io_error::at(path, "read"))
+}
+
 /// How well a file qualifies as the main file of its archive; lower is better.
 fn rank(name: &str, path: &Path) -> Result<Option<u8>> {
     let mut head = [0; 4096];
@@ -148,8 +178,10 @@ pub async fn download_referenced(
     mut limit: Bytes,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let references =
-        |path: &Path| descriptor::referenced_files(&read_descriptor(path)?.unwrap_or_default());
+    let references = |path: &Path| match read_head(path)? {
+        head if head.starts_with(&super::vmdk::MAGIC) => descriptor::referenced_files(&head),
+        _ => descriptor::referenced_files(&read_descriptor(path)?.unwrap_or_default()),
+    };
     let (mut names, mut done) = (references(source)?, 0);
     if names.is_empty() {
         return Ok(());
@@ -166,7 +198,8 @@ pub async fn download_referenced(
         })?;
         limit = Bytes(limit.0.saturating_sub(sink.finish().await?.size.0));
         // A disk next to an OVF descriptor may be a VMDK descriptor.
-        let mut more = if name.contains('/') { Vec::new() } else { references(&path)? };
+        let mut more =
+            if name.contains('/') || is_named_raw(&name) { Vec::new() } else { references(&path)? };
         more.retain(|name| !names.contains(name));
         names.extend(more);
         done += 1;

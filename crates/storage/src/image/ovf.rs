@@ -1,5 +1,5 @@
-//! The disks and the hardware of an OVF descriptor, for an image of a whole VM. Many VMs may be
-//! created from that image, so it has no MAC addresses and no networks.
+//! The disks and the hardware of an OVF descriptor or a Proxmox backup, for an image of a whole VM.
+//! Many VMs may be created from that image, so it has no MAC addresses and no networks.
 
 use novacron_import::{Bus, Definition, Firmware, NicModel, Options};
 use novacron_model::storage::image::{ImageFormat, ImageMachine};
@@ -7,6 +7,8 @@ use novacron_model::{Error, Result};
 use serde_json::json;
 
 const DISKS_MAX: usize = 16;
+const UNPACK_HINT: &str =
+    "unpack the OVA with `tar xf FILE`, and run `novacron import FILE` with its .ovf file";
 
 /// The content of one disk.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,12 +24,23 @@ pub struct Ovf(Definition);
 
 impl Ovf {
     pub fn parse(text: &str) -> Result<Self> {
+        Self::parse_as("the OVF descriptor", text).map_err(|error| error.hint(UNPACK_HINT))
+    }
+
+    /// `subject` names the definition in errors.
+    pub fn parse_as(subject: &str, text: &str) -> Result<Self> {
+        let invalid = |what: &str| invalid(subject, what);
         let vm = novacron_import::read(text, &Options::default());
         let vm = vm.map_err(|error| invalid(&error.message))?;
         if !(1..=DISKS_MAX).contains(&vm.disks.len()) {
             return Err(invalid(&format!("it has {} disks, not 1 to {DISKS_MAX}", vm.disks.len())));
         }
         Ok(Self(vm))
+    }
+
+    /// Where the definition has each disk.
+    pub fn slots(&self) -> impl Iterator<Item = &str> {
+        self.0.disks.iter().map(|disk| disk.slot.as_str())
     }
 
     /// The disks in the order of their addresses.
@@ -68,13 +81,11 @@ impl Ovf {
             "disks": disks.collect::<Vec<_>>(),
             "nics": nics.collect::<Vec<_>>(),
         });
-        serde_json::from_value(machine).map_err(|error| invalid(&error.to_string()))
+        serde_json::from_value(machine)
+            .map_err(|error| invalid("the definition", &error.to_string()))
     }
 }
 
-fn invalid(what: &str) -> Error {
-    let message = format!("the OVF descriptor cannot be used: {what}");
-    Error::invalid("spec.source", message).hint(
-        "unpack the OVA with `tar xf FILE`, and run `novacron import FILE` with its .ovf file",
-    )
+fn invalid(subject: &str, what: &str) -> Error {
+    Error::invalid("spec.source", format!("{subject} cannot be used: {what}"))
 }

@@ -30,6 +30,8 @@ pub struct Options {
     pub timing: Timing,
     pub shared: SharedPools,
     pub peers: SimPeerNetwork,
+    /// Connects to real hypervisors, for imports.
+    pub remote_connector: Option<Arc<dyn novacron_driver::remote::RemoteConnector>>,
     /// NUMA cells that each machine has.
     pub cells: u32,
 }
@@ -43,6 +45,7 @@ impl Default for Options {
             timing,
             shared: SharedPools::default(),
             peers: SimPeerNetwork::default(),
+            remote_connector: None,
             cells: 1,
         }
     }
@@ -117,6 +120,7 @@ impl SimNode {
             },
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),
+            remote_connector: self.options.remote_connector.clone(),
             leasing: None,
             timing: self.options.timing,
         }

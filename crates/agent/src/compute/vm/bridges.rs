@@ -2,6 +2,7 @@
 
 use novacron_driver::Handle;
 use novacron_driver::{BRIDGES_NEED_ROOT, Hypervisor, NicLink, NicPort};
+use novacron_model::compute::bulk_import::ImportBoot;
 use novacron_model::{Error, Object, Result, Vm};
 use novacron_store::{Key, Snapshot};
 
@@ -41,6 +42,10 @@ async fn observe_nics(
     vm: &Object<Vm>,
     handle: &Handle,
 ) -> Result<Vec<Nic>> {
+    // The NICs of an import's test are attached to nothing.
+    if vm.status.import.as_ref().is_some_and(|lock| lock.boot != ImportBoot::Normal) {
+        return Ok(Vec::new());
+    }
     let ports = ports(state, key, vm)?;
     let has_tap = |port: &NicPort| port.bridge.is_some() || port.namespace.is_some();
     let uses_bridge = ports.iter().any(has_tap);

@@ -166,6 +166,7 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     let machine = Machine { incoming: mode == StartMode::Incoming, ..machine };
     let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
     let machine = machine::with_slots(machine, runtime.hardware.as_ref());
+    let mut machine = machine::for_import(machine, state, key, vm)?;
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
@@ -177,6 +178,7 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     claim::evict_earlier_guests(node, state, key, vm).await?;
     if vm.spec.driver.is_qemu() {
         context.firmware().seed_from_image().await?;
+        machine.uefi_loader = Box::pin(super::boot_loader::find(node, &machine)).await;
     }
     let handle = tokio::select! {
         biased;
@@ -332,6 +334,7 @@ mod tests {
                 bridge: None,
                 namespace: None,
                 forwards,
+                pci_slot: None,
             }],
             preset: Preset::Linux,
             firmware: Firmware::Bios,
@@ -340,6 +343,8 @@ mod tests {
             incoming: false,
             smbios_uuid: None,
             slots: None,
+            test_boot: None,
+            uefi_loader: None,
         }
     }
 

@@ -4,11 +4,13 @@
 use std::path::PathBuf;
 
 use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORTS};
-use novacron_driver::{HotplugSlots, Machine};
+use novacron_driver::{HotplugSlots, Machine, TestBoot};
+use novacron_model::compute::bulk_import::ImportBoot;
 use novacron_model::compute::host_device;
 use novacron_model::compute::vm::{
     Cdrom, Cpu, Disk, Hardware, MacAddress, Nic, PortForward, Runtime, VmSpec,
 };
+use novacron_model::compute::vm::{DiskBus, NicModel};
 use novacron_model::network::addressing::mac;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::ImageKind;
@@ -165,7 +167,37 @@ pub(super) fn without_storage(
         incoming: false,
         smbios_uuid: vm.spec.smbios_uuid,
         slots: None,
+        test_boot: None,
+        uefi_loader: None,
     })
+}
+
+/// Restricts the machine of a VM that an import plan controls.
+pub(super) fn for_import(
+    mut machine: Machine,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Machine> {
+    let Some(lock) = &vm.status.import else { return Ok(machine) };
+    match lock.boot {
+        ImportBoot::Normal => return Ok(machine),
+        ImportBoot::Never => {
+            let (name, plan) = (vm.name(), &lock.plan);
+            return Err(Error::conflict(format!("VM \"{name}\" is being imported by \"{plan}\"")));
+        }
+        ImportBoot::Test => {}
+        ImportBoot::TestUnconverted => {
+            machine.drives.iter_mut().for_each(|drive| drive.bus = DiskBus::Sata);
+            machine.nics.iter_mut().for_each(|nic| nic.model = NicModel::E1000e);
+        }
+    }
+    for nic in &mut machine.nics {
+        (nic.bridge, nic.namespace, nic.forwards) = (None, None, Vec::new());
+    }
+    let disk_sizes =
+        volumes(state, key, &vm.spec.disks)?.iter().map(|volume| volume.spec.size).collect();
+    Ok(Machine { test_boot: Some(TestBoot { disk_sizes }), devices: Vec::new(), ..machine })
 }
 
 /// Gives a machine the hot-plug slots of its guest's hardware, if that has any.
@@ -345,6 +377,7 @@ pub(super) fn nics(
         Ok(NicPort {
             mac: nic.mac.map_or_else(|| mac(vm.meta.uid, index), MacAddress::octets),
             model: nic.model.unwrap_or_else(|| vm.spec.preset.nic_model()),
+            pci_slot: nic.pci_slot,
             bridge: network.spec.bridge.filter(|_| namespace.is_none()),
             namespace,
             // A NIC's port has its forwards.

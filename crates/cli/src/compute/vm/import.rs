@@ -24,15 +24,15 @@ use super::NOUN;
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::client::{ApiRequest, ApiResponse, segment};
 use crate::decode::decode;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::session::Session;
 use crate::storage::image;
 use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// OVA, OVF, .vmx, libvirt XML, Proxmox .conf or a file written by `export`; an OVA or an
-    /// export may also be - for stdin or an http(s) URL; with --from, the name or ID of a VM
+    /// OVA, OVF, .vmx, libvirt XML, Proxmox .conf or .vma, or a file written by `export`; an
+    /// archive may also be - for stdin or an http(s) URL; with --from, the name or ID of a VM
     #[arg(value_name = "PATH|URL")]
     source: String,
     /// Name of the VM [default: the name stored in the file]
@@ -41,7 +41,8 @@ pub struct ImportArgs {
     /// Copy a powered-off VM from this vSphere hypervisor, where it stays unchanged
     #[arg(long, value_name = "HYPERVISOR", conflicts_with_all = ["disks", "disk_dir"])]
     from: Option<String>,
-    /// Show the VM and every setting that is changed or dropped; needs no disks
+    /// Check the import, and show the VM and every setting that is changed or dropped; needs no
+    /// disks
     #[arg(long)]
     dry_run: bool,
     /// Name of the image that backs the VM's disks [default: the VM argument, or the file's name]
@@ -85,6 +86,9 @@ struct MappingArgs {
     /// Give the NICs new MAC addresses
     #[arg(long)]
     new_macs: bool,
+    /// Give the VM a new SMBIOS UUID
+    #[arg(long)]
+    new_uuid: bool,
     /// VM to import from an OVF descriptor that has several
     #[arg(long, value_name = "NAME")]
     system: Option<String>,
@@ -103,18 +107,33 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
         return import_bundle(session, args).await;
     };
     let path = format!("/v1/projects/{}/vm-import-plans", segment(&session.project));
-    let response = session.client.call(ApiRequest::post(path, &request(args, &definition))).await?;
-    if args.dry_run {
-        return session.print(&response.value, report::plan);
-    }
+    let response = plan(session, &path, request(args, &definition), args, remote.as_ref()).await?;
     let mut plan: ImportPlan = decode(&response.value)?;
+    if args.dry_run {
+        session.print(&response.value, report::plan)?;
+    }
     if let Some(refusal) = plan.refusal.take() {
         return Err(refusal.into());
     }
+    plan.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
     let uploads = match &remote {
-        Some(remote) => remote_uploads(args, remote, &plan)?,
-        None => uploads(args, &definition, &plan)?,
+        Some(remote) => remote_uploads(args, remote, &plan),
+        None => uploads(args, &definition, &plan),
     };
+    let mut uploads = match uploads {
+        // A dry run needs no disks.
+        Err(failure) if args.dry_run && remote.is_none() && !definition.is_archive => {
+            output::note(format!("warning: {}", failure.message));
+            return Ok(());
+        }
+        uploads => uploads?,
+    };
+    for upload in &mut uploads {
+        upload.image = free_image_name(session, args, &upload.image).await?;
+    }
+    if args.dry_run {
+        return Ok(());
+    }
     if session.is_table() && !plan.changes.is_empty() {
         output::note(report::changes(&plan));
     }
@@ -137,6 +156,56 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     wait(session, args, plan.name.as_str(), created?).await
 }
 
+/// Asks for the plan. A server of an earlier release refuses the fields that only improve it.
+async fn plan(
+    session: &Session,
+    path: &str,
+    basic: Value,
+    args: &ImportArgs,
+    remote: Option<&RemoteVm>,
+) -> Result<ApiResponse> {
+    let mut body = basic.clone();
+    put(&mut body, "start", args.start.then_some(true));
+    put(&mut body, "discovered_vm", remote.map(RemoteVm::object_name));
+    let is_unknown = |failure: &Failure| {
+        let is_about = |field| failure.message == format!("there is no field {field}");
+        is_about("start") || is_about("discovered_vm")
+    };
+    match session.client.call(ApiRequest::post(path, &body)).await {
+        Err(failure) if is_unknown(&failure) => {
+            session.client.call(ApiRequest::post(path, &basic)).await
+        }
+        response => response,
+    }
+}
+
+/// The images of an earlier import outlive its VM, so a name that the user has not chosen gets a
+/// number if it is taken.
+async fn free_image_name(session: &Session, args: &ImportArgs, wanted: &str) -> Result<String> {
+    const ATTEMPTS: u32 = 100;
+    let numbered = (2..=ATTEMPTS).map(|number| format!("{wanted}-{number}"));
+    let candidates = std::iter::once(wanted.to_owned()).chain(numbered);
+    for name in candidates.take(if args.image.is_some() { 1 } else { usize::MAX }) {
+        novacron_model::Name::new(name.as_str())
+            .map_err(|error| error.hint("use a shorter --image"))?;
+        match session.read(&image::NOUN, &name).await {
+            Ok(_) => {}
+            Err(failure) if failure.exit == NOT_FOUND => {
+                if name != wanted {
+                    output::note(format!(
+                        "image \"{wanted}\" is left from an earlier import; using \"{name}\""
+                    ));
+                }
+                return Ok(name);
+            }
+            // A role may allow the creation of images without allowing to read them.
+            Err(_) => return Ok(name),
+        }
+    }
+    let message = format!("{} exists already", image::NOUN.display_name(wanted));
+    Err(novacron_model::Error::conflict(message).hint("delete it, or use another --image").into())
+}
+
 /// Adds the disk to an error about its image, which the user has not named.
 fn name_disk(mut failure: Failure, disk: Option<&ImportDisk>) -> Failure {
     if let Some(disk) = disk.filter(|_| !failure.message.is_empty()) {
@@ -156,6 +225,7 @@ fn request(args: &ImportArgs, definition: &Definition) -> Value {
     let mut body =
         json!({"definition": definition.text, "networks": networks, "new_macs": mapping.new_macs});
     put(&mut body, "name", args.name.clone());
+    put(&mut body, "new_uuid", mapping.new_uuid.then_some(true));
     put(&mut body, "pool", args.pool.clone());
     put(&mut body, "disk_bus", mapping.disk_bus.clone());
     put(&mut body, "nic_model", mapping.nic_model.clone());
@@ -232,8 +302,8 @@ fn uploads(
     let image = args.image.as_deref().unwrap_or(plan.name.as_str());
     if definition.is_archive {
         if mapping.system.is_some() || mapping.disk_dir.is_some() || !mapping.disks.is_empty() {
-            return Err(Failure::usage("an OVA is imported as a whole")
-                .hint("unpack it with `tar xf FILE`, and import its .ovf file"));
+            return Err(Failure::usage("an OVA or a backup is imported as a whole")
+                .hint("unpack it, and import its .ovf or .conf file"));
         }
         if mapping.configuration.is_some()
             && !files::are_default_disks(&definition.text, &plan.disks)
@@ -280,9 +350,11 @@ async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
     if args.dry_run || args.mapping != MappingArgs::default() {
         return Err(files::not_a_definition(&args.source));
     }
-    let image = args.image.as_deref().or(args.name.as_deref());
+    let wanted = args.image.clone().or_else(|| args.name.clone());
+    let wanted = wanted.map_or_else(|| image::name_from(&args.source), Ok)?;
+    let image = free_image_name(session, args, &wanted).await?;
     let pool = args.pool.as_deref();
-    let (image, machine) = image::import_vm_export(session, &args.source, image, pool).await?;
+    let machine = image::import_vm_export(session, &args.source, &image, pool).await?;
     let name = args.name.as_deref().unwrap_or(machine.name.as_str());
     let response =
         create(session, args, name, json!({"image": image})).await.map_err(|failure| {

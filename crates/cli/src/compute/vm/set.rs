@@ -40,6 +40,9 @@ pub struct SetArgs {
     /// Restart policy when the guest exits; always includes a clean shutdown
     #[arg(long, value_enum)]
     restart: Option<create::Restart>,
+    /// Allow an imported VM to run while its source does
+    #[arg(long)]
+    forget_source: bool,
     #[command(flatten)]
     ha: HaArgs,
     /// Network of the first NIC; repeat it for the next NICs
@@ -99,6 +102,7 @@ pub struct SetArgs {
 pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let mut spec = json!({});
     put(&mut spec, "cpus", args.cpus);
+    put(&mut spec, "import_source", args.forget_source.then_some(Value::Null));
     put(&mut spec, "memory", args.memory.map(whole_mib));
     put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
     args.ha.put(&mut spec);

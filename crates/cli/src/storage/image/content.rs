@@ -5,7 +5,7 @@ use std::io::{self, Cursor, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use novacron_model::storage::image::descriptor;
+use novacron_model::storage::image::{ImageFormat, descriptor};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -147,8 +147,16 @@ async fn open_existing(path: &Path) -> Result<(File, u64)> {
 async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
     let (file, length) = open_existing(path).await?;
     let mut content = Vec::new();
-    if length <= descriptor::BYTES_MAX {
-        file.take(length).read_to_end(&mut content).await?;
+    // The guest of a raw disk may have written anything to it.
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if ImageFormat::of_file_name(&name).is_none_or(|format| !format.is_raw()) {
+        let is_small = length <= descriptor::BYTES_MAX;
+        file.take(if is_small { length } else { descriptor::HEAD_BYTES })
+            .read_to_end(&mut content)
+            .await?;
+        if !is_small && !content.starts_with(b"KDMV") {
+            content.clear();
+        }
     }
     Ok((length, descriptor::referenced_files(&content)?))
 }

@@ -118,27 +118,25 @@ pub async fn import_stream(
     task::finish(session, sent).await
 }
 
-/// Imports an exported VM as an image. Returns the image name and the machine description that the
-/// export contains.
+/// Imports an exported VM as an image. Returns the machine description that the export contains.
 pub async fn import_vm_export(
     session: &Session,
     source: &str,
-    name: Option<&str>,
+    name: &str,
     pool: Option<&str>,
-) -> Result<(String, ImageMachine)> {
-    let name = name.map_or_else(|| name_from(source), |name| Ok(name.to_owned()))?;
+) -> Result<ImageMachine> {
     let pool = pool.map(str::to_owned);
     let args = ImportArgs { source: source.to_owned(), pool, ..ImportArgs::default() };
-    let response = begin(session, &args, &name).await?;
+    let response = begin(session, &args, name).await?;
     task::finish(session, response).await?;
-    let image = session.get(&NOUN, &name).await?;
+    let image = session.get(&NOUN, name).await?;
     let Some(machine) = image.status.content.and_then(|content| content.machine) else {
         let message =
-            format!("{source} contains no VM; it was imported as {}", NOUN.display_name(&name));
+            format!("{source} contains no VM; it was imported as {}", NOUN.display_name(name));
         let hint = format!("`novacron launch {name} {name}` creates a VM from it");
         return Err(Failure::failed(message).hint(hint));
     };
-    Ok((name, machine))
+    Ok(machine)
 }
 
 async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
@@ -195,7 +193,7 @@ fn is_url(source: &str) -> bool {
 
 /// Derives an image name: `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` both give
 /// `debian-12`.
-fn name_from(source: &str) -> Result<String> {
+pub fn name_from(source: &str) -> Result<String> {
     if source == "-" || source.starts_with("/dev/fd/") || source == "/dev/stdin" {
         return Err(Failure::usage("an import from a pipe needs a name")
             .hint("add --name NAME, or name the VM"));

@@ -41,7 +41,7 @@ pub(super) fn copy_vm(
     let project = Some(request.project_ref()?.uid);
     let source: Object<Vm> =
         reference::find(request.state, txn, project, from.vm.as_str(), "spec.from.vm")?;
-    vm::check_not_deleting_or_migrating(&source)?;
+    vm::check_not_busy(&source)?;
     from.copied = Some(request.now);
     let copies_disks = !from.no_disks && !source.spec.disks.is_empty();
     if copies_disks {
@@ -120,6 +120,7 @@ fn copy_disks(
 fn clear_unique_fields(spec: &mut VmSpec) {
     (spec.protected, spec.smbios_uuid) = (false, None);
     spec.initial_node = None;
+    spec.import_source = None;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }
@@ -140,6 +141,7 @@ pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
         .or_else(|| nic.map(|position| format!("nics[{position}]")))
         .or_else(|| spec.smbios_uuid.map(|_| "smbios_uuid".to_owned()))
         .or_else(|| spec.initial_node.as_ref().map(|_| "initial_node".to_owned()))
+        .or_else(|| spec.import_source.as_ref().map(|_| "import_source".to_owned()))
         .or_else(|| spec.protected.then(|| "protected".to_owned()))
         .or_else(|| (spec.cloud_init != shared.cloud_init).then(|| "cloud_init.hostname".into()))
 }

@@ -10,7 +10,8 @@ use novacron_model::{Backup, BackupJob, DrPlan, Level, Name, Object, Repository,
 use novacron_store::object;
 use uuid::Uuid;
 
-use crate::backup::controller::{Controller, newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, usable_since};
+use crate::controller::Controller;
 
 /// Each VM's newest usable backup in the plan's repository, by the VM's name.
 pub(super) fn newest_backups(

@@ -15,8 +15,9 @@ use novacron_store::object;
 
 use super::RUN;
 use super::readiness::newest_backups;
-use crate::backup::controller::{Controller, usable_since};
+use crate::backup::usable::usable_since;
 use crate::backup::{boot_test, restore};
+use crate::controller::Controller;
 
 /// The most failed VMs that a run's error names.
 const NAMED_MAX: usize = 5;

@@ -9,7 +9,7 @@ use novacron_store::object;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::controller::{newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, usable_since};
 
 /// How far the clock of a node may differ from that of the leader.
 const CLOCK_SKEW: Seconds = Seconds(30);
@@ -21,6 +21,7 @@ impl PolicyPass<'_> {
             && !labels.contains_key(boot_test::LABEL)
             && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
             && vm.meta.deleting.is_none()
+            && vm.status.import.is_none()
     }
 
     /// The selected VMs with their newest backups.

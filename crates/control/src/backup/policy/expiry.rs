@@ -10,7 +10,7 @@ use novacron_store::Txn;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::controller::{newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, usable_since};
 use crate::backup::{find_by_id, pin, repository};
 use crate::storage::{storage_placement, volume_copy};
 

@@ -26,7 +26,7 @@ pub(super) fn restore_in_place(
     let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
-    vm::check_not_deleting_or_migrating(&target)?;
+    vm::check_not_busy(&target)?;
     if !vm::is_stopped(&target) {
         return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
     }

@@ -7,6 +7,7 @@ use novacron_store::{Snapshot, object};
 
 use super::dry_run::Reasons;
 use super::{evacuate, move_back, requests};
+use crate::compute::import::bulk::is_changing_over;
 use crate::compute::vm::{is_live, node as node_of};
 use crate::events::display_ref;
 use crate::index;
@@ -45,6 +46,7 @@ fn is_empty(state: &Snapshot, node: &str, now: Time) -> bool {
             && vm.status.migration.is_none()
             && vm.spec.run == Run::Stopped
             && !is_live(vm)
+            && !is_changing_over(state, vm)
     };
     vms.iter().all(is_stopped_here)
         && vms.iter().all(|vm| requests::dry_run_move(state, vm, None, now).is_err())

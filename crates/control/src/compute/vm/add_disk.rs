@@ -9,7 +9,7 @@ use novacron_model::{Error, Name, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::attach::start_volume_task;
-use super::{PLACEMENT, check_not_deleting_or_migrating, disks, ha, hardware, put_spec};
+use super::{PLACEMENT, check_not_busy, disks, ha, hardware, put_spec};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
 use crate::events::display_ref;
 use crate::index::{self, row};
@@ -23,7 +23,7 @@ pub fn add_disk(
     body: &AddDiskRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let state = request.state;
     let project = request.project_ref()?;
     let mut disk = Disk {

@@ -16,10 +16,7 @@ use novacron_model::task::Action;
 use novacron_model::{Code, Error, Level, Name, Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
-use super::{
-    PLACEMENT, check_not_deleting_or_migrating, disks, ha, hardware, is_live, is_stopped, node,
-    put_spec,
-};
+use super::{PLACEMENT, check_not_busy, disks, ha, hardware, is_live, is_stopped, node, put_spec};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, row};
@@ -38,7 +35,7 @@ pub fn attach(
     body: &AttachRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let project = request.project_ref()?;
     if let Some(kept) = kept_by_guest(request.state, &project, vm, &body.volume)? {
         return cancel_detach(request, vm, body, kept);
@@ -161,7 +158,7 @@ pub fn detach(
     body: &DetachRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let project = request.project_ref()?;
     let volume_key = key::object::<Volume>(Some(project.uid), body.volume.as_str());
     let Some(found_volume) = attached_volume(request.state, &volume_key, vm)? else {

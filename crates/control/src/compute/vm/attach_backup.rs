@@ -8,7 +8,7 @@ use novacron_model::{Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn};
 use uuid::Uuid;
 
-use super::{check_not_deleting_or_migrating, ha, hardware, put_spec};
+use super::{check_not_busy, ha, hardware, put_spec};
 use crate::admission::Request;
 use crate::backup::restore::RestoreSource;
 use crate::storage::volume;
@@ -26,7 +26,7 @@ pub(crate) fn attach_backup(
     name: Option<&Name>,
 ) -> Result<Uuid> {
     vm.spec.driver.require(Capability::Backups)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let (state, project) = (request.state, request.project_ref()?);
     let (disk_name, default_name) = free_names(state, project.uid, vm);
     let name = name.cloned().map_or_else(|| Name::new(default_name), Ok)?;

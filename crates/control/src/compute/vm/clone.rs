@@ -26,6 +26,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         return super::remote::clone(request, vm, body);
     }
     check_not_deleting(vm)?;
+    crate::compute::import::lock::check_unlocked(vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
@@ -76,6 +77,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, smbios_uuid: None, ..vm.spec.clone() };
     spec.initial_node = None;
+    spec.import_source = None;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }

@@ -57,6 +57,7 @@ pub(crate) fn create_with_secrets(
     check::initial_node(request.state, &spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
+    crate::compute::import::exclusive::check_start(request.state, &vm)?;
     request.put_new(&mut txn, &vm, rows)?;
     crate::network::port::sync(request.state, &mut txn, &project, &vm)?;
     attach_all(request, &mut txn, &project, &vm, disks)?;

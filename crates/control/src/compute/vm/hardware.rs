@@ -22,6 +22,7 @@ const NOTES_BYTES_MAX: usize = 8 << 10;
 
 /// The checks that need only the spec.
 pub(super) fn check(spec: &VmSpec) -> Result<()> {
+    check_pci_slots(spec)?;
     if spec.notes.len() > NOTES_BYTES_MAX {
         let message = format!("notes have at most {NOTES_BYTES_MAX} bytes");
         return Err(Error::invalid("spec.notes", message));
@@ -259,4 +260,23 @@ fn add_row(rows: &mut Vec<Row>, row: Row) {
     if !rows.contains(&row) {
         rows.push(row);
     }
+}
+
+fn check_pci_slots(spec: &VmSpec) -> Result<()> {
+    let nics = spec.nics.as_deref().unwrap_or_default();
+    for (number, nic) in nics.iter().enumerate() {
+        let Some(slot) = nic.pci_slot else { continue };
+        let slots = novacron_model::compute::vm::Nic::PCI_SLOTS;
+        let message = if !spec.driver.is_qemu() {
+            format!("driver {} does not support PCI slots", spec.driver)
+        } else if !slots.contains(&slot) {
+            format!("a PCI slot is between {} and {}", slots.start(), slots.end())
+        } else if nics[..number].iter().any(|other| other.pci_slot == nic.pci_slot) {
+            format!("two NICs have the PCI slot {slot}")
+        } else {
+            continue;
+        };
+        return Err(Error::invalid(format!("spec.nics[{number}].pci_slot"), message));
+    }
+    Ok(())
 }

@@ -48,7 +48,7 @@ pub fn migrate(
     if vm.spec.driver.is_remote() {
         return super::remote::migrate(request, vm, body);
     }
-    super::check_not_deleting_or_migrating(vm)?;
+    super::check_not_busy(vm)?;
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let project = request.project_ref()?;

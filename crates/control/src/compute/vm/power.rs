@@ -8,7 +8,7 @@ use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, check_not_deleting_or_migrating, is_live, put_spec, reservation};
+use super::{ORDERS, check_not_busy, is_live, put_spec, reservation};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::events::display_ref;
 use crate::task;
@@ -17,7 +17,7 @@ const TIMEOUT_MAX: Seconds = Seconds(24 * 3600);
 
 /// Starts a stopped VM, or a failed one again. A VM that runs already is left alone.
 pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let state = vm.status.state;
     if vm.spec.run == Run::Paused || state == VmState::Paused {
         return Err(state_error(vm, "is paused").hint("resume it"));
@@ -35,7 +35,7 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let order = stop_order(body)?;
     let in_progress = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
     if in_progress {
@@ -70,7 +70,7 @@ pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 /// Halts the guest's CPUs.
 pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Pause)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     if vm.spec.run == Run::Paused {
         return task_only(request, vm, Action::Pause);
     }
@@ -82,7 +82,7 @@ pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 
 /// Resumes a paused guest, including one that was paused because a disk was full.
 pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
         return task_only(request, vm, Action::Resume);
     }
@@ -160,6 +160,9 @@ fn write_spec_and_orders(
     new: Object<Vm>,
     orders: &RequestCounters,
 ) -> Result<Object<Vm>> {
+    if new.spec.run == Run::Running && old.status.state != VmState::Running {
+        crate::compute::import::exclusive::check_start(request.state, &new)?;
+    }
     if new.spec.run != Run::Stopped && !is_live(old) && !new.spec.driver.is_remote() {
         reservation::acquire(request.state, txn, &request.project_ref()?, &new, request.now)?;
     }
@@ -190,7 +193,7 @@ pub(super) fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) ->
 }
 
 fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
         return Ok(());
     }

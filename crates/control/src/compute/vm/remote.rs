@@ -19,7 +19,7 @@ use novacron_model::{Bytes, Code, Error, Name, Node, Object, Result, Task, Vm, k
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
-use super::{check, check_not_deleting_or_migrating, node, put_spec, schedule};
+use super::{check, check_not_busy, node, put_spec, schedule};
 use crate::admission::{Admitted, Request, check_immutable, check_not_deleting};
 use crate::compute::{capacity, hypervisor};
 use crate::task::{self, Verdict};
@@ -61,6 +61,7 @@ pub(super) fn update(
         check_available(old)?;
         check_immutable(old, &new)?;
         check_settings(&mut new.spec, &old.spec)?;
+        crate::compute::import::exclusive::check_update(request.state, old, &new)?;
         super::update::check_quota_shrink(request, old, &new.spec)?;
         if new.spec.run == Run::Paused && !super::is_live(old) {
             return Err(Error::invalid("spec.run", "only a running VM can be paused"));
@@ -145,7 +146,7 @@ pub(super) fn migrate(
     vm: &Object<Vm>,
     body: &MigrateRequest,
 ) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let mode =
         body.mode.filter(|mode| matches!(mode, MigrationMode::Auto | MigrationMode::PreCopy));
     if *body != (MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() }) {

@@ -10,7 +10,7 @@ use novacron_store::{Txn, object};
 
 use super::power::{admit_action, check_node_allows_start, start_task, state_error};
 use super::update::update_spec;
-use super::{ORDERS, check_not_deleting_or_migrating, is_stopped};
+use super::{ORDERS, check_not_busy, is_stopped};
 use crate::admission::{Admitted, Request, commit_error, require_unchanged};
 use crate::storage::snapshot::memory;
 use crate::storage::{volume_copy, volume_move};
@@ -67,7 +67,7 @@ fn find_snapshot(
     body: &RestoreRequest,
 ) -> Result<Object<Snapshot>> {
     vm.spec.driver.require(Capability::Snapshots)?;
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let project = request.project_ref()?;
     crate::backup::restore::check_disks_not_being_written(request.state, &project, vm)?;
     let name = format!("{}.{}", vm.name(), body.snapshot);

@@ -8,11 +8,11 @@ use novacron_model::{Error, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
 use super::{
-    ORDERS, check, check_not_deleting_or_migrating, ha, hardware, is_live, is_stopped, reservation,
-    schedule,
+    ORDERS, check, check_not_busy, ha, hardware, is_live, is_stopped, reservation, schedule,
 };
 use crate::admission::{Admitted, ProjectRef, Request, check_immutable};
 use crate::compute::capacity::cells::ResourceRequest;
+use crate::compute::import::{exclusive, lock};
 use crate::tenancy::quota;
 
 pub(super) fn update(
@@ -34,7 +34,9 @@ pub(super) fn update_spec(
     if old.spec.driver.is_remote() {
         return super::remote::update(request, old, new);
     }
-    check_not_deleting_or_migrating(old)?;
+    super::check_not_deleting_or_migrating(old)?;
+    lock::check_update(old, &new)?;
+    exclusive::check_update(request.state, old, &new)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
     super::version_gate::check(request.state, &new.spec)?;
@@ -165,7 +167,7 @@ pub(super) fn handle_run_change(
 
 /// Discards pending changes: resets the spec to the running guest's hardware.
 pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     let mut new = vm.clone();
     if let Some(running) = hardware::running_hardware(vm) {
         new.spec.revert_to(&running);

@@ -3,7 +3,7 @@
 use novacron_model::Result;
 use novacron_model::compute::vm::{ContainerSpec, VmSpec};
 use novacron_store::Snapshot;
-use novacron_store::version::VM_ADMINISTRATION;
+use novacron_store::version::{BULK_IMPORTS, VM_ADMINISTRATION};
 
 use crate::cluster::member::version;
 
@@ -16,6 +16,16 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.start_delay", spec.start_delay.is_some()),
         ("spec.wait_for_agent", spec.wait_for_agent),
     ];
-    let Some((field, _)) = settings.into_iter().find(|(_, is_set)| *is_set) else { return Ok(()) };
-    version::require(state, VM_ADMINISTRATION, "this setting").map_err(|error| error.at(field))
+    require(state, VM_ADMINISTRATION, &settings)?;
+    let settings = [
+        ("spec.import_source", spec.import_source.is_some()),
+        ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.pci_slot.is_some())),
+    ];
+    require(state, BULK_IMPORTS, &settings)
+}
+
+/// `settings` has fields, each with whether it is set.
+fn require(state: &Snapshot, required: u32, settings: &[(&str, bool)]) -> Result<()> {
+    let Some((field, _)) = settings.iter().find(|(_, is_set)| *is_set) else { return Ok(()) };
+    version::require(state, required, "this setting").map_err(|error| error.at(*field))
 }

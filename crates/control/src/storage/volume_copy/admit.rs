@@ -98,6 +98,7 @@ fn require_idle(
     require_unchanged_record(txn, request.state, &key::section(&volume_key, ATTACHMENT));
     let Some(vm) = attached_vm(request.state, project, volume)? else { return Ok(()) };
     check_not_deleting(&vm).map_err(|error| error.at(field))?;
+    crate::compute::import::lock::check_unlocked(&vm).map_err(|error| error.at(field))?;
     require_unchanged(txn, Some(project.uid), &vm);
     check_stopped(&vm).map_err(|error| error.at(field))
 }

@@ -108,7 +108,7 @@ fn check_volume<'a>(
 }
 
 fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
-    vm::check_not_deleting_or_migrating(owner)?;
+    vm::check_not_busy(owner)?;
     if !owner.spec.driver.is_qemu() {
         let message = format!("driver {} does not support volume moves", owner.spec.driver);
         return Err(Error::unsupported(message));

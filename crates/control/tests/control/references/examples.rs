@@ -40,6 +40,7 @@ fn vms() -> Vec<Value> {
         json!({"groups": ["other"], "profile": "other"}),
         json!({"nics": [{"network": "other", "security_groups": ["other"]}]}),
         json!({"disks": [{"name": "data", "volume": "other"}]}),
+        json!({"import_source": {"hypervisor": "other", "id": "vm-1", "uuid": "42"}}),
     ]
 }
 
@@ -51,6 +52,10 @@ fn compute(kind: KindId) -> Value {
         KindId::Hypervisor => json!([{
             "kind": "vsphere", "url": "https://vc", "user": "u", "password": "p",
             "projects": ["other"],
+        }]),
+        KindId::BulkImport => json!([{
+            "hypervisor": "other", "patterns": ["*"], "pool": "other",
+            "pools": [{"from": "fast", "to": "other"}], "networks": [{"to": "other"}],
         }]),
         KindId::ScalingGroup => json!([{
             "template": "other", "policy": {"min": 0, "max": 1, "size": 0},

@@ -18,6 +18,7 @@ fn machine(fixture: &dyn Fixture) -> Machine {
         bridge,
         namespace: None,
         forwards: Vec::new(),
+        pci_slot: None,
     };
     let nics = vec![nic(1, None), nic(2, Some(BRIDGE.to_owned()))];
     Machine { nics, ..fixture.machine() }

@@ -107,6 +107,7 @@ pub async fn port_forwards_change_online(fixture: &dyn Fixture) {
         bridge: None,
         namespace: None,
         forwards: vec![first.clone()],
+        pci_slot: None,
     };
     let machine = Machine { nics: vec![nic], ..fixture.machine() };
     let handle = start(&*driver, &machine).await;

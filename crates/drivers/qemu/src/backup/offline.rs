@@ -27,28 +27,9 @@ pub(super) async fn export(
     run: &RunDir,
     disk: &CaptureDisk,
 ) -> Result<DiskExport> {
-    run.create()?;
-    run.remove_socket(SOCKET)?;
-    let mut command = Command::new(qemu_img.with_file_name("qemu-nbd"));
-    // The directory's own path may be too long for a socket.
-    command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{SOCKET}"));
-    command.args(disk.base_bitmap.iter().map(|name| format!("--bitmap={name}")));
-    command.args(["--read-only", "--image-opts"]).arg(image_options(&disk.layers)?);
-    let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
-    let deadline = Instant::now() + START_TIMEOUT;
-    let stream = loop {
-        if let Ok(stream) = run.connect(SOCKET).await {
-            break stream;
-        }
-        if Instant::now() > deadline || !matches!(child.try_wait(), Ok(None)) {
-            // It has usually exited already.
-            let _ = child.start_kill();
-            wait(child, &disk.layers.source).await?;
-            return Err(Error::unavailable("qemu-nbd exited without exporting the disk"));
-        }
-        sleep(POLL_INTERVAL).await;
-    };
-    run.remove_socket(SOCKET)?;
+    let bitmap = disk.base_bitmap.iter().map(|name| format!("--bitmap={name}"));
+    let options: Vec<_> = bitmap.chain(["--read-only".to_owned()]).collect();
+    let (mut child, stream) = start_server(qemu_img, run, SOCKET, &disk.layers, &options).await?;
     Ok(DiskExport {
         view: NbdExport { stream: Box::new(stream), name: String::new() },
         bitmap: disk.base_bitmap.clone(),
@@ -56,6 +37,38 @@ pub(super) async fn export(
         // It only reads. Waiting for its exit ensures that the disk is unlocked.
         close: async move { drop(child.kill().await) }.boxed(),
     })
+}
+
+/// Starts `qemu-nbd` for one client, and connects to it through `socket` in the run directory.
+pub(crate) async fn start_server(
+    qemu_img: &Path,
+    run: &RunDir,
+    socket: &str,
+    disk: &DiskLayers,
+    options: &[String],
+) -> Result<(Child, UnixStream)> {
+    run.create()?;
+    run.remove_socket(socket)?;
+    let mut command = Command::new(qemu_img.with_file_name("qemu-nbd"));
+    // The directory's own path may be too long for a socket.
+    command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{socket}"));
+    command.args(options).arg("--image-opts").arg(image_options(disk)?);
+    let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    let stream = loop {
+        if let Ok(stream) = run.connect(socket).await {
+            break stream;
+        }
+        if Instant::now() > deadline || !matches!(child.try_wait(), Ok(None)) {
+            // It has usually exited already.
+            let _ = child.start_kill();
+            wait(child, &disk.source).await?;
+            return Err(Error::unavailable("qemu-nbd exited without exporting the disk"));
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    run.remove_socket(socket)?;
+    Ok((child, stream))
 }
 
 pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {

@@ -36,6 +36,8 @@ fn machine() -> Machine {
         incoming: false,
         smbios_uuid: None,
         slots: None,
+        test_boot: None,
+        uefi_loader: None,
     }
 }
 
@@ -169,6 +171,7 @@ fn port_forwards_use_slirp_syntax() {
             guest: 80,
             protocol: Protocol::Udp,
         }],
+        pci_slot: None,
     }];
     let args = args(&machine);
     let netdev = &json_of(&args, "-netdev")[0];
@@ -258,6 +261,7 @@ fn bridged_nic_gets_tap_and_mtu() {
         bridge: Some("br0".to_owned()),
         namespace: None,
         forwards: Vec::new(),
+        pci_slot: None,
     };
     machine.nics = vec![nic(NicModel::Virtio), nic(NicModel::E1000e), nic(NicModel::Virtio)];
     let tap = |mtu| Tap {

@@ -111,6 +111,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
             bridge: None,
             namespace: None,
             forwards: Vec::new(),
+            pci_slot: None,
         }],
         preset: Preset::Linux,
         firmware: Firmware::Bios,
@@ -119,6 +120,8 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         incoming: false,
         smbios_uuid: None,
         slots: None,
+        test_boot: None,
+        uefi_loader: None,
     }
 }
 

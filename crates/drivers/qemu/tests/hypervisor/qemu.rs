@@ -80,6 +80,8 @@ impl Qemu {
             incoming: false,
             smbios_uuid: None,
             slots: None,
+            test_boot: None,
+            uefi_loader: None,
         }
     }
 }

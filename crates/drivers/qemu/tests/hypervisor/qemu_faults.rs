@@ -252,6 +252,7 @@ async fn port_conflict_is_reported_and_cleaned_up() {
             guest: 80,
             protocol: Protocol::Tcp,
         }],
+        pci_slot: None,
     }];
     let error = driver.ensure(&machine).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict);

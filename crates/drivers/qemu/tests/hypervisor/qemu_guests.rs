@@ -160,6 +160,7 @@ async fn a_debian_disk_boots_by_the_firmware() {
             bridge: None,
             namespace: None,
             forwards: Vec::new(),
+            pci_slot: None,
         }],
         ..qemu.machine()
     };
@@ -252,6 +253,7 @@ pub fn micro() -> (Qemu, Machine) {
             bridge: None,
             namespace: None,
             forwards: Vec::new(),
+            pci_slot: None,
         }],
         ..qemu.machine()
     };

@@ -68,6 +68,8 @@ impl Fixture for Sim {
             incoming: false,
             smbios_uuid: None,
             slots: None,
+            test_boot: None,
+            uefi_loader: None,
         }
     }
 

@@ -15,6 +15,7 @@ pub fn definition(vm: &VmInfo) -> String {
         let _ = writeln!(text, "{key} = \"{value}\"");
     };
     set("config.version", "8");
+    set("novacron.fromInventory", "true");
     set("displayName", &vm.name);
     set("guestOS", &vm.os);
     set("numvcpus", &vm.cpus.to_string());

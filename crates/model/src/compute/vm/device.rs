@@ -55,6 +55,11 @@ pub struct Nic {
     /// The MAC address. Defaults to one that is derived from the VM's UID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddress>,
+    /// The number of the NIC's PCI slot as the guest sees it. Linux names the interface after it:
+    /// `ens192` for 192. A NIC with a slot is added or removed only when the VM starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 32, maximum = 8191)]
+    pub pci_slot: Option<u16>,
     /// The NIC is disconnected, as if its cable were pulled. It keeps its addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub link_down: bool,
@@ -76,6 +81,11 @@ pub struct Nic {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 100_000)]
     pub bandwidth_mbps: Option<u32>,
+}
+
+impl Nic {
+    /// Lower numbers belong to the slots of ACPI hot-plug, and `PCIe` has 13 bits for them.
+    pub const PCI_SLOTS: std::ops::RangeInclusive<u16> = 32..=8191;
 }
 
 /// A host port forwarded to the guest.

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::hardware::Hardware;
 use super::live::{LiveChange, same_nic};
-use super::{Disk, VmSpec};
+use super::{Disk, Nic, VmSpec};
 use crate::units::Bytes;
 
 /// Memory is hot-plugged in multiples of Linux's memory block size.
@@ -170,11 +170,15 @@ impl Hardware {
         let dimms = self.next_dimms(wanted.memory);
         let dimms = dimms.or_else(|| undo(MEMORY).then(|| layout.dimms.clone()));
         let kept = self.nics.iter().zip(&wanted.nics).all(|(old, new)| same_nic(old, new));
+        // The root port of a NIC with a slot cannot come or go.
+        let is_pluggable = |nic: Option<&Nic>| nic.is_some_and(|nic| nic.pci_slot.is_none());
         let nics = match self.nics.len() {
-            count if kept && count < wanted.nics.len() => {
+            count if kept && is_pluggable(wanted.nics.get(count)) => {
                 Some([&self.nics[..], &wanted.nics[count..=count]].concat())
             }
-            count if kept && count > wanted.nics.len() => Some(self.nics[..count - 1].to_vec()),
+            count if kept && count > wanted.nics.len() && is_pluggable(self.nics.last()) => {
+                Some(self.nics[..count - 1].to_vec())
+            }
             _ => undo(NICS).then(|| self.nics.clone()),
         };
         let devices = (self.devices != wanted.devices || undo(HOST_DEVICES))

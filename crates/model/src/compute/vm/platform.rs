@@ -14,6 +14,8 @@ pub const PVPANIC_PCI: &str = "pvpanic_pci";
 pub const ZSTD: &str = "zstd";
 /// In a hypervisor's `lacks`: a post-copy has no separate channel for urgent pages.
 pub const POST_COPY_PREEMPT: &str = "post_copy_preempt";
+/// In a hypervisor's `lacks`: `virt-v2v` is not installed.
+pub const VIRT_V2V: &str = "virt_v2v";
 
 /// The MTU that a guest assumes unless its NIC announces another.
 pub const ETHERNET_MTU: u32 = 1500;

@@ -10,6 +10,10 @@ pub const BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of files of one image. A split 2 TiB disk has 1025 extents.
 pub const FILES_MAX: usize = 4096;
 
+/// The start of a single-file VMDK that holds its descriptor.
+pub const HEAD_BYTES: u64 = 64 << 10;
+
+const SPARSE_MAGIC: &[u8] = b"KDMV";
 const FLATTEN_HINT: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
 
 /// A range of a VMDK disk.
@@ -30,8 +34,28 @@ pub enum ExtentData {
     },
     Sparse {
         file: String,
+        format: SparseFormat,
     },
     Zero,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SparseFormat {
+    /// That of Workstation and Fusion.
+    Hosted,
+    /// The changes since a snapshot on VMFS 5.
+    Vmfs,
+    /// The same on VMFS 6.
+    Se,
+}
+
+/// The disk that a VMDK snapshot is based on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Parent {
+    /// Its name in the snapshot's own directory.
+    pub file: String,
+    /// The ID that its content had when the snapshot was taken.
+    pub content_id: Option<u32>,
 }
 
 /// Whether `head` starts a VMDK descriptor. Comments and empty lines may come first, as in QEMU's
@@ -59,15 +83,57 @@ pub fn text_of(bytes: &[u8]) -> String {
     text
 }
 
-/// The distinct files that a descriptor references; none if `content` is not a descriptor.
+/// The text of a VMDK descriptor, which a single-file disk has from its second sector on.
+fn vmdk_text(content: &[u8]) -> String {
+    let Some(header) = content.first_chunk::<512>().filter(|_| content.starts_with(SPARSE_MAGIC))
+    else {
+        return text_of(content);
+    };
+    // One extent of several has no descriptor.
+    if header[28..36] == 1_u64.to_le_bytes() { text_of(&content[512..]) } else { String::new() }
+}
+
+fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let mut settings = text.lines().filter_map(|line| line.split_once('='));
+    let (_, value) = settings.find(|(name, _)| name.trim().eq_ignore_ascii_case(key))?;
+    Some(value.trim().trim_matches('"'))
+}
+
+/// The ID that changes whenever the disk is written.
+pub fn vmdk_content_id(content: &[u8]) -> Option<u32> {
+    u32::from_str_radix(setting(&vmdk_text(content), "CID")?, 16).ok()
+}
+
+/// The parent of a VMDK snapshot. It is looked for only in the snapshot's directory, even if it was
+/// elsewhere; its content ID tells whether the file there is the right one.
+pub fn vmdk_parent(content: &[u8]) -> Result<Option<Parent>> {
+    let text = vmdk_text(content);
+    let content_id = setting(&text, "parentCID").and_then(|id| u32::from_str_radix(id, 16).ok());
+    let Some(path) = setting(&text, "parentFileNameHint") else {
+        let is_base = setting(&text, "parentCID").is_none() || content_id == Some(u32::MAX);
+        return if is_base {
+            Ok(None)
+        } else {
+            Err(descriptor_error("has a parent disk, but does not name it"))
+        };
+    };
+    let file = sibling_name(path.rsplit(['/', '\\']).next().unwrap_or_default())?;
+    Ok(Some(Parent { file, content_id }))
+}
+
+/// The distinct files that a descriptor references; none if `content` is not a descriptor. For a
+/// single-file VMDK, `content` is its first [`HEAD_BYTES`].
 pub fn referenced_files(content: &[u8]) -> Result<Vec<String>> {
     let head = &content[..content.len().min(4096)];
-    let mut files = if is_vmdk(head) {
+    let parent = || Ok::<_, Error>(vmdk_parent(content)?.map(|parent| parent.file));
+    let mut files = if head.starts_with(SPARSE_MAGIC) {
+        parent()?.into_iter().collect()
+    } else if is_vmdk(head) {
         let file_of = |extent: Extent| match extent.data {
-            ExtentData::Flat { file, .. } | ExtentData::Sparse { file } => Some(file),
+            ExtentData::Flat { file, .. } | ExtentData::Sparse { file, .. } => Some(file),
             ExtentData::Zero => None,
         };
-        vmdk_extents(content)?.into_iter().filter_map(file_of).collect()
+        vmdk_extents(content)?.into_iter().filter_map(file_of).chain(parent()?).collect()
     } else if is_ovf(head) {
         ovf_files(&text_of(content))?
     } else {
@@ -78,18 +144,13 @@ pub fn referenced_files(content: &[u8]) -> Result<Vec<String>> {
     Ok(files)
 }
 
-/// Parses the extents of a VMDK descriptor. Rejects a disk that has a parent or maps a device.
+/// Parses the extents of a VMDK descriptor. Rejects a disk that maps a device.
 pub fn vmdk_extents(content: &[u8]) -> Result<Vec<Extent>> {
     let mut extents = Vec::new();
-    for line in text_of(content).lines().map(str::trim) {
+    for line in vmdk_text(content).lines().map(str::trim) {
         let lower = line.to_ascii_lowercase();
         if matches!(lower.split_whitespace().next(), Some("rw" | "rdonly" | "noaccess")) {
             extents.push(parse_extent(line)?);
-        } else if let Some((key, value)) = lower.split_once('=') {
-            let (key, value) = (key.trim(), value.trim().trim_matches('"'));
-            if key == "parentfilenamehint" || key == "parentcid" && value != "ffffffff" {
-                return Err(descriptor_error("names a parent disk, so it is only a snapshot"));
-            }
         }
     }
     if !(1..=FILES_MAX).contains(&extents.len()) {
@@ -114,7 +175,9 @@ fn parse_extent(line: &str) -> Result<Extent> {
     let offset = offset.map_or(Ok(0), str::parse::<u64>).map_err(|_| invalid())?;
     let data = match kind.as_str() {
         "FLAT" | "VMFS" => ExtentData::Flat { file, offset },
-        "SPARSE" => ExtentData::Sparse { file },
+        "SPARSE" => ExtentData::Sparse { file, format: SparseFormat::Hosted },
+        "VMFSSPARSE" => ExtentData::Sparse { file, format: SparseFormat::Vmfs },
+        "SESPARSE" => ExtentData::Sparse { file, format: SparseFormat::Se },
         _ => return Err(descriptor_error(&format!("has an extent of type {}", printable(&kind)))),
     };
     Ok(Extent { sectors, data })

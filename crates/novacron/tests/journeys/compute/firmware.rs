@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::support::daemon::{Daemon, eventually, pid_of, state_of};
 use crate::support::qmp::Qmp;
 
-const BOOT_MESSAGE: &str = "booted by UEFI";
+pub const BOOT_MESSAGE: &str = "booted by UEFI";
 /// OVMF's message for code without a trusted signature.
 const REFUSED: &str = "Access Denied";
 /// Prints the text that follows it to the first serial port: `lea rsi, [rip + text]`, `mov dx,
@@ -21,7 +21,7 @@ fn put(file: &mut [u8], offset: usize, bytes: &[u8]) {
 }
 
 /// A PE32+ UEFI application with one section.
-fn program() -> Vec<u8> {
+pub fn program() -> Vec<u8> {
     let mut file = vec![0; 2 * SECTOR];
     let half = |file: &mut [u8], offset, value: u16| put(file, offset, &value.to_le_bytes());
     let word = |file: &mut [u8], offset, value: u32| put(file, offset, &value.to_le_bytes());

@@ -81,6 +81,8 @@ impl Fixture for Host {
             incoming: false,
             smbios_uuid: None,
             slots: None,
+            test_boot: None,
+            uefi_loader: None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
 
-use novacron_lab::VsphereSimulator;
+use novacron_lab::{VsphereGuest, VsphereSimulator};
 use serde_json::Value;
 
 use crate::support::daemon::{Daemon, checkout};
@@ -38,6 +38,18 @@ impl Fixture {
 
     pub fn wait_for_state(&self, vm: &str, state: &str) -> Value {
         self.daemon.vm_until(vm, state, |it| it["status"]["state"] == state)
+    }
+
+    /// Creates a source whose disks hold data, and waits until it is discovered.
+    pub fn guest(&self, name: &str, options: &str) -> VsphereGuest {
+        let guest = self.simulator.create_guest(&format!("name={name}&{options}")).unwrap();
+        let power =
+            if options.split('&').any(|option| option == "off") { "stopped" } else { "running" };
+        self.daemon.until(&["hypervisor", "vms", "vc1"], name, |vms| {
+            let mut vms = vms.as_array().unwrap().iter().map(|object| &object["spec"]["vm"]);
+            vms.any(|vm| vm["id"] == *guest.id && vm["power"] == power)
+        });
+        guest
     }
 
     /// The simulator's ID of a discovered VM.

@@ -1,9 +1,10 @@
-//! Reads a VM's definition from a local file or an OVA.
+//! Reads a VM's definition from a local file, an OVA or a Proxmox backup.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
 
+use novacron_import::vma;
 use novacron_model::compute::import::ImportDisk;
 use novacron_model::text;
 
@@ -17,7 +18,7 @@ const ENTRIES_MAX: usize = 4096;
 
 pub struct Definition {
     pub text: String,
-    /// It is the descriptor inside an OVA.
+    /// It is inside an OVA or a Proxmox backup, which also has the disks.
     pub is_archive: bool,
 }
 
@@ -37,8 +38,10 @@ pub fn not_a_definition(source: &str) -> Failure {
     if is_path && !Path::new(source).exists() {
         return Failure::usage(format!("{source} cannot be read: no such file"));
     }
-    Failure::usage(format!("{source} is not a VM definition or an uncompressed OVA file"))
-        .hint("--dry-run and the options that map hardware need such a local file")
+    Failure::usage(format!(
+        "{source} is not a VM definition, a Proxmox backup or an uncompressed OVA file"
+    ))
+    .hint("--dry-run and the options that map hardware need such a local file")
 }
 
 fn read_file(path: &Path) -> io::Result<Option<Definition>> {
@@ -48,6 +51,10 @@ fn read_file(path: &Path) -> io::Result<Option<Definition>> {
     if head.get(257..).is_some_and(|magic| magic.starts_with(b"ustar")) {
         return Ok(descriptor_of(file)?.map(|text| Definition { text, is_archive: true }));
     }
+    if let Some(text) = backup_configuration(&file, &head)? {
+        return Ok(Some(Definition { text, is_archive: true }));
+    }
+    file.rewind()?;
     // A damaged definition gets the server's explanation too.
     let is_named =
         |extension| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension));
@@ -57,6 +64,21 @@ fn read_file(path: &Path) -> io::Result<Option<Definition>> {
         return Ok(None);
     }
     Ok(Some(Definition { text: read_text(file)?, is_archive: false }))
+}
+
+/// The configuration in a VMA archive, which `vzdump` may have compressed.
+fn backup_configuration(file: &File, head: &[u8]) -> io::Result<Option<String>> {
+    let mut input: Box<dyn Read> = match head {
+        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(file)),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::stream::read::Decoder::new(file)?),
+        _ => Box::new(file),
+    };
+    let mut magic = [0; vma::MAGIC.len()];
+    if input.read_exact(&mut magic).is_err() || magic != vma::MAGIC {
+        return Ok(None);
+    }
+    let archive = vma::Archive::open(vma::MAGIC.chain(input)).map_err(io::Error::other)?;
+    Ok(Some(archive.configuration))
 }
 
 /// Skips over the disks without reading them. The server reports a damaged archive.

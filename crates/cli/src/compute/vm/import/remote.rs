@@ -29,6 +29,10 @@ impl RemoteVm {
         Ok(Self { vm: found.spec.vm, name, generation: found.meta.generation })
     }
 
+    pub fn object_name(&self) -> &str {
+        &self.name
+    }
+
     pub async fn definition(&self, session: &Session) -> Result<Definition> {
         let body = session.client.stream(ApiRequest::get(self.export_path(session))).await?;
         let bytes = body.collect().await.map_err(|error| broken(&error))?.to_bytes();

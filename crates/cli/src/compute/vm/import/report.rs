@@ -1,6 +1,7 @@
 //! Shows the plan of an import.
 
 use novacron_model::compute::import::ImportPlan;
+use novacron_model::compute::vm::Preset;
 use novacron_model::{Error, Time};
 
 use crate::client::text::one_line;
@@ -14,6 +15,7 @@ const COLUMNS: &[Column<ImportPlan>] = &[
     Column::new("Preset", |plan| text(&plan.spec.preset)),
     Column::new("Firmware", |plan| text(&plan.spec.firmware)),
     Column::new("TPM", |plan| text(&plan.spec.tpm.then_some(true))),
+    Column::new("UUID", |plan| text(&plan.spec.smbios_uuid)),
     Column::new("Disks", disks),
     Column::new("CD-ROMs", |plan| {
         text(&plan.spec.cdroms.iter().map(|drive| &drive.name).collect::<Vec<_>>())
@@ -22,7 +24,9 @@ const COLUMNS: &[Column<ImportPlan>] = &[
     Column::new("NICs", |plan| {
         lines(plan.spec.nics.iter().flatten().map(|nic| {
             let mac = nic.mac.map_or_else(|| "new MAC address".to_owned(), |mac| mac.to_string());
-            format!("{}, {mac}, network {}", text(&nic.model), text(&nic.network))
+            let name = nic.pci_slot.map(|slot| format!(", keeps the name ens{slot}"));
+            let name = name.filter(|_| plan.spec.preset == Preset::Linux).unwrap_or_default();
+            format!("{}, {mac}, network {}{name}", text(&nic.model), text(&nic.network))
         }))
     }),
     Column::new("Refused", |plan| text(&plan.refusal.as_ref().map(Error::with_hint))),

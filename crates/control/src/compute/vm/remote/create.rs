@@ -14,7 +14,7 @@ use novacron_model::text::excerpt;
 use novacron_model::{Bytes, Error, Hypervisor, MilliCpu, Name, Node, Object, Result, Vm, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
-use super::super::{PLACEMENT, check_not_deleting_or_migrating, node};
+use super::super::{PLACEMENT, check_not_busy, node};
 use super::{check_settings, choose_host};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::compute::capacity::{self, VmAllocation};
@@ -60,7 +60,7 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
 
 /// Clones a VM on its own host.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
-    check_not_deleting_or_migrating(vm)?;
+    check_not_busy(vm)?;
     if body.snapshot.is_some() {
         let message = format!("driver {} does not support cloning a snapshot", vm.spec.driver);
         return Err(Error::unsupported(message).at("snapshot"));

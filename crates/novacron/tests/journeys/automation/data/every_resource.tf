@@ -241,6 +241,14 @@ resource "novacron_dr_plan" "main" {
   vms        = [{ name = "web", order = var.second ? 1 : 0 }]
 }
 
+resource "novacron_bulk_import" "main" {
+  name       = "wave"
+  labels     = local.labels
+  hypervisor = novacron_hypervisor.main.name
+  folders    = ["/prod/web"]
+  bandwidth  = var.second ? "200MiB" : "100MiB"
+}
+
 resource "novacron_alert_rule" "main" {
   name         = "busy"
   labels       = local.labels

@@ -1,18 +1,17 @@
-//! Shared code of the policy, boot test and DR plan controllers: they submit requests through
-//! normal admission, and wait for the tasks of those requests.
+//! Shared code of the controllers of backup policies, boot tests, DR plans and import plans: they
+//! submit requests through normal admission, and wait for the tasks of those requests.
 
 use std::collections::BTreeMap;
 
-use novacron_model::backup::{BackupState, order};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::task::TaskState;
 use novacron_model::{
-    Backup, Error, Kind, Level, Name, Node, Object, ObjectRef, Project, Result, Task, Time, Vm, key,
+    Error, Kind, Level, Meta, Name, Node, Object, ObjectRef, Project, Result, Task, Time, Vm, key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::admission::{
@@ -24,12 +23,13 @@ use crate::index::{self, Row, row};
 
 /// One reconciliation of an object. It submits at most one request, because each request is
 /// admitted on the snapshot and cannot see another.
-pub(super) struct Controller<'a> {
+pub(crate) struct Controller<'a> {
     pub state: &'a Snapshot,
     pub now: Time,
     pub txn: Txn,
     /// Contains a space, so that no user has this name.
     actor: &'static str,
+    owner: &'a str,
     project: Object<Project>,
     subject: ObjectRef,
     object_key: String,
@@ -45,7 +45,17 @@ impl<'a> Controller<'a> {
         let (high, low) = object.meta.uid.as_u64_pair();
         let seed = (mix(high ^ mix(low)), mix(low ^ mix(state.revision())));
         let (actor, subject) = (K::DESCRIPTOR.display_name, object.reference());
-        Ok(Self { state, now, txn: Txn::new(), actor, project, subject, object_key, seed })
+        Ok(Self {
+            state,
+            now,
+            txn: Txn::new(),
+            actor,
+            owner: actor,
+            project,
+            subject,
+            object_key,
+            seed,
+        })
     }
 
     pub fn scope(&self) -> Uuid {
@@ -66,6 +76,18 @@ impl<'a> Controller<'a> {
         Ok(result)
     }
 
+    /// Like [`Self::submit`], for objects that count against this owner's quotas.
+    pub fn submit_as<T>(
+        &mut self,
+        owner: &'a str,
+        admit: impl FnOnce(&mut Request<'_>) -> Result<(Txn, T)>,
+    ) -> Result<T> {
+        let own = std::mem::replace(&mut self.owner, owner);
+        let result = self.submit(admit);
+        self.owner = own;
+        result
+    }
+
     /// Admits a request without carrying it out.
     pub fn dry_run<T>(
         &mut self,
@@ -75,6 +97,7 @@ impl<'a> Controller<'a> {
         let mut fresh_uid = || next_uid(seed, now);
         let mut request =
             Request::for_controller(self.actor, self.state, now, &self.project, &mut fresh_uid);
+        request.owner = self.owner;
         let (txn, result) = admit(&mut request)?;
         // A plan that exceeds a quota or breaks a reference is postponed as a whole, which would
         // hide the failure.
@@ -192,7 +215,7 @@ impl<'a> Controller<'a> {
 }
 
 /// Limits the policies or plans of a project, because each causes periodic work on the leader.
-pub(super) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
+pub(crate) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
     const COUNT_MAX: usize = 64;
     if object::list::<K>(request.state, request.scope::<K>()).len() < COUNT_MAX {
         return Ok(());
@@ -203,26 +226,22 @@ pub(super) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
     )))
 }
 
-pub(super) fn with_task(admitted: Admitted) -> Result<(Txn, Uuid)> {
+pub(crate) fn with_task(admitted: Admitted) -> Result<(Txn, Uuid)> {
     let task = admitted.task.ok_or_else(|| Error::internal("the request has no task"))?;
     Ok((admitted.txn, task))
 }
 
-/// The instant of a backup that is complete, undamaged and not being deleted.
-pub(super) fn usable_since(backup: &Object<Backup>) -> Option<Time> {
-    let data = backup.status.data.as_ref();
-    data.filter(|_| backup.status.state == BackupState::Ready).map(|data| data.taken)
-}
-
-/// The usable backup that was taken last.
-pub(super) fn newest_usable<'a>(
-    backups: &[&'a Object<Backup>],
-    now: Time,
-) -> Option<&'a Object<Backup>> {
-    let mut usable = backups.iter().copied().filter(|backup| usable_since(backup).is_some());
-    let all = usable.clone().filter_map(|backup| backup.status.data.as_ref());
-    let id = order::newest(all, now)?.id;
-    usable.find(|backup| backup.status.stored_id() == Some(id))
+/// The uid of an object that a transaction creates.
+pub(crate) fn created_uid(txn: &Txn, object_key: &str) -> Result<Uuid> {
+    #[derive(Deserialize)]
+    struct Record {
+        meta: Meta,
+    }
+    let put = txn.puts.iter().find(|put| put.key.as_str() == object_key);
+    let record = put.and_then(|put| serde_json::from_str::<Record>(put.value.get()).ok());
+    record
+        .map(|record| record.meta.uid)
+        .ok_or_else(|| Error::internal("the request created no object"))
 }
 
 fn next_uid(seed: &mut (u64, u64), now: Time) -> Uuid {

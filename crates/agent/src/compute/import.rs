@@ -1,0 +1,64 @@
+//! The actor of an import plan: runs the jobs that the import controller has given to this node.
+//!
+//! A job may be dropped at any point, when it is withdrawn or the daemon stops, and is then run
+//! again from its start. It therefore stores what a later job must know before it acts.
+
+mod boot_probe;
+mod disk_writer;
+mod job;
+mod pass;
+mod power;
+mod ranges;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use novacron_model::BulkImport;
+use novacron_store::{Key, object};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
+
+use self::job::Job;
+pub(crate) use self::job::RejectedLogins;
+use crate::actors::ActorSlot;
+use crate::node::Node;
+
+pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
+    let mut running: BTreeMap<job::JobId, AbortOnDropHandle<()>> = BTreeMap::new();
+    while !node.shutdown.is_cancelled() {
+        slot.clear_wakeup();
+        let wanted = open_jobs(&node, slot.object_key());
+        // A VM's next job must not overlap with the one before.
+        let is_withdrawn = |id: &job::JobId| wanted.iter().all(|job| job.id() != *id);
+        let withdrawn: Vec<_> = running.extract_if(.., |id, _| is_withdrawn(id)).collect();
+        for (id, task) in withdrawn {
+            task.abort();
+            if let Err(error) = task.await
+                && error.is_panic()
+            {
+                tracing::error!(%error, "a job of an import has panicked");
+            }
+            node.progress.clear(id.copy);
+        }
+        for job in wanted {
+            running.entry(job.id()).or_insert_with(|| {
+                AbortOnDropHandle::new(tokio::spawn(job.run().instrument(node.span().clone())))
+            });
+        }
+        if running.is_empty() {
+            if slot.try_release() {
+                return;
+            }
+            continue;
+        }
+        node.shutdown.run_until_cancelled(slot.wait_for_wakeup()).await;
+    }
+}
+
+/// This node's jobs that have no result yet.
+fn open_jobs(node: &Arc<Node>, key: &Key) -> Vec<Job> {
+    let plan = object::by_key::<BulkImport>(&node.store.snapshot(), key.as_str());
+    let Ok(Some(plan)) = plan else { return Vec::new() };
+    plan.status.vms.iter().filter_map(|entry| Job::open(node, key, &plan, entry)).collect()
+}

@@ -1,0 +1,65 @@
+//! Watches a copy that boots for a test.
+//!
+//! A guest from VMware rarely has a QEMU guest agent or a serial console, so writes to its disks
+//! count too: firmware, boot loaders and emergency shells write next to nothing.
+
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_model::backup::boot_test::BootSignal;
+use novacron_model::compute::bulk_import::job::{BootResult, UpSignal};
+use novacron_model::task::step;
+use novacron_model::{Seconds, Time};
+use tokio::time::sleep;
+
+use super::job::{Findings, Job};
+use crate::backup::boot_test::{capture, probe_guest};
+use crate::compute::vm::handle_of;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const WRITTEN_MIN: u64 = 1 << 20;
+/// After its first writes, a guest gets this long to show more, and to fill its screen.
+const SETTLE_TIME: Seconds = Seconds(30);
+
+/// Never returns for a guest that has exited; the controller ends such a test.
+pub(super) async fn run(job: &Job) -> Findings {
+    job.show(step::BOOT_TEST);
+    let mut wrote_at: Option<Time> = None;
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        let Some((handle, started)) = process(job) else { continue };
+        let signal = probe_guest(&job.node, &handle).await.map(|signal| match signal {
+            BootSignal::GuestAgent => UpSignal::GuestAgent,
+            BootSignal::LoginPrompt => UpSignal::LoginPrompt,
+        });
+        let now = job.node.now();
+        if wrote_at.is_none() && written(job, &handle).await >= WRITTEN_MIN {
+            wrote_at = Some(now);
+        }
+        let timeout = started.plus(job.spec.boot_timeout);
+        let end = wrote_at.map_or(timeout, |time| time.plus(SETTLE_TIME).min(timeout));
+        if signal.is_none() && now < end {
+            continue;
+        }
+        let screenshot = capture(&job.node, &handle).await;
+        let boot = BootResult {
+            tested_at: now,
+            boot_ms: wrote_at.filter(|_| signal.is_none()).unwrap_or(now).since(started),
+            signal: signal.or(wrote_at.map(|_| UpSignal::DiskWrites)),
+            has_screenshot: screenshot.is_some(),
+        };
+        return Findings { boot: Some(boot), screenshot, ..Findings::default() };
+    }
+}
+
+/// The guest's process and its start time.
+fn process(job: &Job) -> Option<(Handle, Time)> {
+    let runtime = job.copy(&job.node.store.snapshot()).ok()?.status.runtime?;
+    Some((handle_of(&runtime)?, runtime.started?))
+}
+
+async fn written(job: &Job, handle: &Handle) -> u64 {
+    let Some(metrics) = job.node.config.hypervisor.metrics() else { return 0 };
+    let totals = metrics.totals(handle).await.ok().flatten();
+    totals.and_then(|totals| totals.disk).map_or(0, |disk| disk.written)
+}

@@ -1,0 +1,343 @@
+//! One pass over the disks of a source, and the conversion of its copy.
+
+use std::time::Duration;
+
+use novacron_driver::backup::DiskLayers;
+use novacron_driver::offline::OpenDisk;
+use novacron_driver::remote::{RemoteDisk, RemoteExport};
+use novacron_model::compute::bulk_import::ImportBoot;
+use novacron_model::compute::bulk_import::job::{CopyPass, GrownDisk, snapshot_name};
+use novacron_model::compute::bulk_import::status::ImportedDisk;
+use novacron_model::compute::hypervisor::inventory::PowerState;
+use novacron_model::compute::hypervisor::source::{DiskAccess, SourceDisk, SourceVm};
+use novacron_model::task::step;
+use novacron_model::{Bytes, Error, Object, Result, Volume};
+use tokio::time::{Instant, sleep};
+
+use super::disk_writer::{Content, DiskWriter};
+use super::job::{Connection, Findings, Job};
+use super::transfer::{
+    Delta, Meter, copy_extents, copy_ranges, discard_checkpoints, set_checkpoint,
+};
+use crate::backup::disks::layers_of;
+use crate::compute::vm::machine;
+use crate::storage::volume_lock::VolumeLockGuard;
+
+const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Shorter passes say little about the rate.
+const RATE_SAMPLE_MIN: u64 = 16 << 20;
+
+/// Copies the disks under a snapshot. For a cold import, it only checks the source.
+pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Result<Findings> {
+    clean_up(job, connection).await?;
+    job.show(step::PREPARE_SOURCE);
+    let export = connection.export()?;
+    let source = inspect(job, connection).await?;
+    let grown = grown_disks(job, &source);
+    if !grown.is_empty() {
+        return Ok(Findings { grown, ..Findings::default() });
+    }
+    let volumes = lock_volumes(job).await?;
+    if job.entry.cold {
+        return Ok(Findings::default());
+    }
+    job.report.has_snapshot = true;
+    job.save().await?;
+    if !source.tracks_changes {
+        export.enable_tracking(&source.id).await?;
+    }
+    let snapshot = snapshot_name(job.report.vm_uid);
+    export.take_snapshot(&source.id, &snapshot).await?;
+    let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
+    pass.copy(job).await?;
+    clean_up(job, connection).await?;
+    Ok(Findings::default())
+}
+
+/// Copies what the copy lacks of a source that is off, and must stay off meanwhile.
+pub(super) async fn while_stopped(job: &mut Job, connection: &Connection) -> Result<Findings> {
+    job.show(step::PREPARE_SOURCE);
+    let source = inspect_stopped(job, connection).await?;
+    let grown = grown_disks(job, &source);
+    if !grown.is_empty() {
+        return Ok(Findings { grown, ..Findings::default() });
+    }
+    let volumes = lock_volumes(job).await?;
+    let mut pass = Pass::open(job, connection.export()?, &source, None, &volumes).await?;
+    pass.copy(job).await?;
+    if job.spec.verify {
+        pass.compare(job).await?;
+    }
+    if inspect_stopped(job, connection).await?.disks != source.disks {
+        return Err(started());
+    }
+    Ok(Findings::default())
+}
+
+/// Removes the import's snapshot, if the source may have one.
+pub(super) async fn clean_up(job: &mut Job, connection: &Connection) -> Result<()> {
+    if !job.report.has_snapshot && !job.entry.state_restored {
+        return Ok(());
+    }
+    job.show(step::REMOVE_SNAPSHOT);
+    if let Some(source) = job.find_source(connection).await? {
+        connection.export()?.remove_snapshot(&source.id, &snapshot_name(job.report.vm_uid)).await?;
+    }
+    job.report.has_snapshot = false;
+    Ok(())
+}
+
+/// Converts the copy of a source that must stay off meanwhile.
+pub(super) async fn convert(job: &mut Job, connection: &Connection) -> Result<()> {
+    if job.converted_from.is_none() {
+        let source = inspect_stopped(job, connection).await?;
+        run_conversion(job).await?;
+        job.converted_from = Some(source.disks);
+    }
+    let disks = inspect_stopped(job, connection).await?.disks;
+    if job.converted_from == Some(disks) { Ok(()) } else { Err(started()) }
+}
+
+/// A conversion that was interrupted cannot be repeated, because the guest is then half converted.
+async fn run_conversion(job: &mut Job) -> Result<()> {
+    if job.report.is_converting {
+        return Err(Error::conflict("virt-v2v was interrupted"));
+    }
+    job.show(step::CONVERT);
+    let volumes = lock_volumes(job).await?;
+    discard_checkpoints(job);
+    job.report.is_converting = true;
+    job.save().await.inspect_err(|_| job.report.is_converting = false)?;
+    let firmware = job.copy(&job.node.store.snapshot())?.spec.firmware;
+    job.disks()?.convert(job.report.vm_uid, &volumes.layers, firmware).await
+}
+
+async fn inspect_stopped(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
+    let source = inspect(job, connection).await?;
+    if source.power == PowerState::Stopped { Ok(source) } else { Err(started()) }
+}
+
+fn started() -> Error {
+    Error::conflict("the source was started during its cutover")
+}
+
+/// The source, if its disks can be read and are those of the copy.
+async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
+    let source = match connection.export()?.inspect(&job.entry.source_id).await {
+        Ok(source) if source.uuid == job.entry.source_uuid => source,
+        other => return job.source(connection).await.and(other).and(Err(changed())),
+    };
+    if let Some(obstacle) = source.obstacles(!job.entry.cold, None).into_iter().next() {
+        return Err(obstacle);
+    }
+    let is_known = |disk: &SourceDisk| job.entry.disks.iter().any(|known| known.key == disk.key);
+    if source.disks.len() != job.entry.disks.len() || !source.disks.iter().all(is_known) {
+        return Err(Error::conflict("disks have been added to the source or removed from it")
+            .hint("delete the copy, and start the plan again"));
+    }
+    if let Some(reason) = source.cold_reason().filter(|_| !job.entry.cold) {
+        return Err(Error::conflict(format!(
+            "the source cannot be copied while it runs: {reason}"
+        ))
+        .hint("delete the copy, and start the plan again"));
+    }
+    job.report.settings_changed = source.settings_digest != job.entry.settings_digest;
+    Ok(source)
+}
+
+fn changed() -> Error {
+    Error::unavailable("the source has just been changed")
+}
+
+fn grown_disks(job: &Job, source: &SourceVm) -> Vec<GrownDisk> {
+    let grown = |known: &ImportedDisk| {
+        let disk =
+            source.disks.iter().find(|disk| disk.key == known.key && disk.size > known.size)?;
+        Some(GrownDisk { name: known.name.clone(), size: disk.size })
+    };
+    job.entry.disks.iter().filter_map(grown).collect()
+}
+
+/// The volumes of the job's disks, in their order.
+struct Volumes {
+    layers: Vec<DiskLayers>,
+    _locks: VolumeLockGuard,
+}
+
+/// Waits until the volumes exist here at their full size.
+async fn lock_volumes(job: &Job) -> Result<Volumes> {
+    loop {
+        let state = job.node.store.snapshot();
+        let copy = job.copy(&state)?;
+        if copy.status.import.as_ref().is_none_or(|lock| lock.boot != ImportBoot::Never) {
+            return Err(Error::conflict("its copy may be running"));
+        }
+        let disk = |known: &ImportedDisk| {
+            copy.spec.disks.iter().find(|disk| disk.name == known.name).cloned()
+        };
+        let disks: Option<Vec<_>> = job.entry.disks.iter().map(disk).collect();
+        let disks = disks.ok_or_else(|| Error::conflict("its copy has lost a disk"))?;
+        let volumes = machine::volumes(&state, &job.key, &disks)?;
+        if volumes
+            .iter()
+            .try_fold(true, |all, volume| Ok::<_, Error>(all & is_ready(job, volume)?))?
+        {
+            let locks = job
+                .node
+                .volume_locks
+                .lock(volumes.iter().map(|volume| volume.meta.uid).collect())
+                .await;
+            let mut layers = Vec::new();
+            for volume in &volumes {
+                layers.push(layers_of(&job.node, &state, &job.key, volume).await?);
+            }
+            return Ok(Volumes { layers, _locks: locks });
+        }
+        job.show(step::WAIT_FOR_DISKS);
+        sleep(VOLUME_POLL_INTERVAL).await;
+    }
+}
+
+fn is_ready(job: &Job, volume: &Object<Volume>) -> Result<bool> {
+    let Some(data) = &volume.status.data else { return Ok(false) };
+    if let Some(error) = data.error.as_ref().or(data.grow_error.as_ref()) {
+        let message = format!("volume \"{}\": {error}", volume.name());
+        return Err(Error { message, ..error.clone() });
+    }
+    if volume.status.location.as_ref().is_none_or(|location| location.node != job.node.config.node)
+    {
+        return Err(Error::conflict(format!("volume \"{}\" is on another node", volume.name())));
+    }
+    Ok(data.ready.is_some() && !data.is_short_of(volume.spec.size))
+}
+
+/// The disks of a source, open for reading.
+struct Pass<'a> {
+    export: &'a dyn RemoteExport,
+    source: &'a SourceVm,
+    disks: Vec<PassDisk<'a>>,
+    started: Instant,
+}
+
+struct PassDisk<'a> {
+    known: ImportedDisk,
+    layers: &'a DiskLayers,
+    size: u64,
+    /// Absent for a disk that can only be exported.
+    file: Option<(Box<dyn RemoteDisk + 'a>, Delta)>,
+}
+
+impl<'a> Pass<'a> {
+    async fn open(
+        job: &Job,
+        export: &'a dyn RemoteExport,
+        source: &'a SourceVm,
+        snapshot: Option<&str>,
+        volumes: &'a Volumes,
+    ) -> Result<Self> {
+        let (started, mut disks) = (Instant::now(), Vec::new());
+        for (known, layers) in job.entry.disks.iter().cloned().zip(&volumes.layers) {
+            let disk =
+                source.disks.iter().find(|disk| disk.key == known.key).ok_or_else(changed)?;
+            let mut file = None;
+            if disk.access == DiskAccess::FlatFile {
+                let remote = export.open_disk(&source.id, snapshot, &disk.key).await?;
+                if remote.size() != disk.size.0 {
+                    return Err(changed());
+                }
+                let checkpoint = job.report.disks.iter().find(|stored| stored.name == known.name);
+                let delta = Delta::since(remote.as_ref(), checkpoint).await?;
+                file = Some((remote, delta));
+            }
+            disks.push(PassDisk { known, layers, size: disk.size.0, file });
+        }
+        Ok(Self { export, source, disks, started })
+    }
+
+    async fn copy(&mut self, job: &mut Job) -> Result<()> {
+        let amount =
+            |disk: &PassDisk<'_>| disk.file.as_ref().map_or(disk.size, |(_, delta)| delta.to_copy);
+        let mut meter = Meter::new(step::COPY_DISKS, self.disks.iter().map(amount).sum());
+        job.report.is_converting = false;
+        for disk in &self.disks {
+            let name = &disk.known.name;
+            let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
+            if is_new {
+                set_checkpoint(job, name, None, 0);
+                job.save().await?;
+            }
+            let target = job.disks()?.open(job.report.vm_uid, disk.layers, true).await?;
+            let writer = DiskWriter::new(
+                target.as_ref(),
+                if is_new { Content::Zeros } else { Content::Unknown },
+            );
+            match &disk.file {
+                Some((remote, delta)) => {
+                    copy_ranges(job, &mut meter, remote.as_ref(), &writer, delta, Some(name))
+                        .await?;
+                }
+                None => self.export(job, &mut meter, disk, &writer).await?,
+            }
+            // Another disk, which was larger, may have had this one's key.
+            writer.clear(disk.size..target.size().max(disk.size)).await?;
+            finish(target).await?;
+            let change_id = disk.file.as_ref().and_then(|(remote, _)| remote.change_id());
+            set_checkpoint(job, name, change_id, disk.size);
+            job.save().await?;
+        }
+        let duration_ms =
+            u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+        let is_kept = |disk: &PassDisk<'_>| {
+            disk.file.as_ref().is_some_and(|(_, delta)| delta.kept == disk.size)
+        };
+        let incremental = self.disks.iter().all(is_kept);
+        if !incremental && meter.done >= RATE_SAMPLE_MIN {
+            job.report.rate = Some(Bytes(meter.done / duration_ms * 1000));
+        }
+        let transferred = Bytes(meter.done);
+        job.report.last_pass =
+            Some(CopyPass { incremental, transferred, duration_ms, corrected: None });
+        Ok(())
+    }
+
+    /// Reads every byte of the source again, without trusting what it reports as changed or empty.
+    async fn compare(&mut self, job: &mut Job) -> Result<()> {
+        let mut meter =
+            Meter::new(step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
+        let mut corrected = 0;
+        for disk in &self.disks {
+            let target = job.disks()?.open(job.report.vm_uid, disk.layers, true).await?;
+            let writer = DiskWriter::new(target.as_ref(), Content::Same);
+            match &disk.file {
+                Some((remote, _)) => {
+                    let all = Delta::everything(disk.size);
+                    copy_ranges(job, &mut meter, remote.as_ref(), &writer, &all, None).await?;
+                }
+                None => self.export(job, &mut meter, disk, &writer).await?,
+            }
+            corrected += writer.differing();
+            finish(target).await?;
+        }
+        if let Some(pass) = &mut job.report.last_pass {
+            pass.corrected = Some(Bytes(corrected));
+        }
+        Ok(())
+    }
+
+    async fn export(
+        &self,
+        job: &Job,
+        meter: &mut Meter,
+        disk: &PassDisk<'_>,
+        writer: &DiskWriter<'_>,
+    ) -> Result<()> {
+        let extents = self.export.export_disk(&self.source.id, &disk.known.key).await?;
+        copy_extents(job, meter, extents, writer, disk.size).await
+    }
+}
+
+async fn finish(disk: Box<dyn OpenDisk>) -> Result<()> {
+    disk.flush().await?;
+    disk.close().await;
+    Ok(())
+}

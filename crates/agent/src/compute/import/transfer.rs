@@ -1,0 +1,210 @@
+//! Moves the data of one disk: decides which ranges to copy, reads them within the plan's
+//! bandwidth, and stores checkpoints.
+//!
+//! A checkpoint says that the volume's first bytes equal the source's at some change ID. A pass
+//! copies what has changed there, and all the rest. That one rule covers a first pass, a later one,
+//! one that was interrupted, and a disk that has grown.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes as Chunk;
+use futures::TryStreamExt;
+use futures::stream::FuturesOrdered;
+use novacron_base::Backoff;
+use novacron_driver::remote::{Extents, RemoteDisk};
+use novacron_model::compute::bulk_import::job::DiskCheckpoint;
+use novacron_model::compute::bulk_import::status::{ImportStep, ImportedVm};
+use novacron_model::task::Live;
+use novacron_model::{BulkImport, Bytes, Name, Result};
+use novacron_store::object;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::disk_writer::{CHUNK, DiskWriter};
+use super::job::{Job, is_transient};
+use super::ranges::{gaps, split, total, within};
+
+const READS_IN_FLIGHT: usize = 6;
+const READ_ATTEMPTS: usize = 5;
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(20);
+/// How often the progress is shown, and the bandwidth limit is read again.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The work of one pass on one disk.
+pub(super) struct Delta {
+    /// The length of the part of which only changes are copied.
+    pub kept: u64,
+    /// In ascending order, each with whether it is copied or else cleared.
+    ranges: Vec<(Range<u64>, bool)>,
+    pub to_copy: u64,
+}
+
+impl Delta {
+    pub async fn since(
+        source: &dyn RemoteDisk,
+        checkpoint: Option<&DiskCheckpoint>,
+    ) -> Result<Self> {
+        let changed = match checkpoint.and_then(|checkpoint| checkpoint.change_id.as_deref()) {
+            Some(change_id) => source.changed_since(change_id).await?,
+            None => None,
+        };
+        let checkpoint = checkpoint.filter(|_| changed.is_some());
+        let kept = checkpoint.map_or(0, |checkpoint| checkpoint.copied.0.min(source.size()));
+        let rest = kept..source.size();
+        let allocated =
+            if rest.is_empty() { Vec::new() } else { within(source.allocated().await?, &rest) };
+        let cleared = gaps(&allocated, &rest);
+        let copied = [within(changed.unwrap_or_default(), &(0..kept)), allocated].concat();
+        let to_copy = total(&copied);
+        let mut ranges: Vec<_> = copied.into_iter().map(|range| (range, true)).collect();
+        ranges.extend(cleared.into_iter().map(|range| (range, false)));
+        ranges.sort_unstable_by_key(|(range, _)| range.start);
+        Ok(Self { kept, ranges, to_copy })
+    }
+
+    pub fn everything(size: u64) -> Self {
+        Self { kept: 0, ranges: vec![(0..size, true)], to_copy: size }
+    }
+
+    fn pieces(&self) -> impl Iterator<Item = (Range<u64>, bool)> {
+        self.ranges.iter().flat_map(|(range, is_copied)| {
+            let size = if *is_copied { CHUNK } else { u64::MAX / 2 };
+            split(range.clone(), size).map(|piece| (piece, *is_copied))
+        })
+    }
+}
+
+/// The progress and the pace of one pass over all disks of a VM.
+pub(super) struct Meter {
+    activity: &'static str,
+    pub done: u64,
+    total: u64,
+    /// This VM's share of the plan's bandwidth, in bytes per second.
+    rate: Option<u64>,
+    next_read: Instant,
+    next_refresh: Instant,
+}
+
+impl Meter {
+    pub fn new(activity: &'static str, total: u64) -> Self {
+        let now = Instant::now();
+        Self { activity, done: 0, total, rate: None, next_read: now, next_refresh: now }
+    }
+
+    /// When a read of this length may begin.
+    fn admit(&mut self, job: &Job, length: u64) -> Instant {
+        self.refresh(job);
+        let cost = self.rate.map_or(0, |rate| length.saturating_mul(1_000_000_000) / rate);
+        let start = self.next_read.max(Instant::now());
+        self.next_read = start + Duration::from_nanos(cost);
+        start
+    }
+
+    fn refresh(&mut self, job: &Job) {
+        if Instant::now() < self.next_refresh {
+            return;
+        }
+        self.next_refresh = Instant::now() + REFRESH_INTERVAL;
+        let live = Live::at(self.activity, self.done.min(self.total), self.total);
+        job.node.progress.set(job.report.vm_uid, live);
+        let plan = object::by_key::<BulkImport>(&job.node.store.snapshot(), job.key.as_str());
+        let Ok(Some(plan)) = plan else { return };
+        let is_reading = |entry: &&ImportedVm| {
+            matches!(entry.step, ImportStep::Copy | ImportStep::Prepare | ImportStep::FinalCopy)
+        };
+        let readers = plan.status.vms.iter().filter(is_reading).count().max(1) as u64;
+        self.rate = plan.spec.bandwidth.map(|limit| (limit.0 / readers).max(1));
+    }
+}
+
+/// Copies a delta. With `disk`, it stores checkpoints under that name.
+pub(super) async fn copy_ranges(
+    job: &mut Job,
+    meter: &mut Meter,
+    source: &dyn RemoteDisk,
+    writer: &DiskWriter<'_>,
+    delta: &Delta,
+    disk: Option<&Name>,
+) -> Result<()> {
+    let mut pieces = delta.pieces();
+    let mut in_flight = FuturesOrdered::new();
+    let mut next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
+    loop {
+        while in_flight.len() < READS_IN_FLIGHT
+            && let Some((piece, is_copied)) = pieces.next()
+        {
+            let length = if is_copied { piece.end - piece.start } else { 0 };
+            let start = meter.admit(job, length);
+            in_flight.push_back(async move {
+                if is_copied {
+                    sleep_until(start).await;
+                    writer.write(piece.start, read(source, &piece).await?).await?;
+                } else {
+                    writer.clear(piece.clone()).await?;
+                }
+                Ok((piece.end, length))
+            });
+        }
+        let Some((end, length)): Option<(u64, u64)> = in_flight.try_next().await? else { break };
+        meter.done += length;
+        meter.refresh(job);
+        // Before `kept`, the earlier checkpoint still says more.
+        if let Some(disk) = disk.filter(|_| end >= delta.kept && Instant::now() >= next_checkpoint)
+        {
+            writer.disk.flush().await?;
+            set_checkpoint(job, disk, source.change_id(), end);
+            job.save().await?;
+            next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
+        }
+    }
+    Ok(())
+}
+
+/// One broken connection does not end a pass.
+async fn read(source: &dyn RemoteDisk, range: &Range<u64>) -> Result<Chunk> {
+    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+    for _ in 1..READ_ATTEMPTS {
+        match source.read(range.clone()).await {
+            Err(error) if is_transient(&error) => sleep(backoff.next_delay()).await,
+            other => return other,
+        }
+    }
+    source.read(range.clone()).await
+}
+
+/// Copies a whole disk of `size` bytes from its export.
+pub(super) async fn copy_extents(
+    job: &Job,
+    meter: &mut Meter,
+    mut extents: Extents<'_>,
+    writer: &DiskWriter<'_>,
+    size: u64,
+) -> Result<()> {
+    let mut position = 0;
+    while let Some((offset, data)) = extents.try_next().await? {
+        let length = data.len() as u64;
+        let start = meter.admit(job, length);
+        if start > Instant::now() {
+            sleep_until(start).await;
+        }
+        writer.clear(position..offset).await?;
+        writer.write(offset, data).await?;
+        meter.done += length;
+        position = offset + length;
+    }
+    writer.clear(position..size).await
+}
+
+/// Makes the next pass copy everything, because something else has written to the volumes.
+pub(super) fn discard_checkpoints(job: &mut Job) {
+    for disk in job.entry.disks.clone() {
+        set_checkpoint(job, &disk.name, None, 0);
+    }
+}
+
+pub(super) fn set_checkpoint(job: &mut Job, disk: &Name, change_id: Option<&str>, copied: u64) {
+    let (name, change_id) = (disk.clone(), change_id.map(str::to_owned));
+    job.report.disks.retain(|checkpoint| checkpoint.name != *disk);
+    job.report.disks.push(DiskCheckpoint { name, change_id, copied: Bytes(copied) });
+    job.report.disks.sort_by(|left, right| left.name.cmp(&right.name));
+}

@@ -1,0 +1,21 @@
+//! Finds the backups that can be restored.
+
+use novacron_model::backup::{BackupState, order};
+use novacron_model::{Backup, Object, Time};
+
+/// The instant of a backup that is complete, undamaged and not being deleted.
+pub(super) fn usable_since(backup: &Object<Backup>) -> Option<Time> {
+    let data = backup.status.data.as_ref();
+    data.filter(|_| backup.status.state == BackupState::Ready).map(|data| data.taken)
+}
+
+/// The usable backup that was taken last.
+pub(super) fn newest_usable<'a>(
+    backups: &[&'a Object<Backup>],
+    now: Time,
+) -> Option<&'a Object<Backup>> {
+    let mut usable = backups.iter().copied().filter(|backup| usable_since(backup).is_some());
+    let all = usable.clone().filter_map(|backup| backup.status.data.as_ref());
+    let id = order::newest(all, now)?.id;
+    usable.find(|backup| backup.status.stored_id() == Some(id))
+}

@@ -1,0 +1,304 @@
+//! A VM's cutover and rollback. The copy starts only after the source is off, and the source only
+//! after the copy is off.
+
+use novacron_model::compute::bulk_import::ImportBoot;
+use novacron_model::compute::bulk_import::status::{
+    BulkImportAction as Action, BulkImportRequest, ImportStep as Step, ImportedVm,
+};
+use novacron_model::compute::hypervisor::inventory::PowerState;
+use novacron_model::compute::vm::{Runtime, VmState};
+use novacron_model::{Error, Level, Result, Seconds};
+
+use super::reconciler::{VmReconciler, current_runtime};
+use super::steps::CANCELLED;
+use crate::compute::import::exclusive::find_source;
+use crate::compute::vm;
+
+/// How long a rollback lets the copy's guest shut down.
+const STOP_TIMEOUT: Seconds = Seconds(60);
+/// How long a rolled-back copy stays locked while the inventory still shows its source as off.
+const INVENTORY_LAG: Seconds = Seconds(10);
+
+/// Whether the last start of a guest was refused, and no guest has run since it was requested.
+fn has_never_run(runtime: &Runtime) -> bool {
+    runtime.restarts == 0 && runtime.exit.as_ref().is_some_and(|exit| exit.refused.is_some())
+}
+
+impl VmReconciler<'_, '_> {
+    fn cutover(&self) -> Option<&BulkImportRequest> {
+        self.entry.request(Action::Cutover)
+    }
+
+    fn earlier_vms(&self) -> impl Iterator<Item = &ImportedVm> {
+        self.plan.status.vms.iter().filter(|other| other.order < self.entry.order)
+    }
+
+    pub(super) fn is_cutover_due(&self) -> bool {
+        let Some(request) = self.cutover() else { return false };
+        let is_unfinished = |other: &ImportedVm| {
+            other.request(Action::Cutover).is_some_and(|theirs| theirs.task == request.task)
+        };
+        request.start_at.is_none_or(|time| time <= self.now())
+            && !self.earlier_vms().any(is_unfinished)
+    }
+
+    /// Why the requested cutover must not shut the source down any more.
+    pub(super) fn cutover_obstacle(&self) -> Option<String> {
+        let request = self.cutover()?;
+        if request.deadline_at.is_some_and(|deadline| deadline <= self.now()) {
+            return Some("its deadline passed before the source was shut down".to_owned());
+        }
+        let has_failed = |other: &&ImportedVm| {
+            other
+                .finished
+                .iter()
+                .any(|theirs| theirs.task == request.task && theirs.error.is_some())
+        };
+        let failed = self.earlier_vms().find(has_failed)?;
+        Some(format!("the cutover of VM \"{}\", which comes first, has failed", failed.name))
+    }
+
+    pub(super) fn begin_cutover(&mut self) -> Result<()> {
+        (self.entry.source_stopped_at, self.entry.downtime_ms) = (None, None);
+        self.enter_on_copy(Step::Prepare).or_else(|error| self.fail_cutover(&error))
+    }
+
+    /// The steps that a node carries out.
+    pub(super) fn cut_over(&mut self) -> Result<()> {
+        self.next_cutover_step().or_else(|error| self.fail_cutover(&error))
+    }
+
+    fn next_cutover_step(&mut self) -> Result<()> {
+        self.check_node_responds()?;
+        // A shutdown cannot be taken back. A source that is started before it is off stays off.
+        if self.entry.step == Step::ShutDown && self.result().is_none() {
+            self.note_silent_node();
+            return Ok(());
+        }
+        if self.is_cancelled(Action::Cutover) || self.entry.request(Action::Rollback).is_some() {
+            return Err(Error::conflict(CANCELLED));
+        }
+        self.copy()?;
+        let step = self.entry.step;
+        let is_pass = matches!(step, Step::Prepare | Step::FinalCopy);
+        if !(if is_pass { self.await_pass()? } else { self.await_job()? }) {
+            return Ok(());
+        }
+        match step {
+            Step::Prepare => self.begin_shutdown(),
+            Step::ShutDown => {
+                self.entry.source_stopped_at = self.result().map(|result| result.finished_at);
+                self.enter_on_copy(Step::FinalCopy)
+            }
+            Step::FinalCopy => {
+                self.note_differences()?;
+                if self.entry.convert {
+                    self.enter_on_copy(Step::Convert)
+                } else {
+                    self.begin_start()
+                }
+            }
+            _ => self.begin_start(),
+        }
+    }
+
+    fn await_job(&mut self) -> Result<bool> {
+        self.note_silent_node();
+        let Some(result) = self.result() else { return Ok(false) };
+        result.error.clone().map_or(Ok(true), Err)
+    }
+
+    fn keeps_stopped(&self) -> bool {
+        self.cutover().is_some_and(|request| request.keep_stopped)
+    }
+
+    fn begin_shutdown(&mut self) -> Result<()> {
+        if let Some(reason) = self.cutover_obstacle() {
+            return Err(Error::conflict(reason));
+        }
+        if !self.keeps_stopped() {
+            self.check_can_start()?;
+        }
+        self.enter_on_copy(Step::ShutDown)
+    }
+
+    fn note_differences(&mut self) -> Result<()> {
+        let Some(report) = self.report else { return Ok(()) };
+        let corrected = report.last_pass.and_then(|pass| pass.corrected);
+        if let Some(amount) = corrected.filter(|amount| amount.0 > 0) {
+            let text =
+                format!("the comparison corrected {amount} that the source had not reported");
+            self.note(Level::Warning, "corrected", &text)?;
+        }
+        if report.settings_changed {
+            let text = "the source's CPUs, memory, firmware or NICs have changed since the plan \
+                        started; the copy has the earlier ones";
+            self.note(Level::Warning, "source_changed", text)?;
+        }
+        Ok(())
+    }
+
+    fn begin_start(&mut self) -> Result<()> {
+        if self.keeps_stopped() {
+            return self.complete(None);
+        }
+        self.start_copy(ImportBoot::Normal)?;
+        self.enter(Step::Start);
+        Ok(())
+    }
+
+    pub(super) fn await_start(&mut self) -> Result<()> {
+        let Ok(copy) = self.copy() else {
+            return self.complete(Some("its copy was deleted while it started".to_owned()));
+        };
+        if self.entry.request(Action::Rollback).is_some() {
+            return self.complete(Some("it was rolled back".to_owned()));
+        }
+        self.entry.waiting_for = self.controller.check_node(&copy).err().map(|error| error.message);
+        let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
+        let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
+        match runtime.state {
+            VmState::Running => {
+                let started = runtime.started.unwrap_or(runtime.since);
+                self.entry.downtime_ms = self.entry.source_stopped_at.map(|off| started.since(off));
+                self.complete(None)
+            }
+            VmState::Failed if has_never_run(runtime) => {
+                self.entry.error = Some(format!("its copy could not be started: {reason}"));
+                self.entry.start_failed = true;
+                self.enter(Step::StopCopy);
+                Ok(())
+            }
+            VmState::Failed | VmState::Paused => {
+                self.complete(Some(format!("its copy was started, but does not run: {reason}")))
+            }
+            VmState::Stopped if vm::is_stopped(&copy) => {
+                self.complete(Some("its copy was started, and has shut itself down".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Hands the copy over to its users. From now on, only they can roll it back.
+    fn complete(&mut self, error: Option<String>) -> Result<()> {
+        self.hand_over()?;
+        self.enter(Step::Completed);
+        match &error {
+            Some(reason) => self.note(Level::Error, "failed", reason)?,
+            None => self.note(Level::Info, "completed", "it has been cut over")?,
+        }
+        self.entry.error.clone_from(&error);
+        self.finish(Action::Cutover, error);
+        Ok(())
+    }
+
+    fn hand_over(&mut self) -> Result<()> {
+        self.entry.handed_over = true;
+        for action in [Action::Start, Action::Test] {
+            self.finish(action, Some("it was cut over first".to_owned()));
+        }
+        self.any_copy().map_or(Ok(()), |copy| self.set_lock(copy.name(), None))
+    }
+
+    fn fail_cutover(&mut self, error: &Error) -> Result<()> {
+        let reason = error.with_hint();
+        if self.entry.step != Step::ShutDown {
+            self.entry.synced_at = None;
+        }
+        if reason != CANCELLED {
+            self.entry.error = Some(reason.clone());
+            self.note(Level::Error, "failed", &format!("its cutover failed: {reason}"))?;
+        }
+        if matches!(self.entry.step, Step::Idle | Step::Prepare) {
+            self.enter(Step::Idle);
+            self.finish(Action::Cutover, Some(reason));
+        } else {
+            self.enter(Step::StartSource);
+            self.keep_job_assigned();
+        }
+        Ok(())
+    }
+
+    /// Rolls back a VM whose copy has never run.
+    pub(super) fn roll_back_unstarted(&mut self) {
+        if self.report.is_some_and(|report| report.stopped_source) {
+            self.entry.error = None;
+            self.enter(Step::StartSource);
+            self.keep_job_assigned();
+        } else {
+            self.finish(Action::Rollback, None);
+        }
+    }
+
+    pub(super) fn await_rollback(&mut self) {
+        if self.entry.request(Action::Rollback).is_none() {
+            return;
+        }
+        if self.is_deleting() {
+            self.finish(Action::Rollback, Some(CANCELLED.to_owned()));
+        } else {
+            self.entry.error = None;
+            self.enter(Step::StopCopy);
+        }
+    }
+
+    pub(super) fn stop_for_rollback(&mut self) -> Result<()> {
+        let is_graceful =
+            self.entry.request(Action::Rollback).is_some_and(|request| !request.force);
+        if !self.stop_copy(if is_graceful { STOP_TIMEOUT } else { Seconds(0) })? {
+            return Ok(());
+        }
+        // Its node may have tried again, and succeeded, before the stop reached it.
+        let runtime = self.any_copy().and_then(|copy| copy.status.runtime);
+        let exit = runtime.and_then(|runtime| runtime.exit);
+        self.entry.handed_over |= exit.is_none_or(|exit| exit.refused.is_none());
+        self.enter(Step::StartSource);
+        self.keep_job_assigned();
+        Ok(())
+    }
+
+    pub(super) fn start_source(&mut self) -> Result<()> {
+        let Some(result) = self.result() else {
+            self.keep_job_assigned();
+            return Ok(());
+        };
+        let failure = result.error.as_ref();
+        let failure = failure.map(|error| format!("the source could not be started: {error}"));
+        let is_recent = self.now() < result.finished_at.plus(INVENTORY_LAG);
+        if self.entry.handed_over && failure.is_none() && is_recent && self.is_source_shown_as_off()
+        {
+            return Ok(());
+        }
+        let cause = self.entry.error.clone().unwrap_or_else(|| CANCELLED.to_owned());
+        let may_stop = self.report.is_some_and(|report| report.stopped_source);
+        let outcome = match &failure {
+            Some(failure) => failure,
+            None if may_stop => "if the source goes off, a rollback starts it",
+            None => "the source is as it was before the cutover",
+        };
+        self.finish(Action::Cutover, Some(format!("{cause}; {outcome}")));
+        self.entry.start_failed = false;
+        self.finish(Action::Rollback, failure.clone());
+        let step = match (self.entry.handed_over, &failure) {
+            (false, _) => Step::Idle,
+            (true, None) => Step::RolledBack,
+            (true, Some(_)) => Step::Completed,
+        };
+        if self.entry.handed_over {
+            self.hand_over()?;
+        }
+        self.enter(step);
+        let Some(failure) = failure else {
+            return self.note(Level::Info, "rolled_back", "it has been rolled back");
+        };
+        self.note(Level::Error, "failed", &failure)?;
+        self.entry.error = Some(failure);
+        Ok(())
+    }
+
+    fn is_source_shown_as_off(&self) -> bool {
+        let source = self.any_copy().and_then(|copy| copy.spec.import_source);
+        let source = source.and_then(|source| find_source(self.controller.state, &source));
+        source.is_some_and(|source| source.power == PowerState::Stopped)
+    }
+}

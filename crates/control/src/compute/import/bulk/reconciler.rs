@@ -1,0 +1,250 @@
+//! The reconciliation of one VM of a plan: what its steps read, and how they change it.
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::bulk_import::job::{ImportJob, ImportReport, JobResult};
+use novacron_model::compute::bulk_import::status::{BulkImportAction, ImportStep, ImportedVm};
+use novacron_model::compute::bulk_import::{ImportBoot, ImportLock};
+use novacron_model::compute::vm::{Run, Runtime};
+use novacron_model::request::StopRequest;
+use novacron_model::{
+    BulkImport, Error, Level, Member, Name, Node, Object, Result, Seconds, Time, Vm, Volume, key,
+};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::find_copy;
+use crate::admission::{ProjectRef, require_unchanged_record};
+use crate::compute::vm;
+use crate::controller::Controller;
+use crate::storage::storage_placement::ready_nodes;
+
+/// A step fails when its node has been silent for this long. A restart takes less.
+const SILENCE_MAX: Seconds = Seconds(120);
+
+/// The ready nodes that can decrypt a hypervisor's password.
+pub(super) fn job_nodes(state: &Snapshot) -> Vec<Name> {
+    let nodes = ready_nodes(state).into_iter().filter_map(|node| Name::new(node.name()).ok());
+    nodes.filter(|node| !is_worker(state, node)).collect()
+}
+
+fn is_worker(state: &Snapshot, node: &Name) -> bool {
+    let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    member.is_some_and(|member| !member.spec.replica)
+}
+
+/// Ends the VM's request of this action, if it has one.
+pub(super) fn finish_request(
+    entry: &mut ImportedVm,
+    action: BulkImportAction,
+    error: Option<String>,
+) {
+    let Some(position) = entry.requests.iter().position(|request| request.action == action) else {
+        return;
+    };
+    let mut request = entry.requests.remove(position);
+    request.error = error;
+    entry.finished.retain(|finished| finished.action != action);
+    entry.finished.push(request);
+}
+
+pub(super) struct VmReconciler<'a, 'b> {
+    pub controller: &'b mut Controller<'a>,
+    pub project: &'b ProjectRef,
+    pub plan: &'a Object<BulkImport>,
+    pub entry: ImportedVm,
+    pub report: Option<&'b ImportReport>,
+}
+
+impl<'b> VmReconciler<'_, 'b> {
+    pub fn now(&self) -> Time {
+        self.controller.now
+    }
+
+    pub fn has_lasted(&self, duration: Seconds) -> bool {
+        self.entry.step_started_at.plus(duration) <= self.now()
+    }
+
+    pub fn is_deleting(&self) -> bool {
+        self.plan.meta.deleting.is_some()
+    }
+
+    /// The copy, also while it is being deleted.
+    pub fn any_copy(&self) -> Option<Object<Vm>> {
+        find_copy(self.controller.state, self.project, &self.entry)
+    }
+
+    pub fn copy(&self) -> Result<Object<Vm>> {
+        let copy = self.any_copy().filter(|copy| copy.meta.deleting.is_none());
+        copy.ok_or_else(|| Error::conflict("its copy was deleted"))
+    }
+
+    /// Begins a step. A job of the step before is withdrawn.
+    pub fn enter(&mut self, step: ImportStep) {
+        self.entry.step = step;
+        self.entry.step_started_at = self.now();
+        self.entry.job = None;
+        self.entry.waiting_for = None;
+    }
+
+    /// Begins a step that the copy's node carries out.
+    pub fn enter_on_copy(&mut self, step: ImportStep) -> Result<()> {
+        let copy = self.copy()?;
+        let node = vm::node(&copy).ok_or_else(|| Error::conflict("its copy has no node"))?;
+        if is_worker(self.controller.state, node) {
+            return Err(Error::conflict(format!("its copy is on the worker \"{node}\"")));
+        }
+        self.enter(step);
+        self.give_job(node.clone());
+        Ok(())
+    }
+
+    /// Keeps the job of a step that needs only the hypervisor on some node that responds.
+    pub fn keep_job_assigned(&mut self) {
+        if self.entry.job.is_some() && self.silent_since().is_none() {
+            return;
+        }
+        let nodes = job_nodes(self.controller.state);
+        let own = self.any_copy().and_then(|copy| vm::node(&copy).cloned());
+        let is_other = |node: &Name| self.entry.job.as_ref().is_none_or(|job| job.node != *node);
+        let node = own.filter(|node| nodes.contains(node)).or_else(|| nodes.into_iter().next());
+        if let Some(node) = node.filter(is_other) {
+            self.give_job(node);
+        }
+    }
+
+    fn give_job(&mut self, node: Name) {
+        self.entry.job_count += 1;
+        self.entry.job = Some(ImportJob { number: self.entry.job_count, node });
+    }
+
+    pub fn result(&self) -> Option<&'b JobResult> {
+        self.report?.result_of(self.entry.job.as_ref()?)
+    }
+
+    /// Since when the job's node has not responded.
+    pub fn silent_since(&self) -> Option<Time> {
+        let job = self.entry.job.as_ref()?;
+        let Some(node) = self.controller.get::<Node>(&job.node) else { return Some(Time(0)) };
+        let responds = [NodeState::Ready, NodeState::Suspect, NodeState::Maintenance];
+        let since =
+            node.status.health.as_ref().map_or(self.entry.step_started_at, |health| health.since);
+        (!responds.contains(&node.status.state)).then_some(since)
+    }
+
+    /// Fails if the job's node has been silent for too long.
+    pub fn check_node_responds(&self) -> Result<()> {
+        if self.silent_since().is_some_and(|since| since.plus(SILENCE_MAX) <= self.now()) {
+            return Err(Error::unavailable("the node of its copy does not respond"));
+        }
+        Ok(())
+    }
+
+    /// Records that the step waits for its node, while it does.
+    pub fn note_silent_node(&mut self) {
+        let node = self.entry.job.as_ref().filter(|_| self.silent_since().is_some());
+        self.entry.waiting_for = node.map(|job| format!("node \"{}\" does not respond", job.node));
+    }
+
+    pub fn is_cancelled(&self, action: BulkImportAction) -> bool {
+        let request = self.entry.request(action);
+        request
+            .is_some_and(|request| self.is_deleting() || self.controller.is_cancelled(request.task))
+    }
+
+    pub fn finish(&mut self, action: BulkImportAction, error: Option<String>) {
+        finish_request(&mut self.entry, action, error);
+    }
+
+    pub fn note(&mut self, level: Level, kind: &str, text: &str) -> Result<()> {
+        let (name, plan) = (&self.entry.name, self.plan.name());
+        let text = format!("VM \"{name}\" of import plan \"{plan}\": {text}");
+        self.controller.note(level, &format!("bulk-import.{kind}"), text)
+    }
+
+    /// Sets or removes the lock of the copy with this name.
+    pub fn set_lock(&mut self, copy: &str, boot: Option<ImportBoot>) -> Result<()> {
+        let vm_key = key::object::<Vm>(Some(self.project.uid), copy);
+        let (state, txn) = (self.controller.state, &mut self.controller.txn);
+        require_unchanged_record(txn, state, &vm_key);
+        let section = Key::from(key::section(&vm_key, ImportLock::SECTION));
+        let Some(boot) = boot else {
+            txn.deletes.push(section);
+            return Ok(());
+        };
+        let lock = ImportLock { plan: Name::new(self.plan.name())?, boot };
+        object::put_section(txn, state, &vm_key, ImportLock::SECTION, &lock, Vec::new())
+    }
+
+    /// Fails if the copy could not be started now.
+    pub fn check_can_start(&mut self) -> Result<()> {
+        let copy = unlocked(&self.copy()?);
+        self.controller.dry_run(|request| Ok((vm::start(request, &copy)?.txn, ()))).map(drop)
+    }
+
+    pub fn start_copy(&mut self, boot: ImportBoot) -> Result<()> {
+        let copy = unlocked(&self.copy()?);
+        self.controller.submit(|request| Ok((vm::start(request, &copy)?.txn, ())))?;
+        self.set_lock(copy.name(), Some(boot))
+    }
+
+    /// Stops the copy and locks it. Returns whether its node has confirmed that no guest runs.
+    pub fn stop_copy(&mut self, timeout: Seconds) -> Result<bool> {
+        let Some(copy) = self.any_copy() else { return Ok(true) };
+        let silent = self.controller.check_node(&copy).err();
+        self.entry.waiting_for = silent.map(|error| error.message);
+        if copy.meta.deleting.is_some() {
+            return Ok(false);
+        }
+        let is_locked =
+            copy.status.import.as_ref().is_some_and(|lock| lock.boot == ImportBoot::Never);
+        if is_locked && copy.spec.run == Run::Stopped {
+            return Ok(current_runtime(&copy).is_some() && !vm::is_live(&copy));
+        }
+        let body = StopRequest { timeout: Some(timeout), force: true };
+        let copy = unlocked(&copy);
+        match self.controller.submit(|request| Ok((vm::stop(request, &copy, &body)?.txn, ()))) {
+            Ok(()) => self.set_lock(copy.name(), Some(ImportBoot::Never))?,
+            Err(error) => self.entry.waiting_for = Some(error.message),
+        }
+        Ok(false)
+    }
+
+    /// Enlarges the volume of one disk that has grown at the source. Returns whether there was one.
+    pub fn grow_volume(&mut self, result: &JobResult) -> Result<bool> {
+        let copy = self.copy()?;
+        for grown in &result.grown {
+            let Some(disk) = self.entry.disks.iter_mut().find(|disk| disk.name == grown.name)
+            else {
+                continue;
+            };
+            if disk.size >= grown.size {
+                continue;
+            }
+            let attached = copy.spec.disks.iter().find(|disk| disk.name == grown.name);
+            let volume =
+                attached.and_then(|disk| self.controller.get::<Volume>(disk.volume.as_ref()?));
+            let old = volume.ok_or_else(|| Error::conflict("a volume of its copy was deleted"))?;
+            let mut new = old.clone();
+            new.spec.size = old.spec.size.max(grown.size.round_up(512));
+            self.controller.submit(|request| {
+                let mut txn = Txn::new();
+                request.put_changed(&mut txn, &old, &new, None)?;
+                Ok((txn, ()))
+            })?;
+            disk.size = grown.size;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+}
+
+/// The runtime status of a VM whose node has seen its latest spec.
+pub(super) fn current_runtime(vm: &Object<Vm>) -> Option<&Runtime> {
+    vm.status.runtime.as_ref().filter(|runtime| runtime.observed_generation >= vm.meta.generation)
+}
+
+/// The copy as admission must see it to let the controller's own request pass.
+fn unlocked(copy: &Object<Vm>) -> Object<Vm> {
+    let mut copy = copy.clone();
+    copy.status.import = None;
+    copy
+}

@@ -1,0 +1,409 @@
+//! The import controller, and a VM's steps before its [cutover](super::cutover).
+//!
+//! ```text
+//!  Create ─▶ Idle ◀─▶ Copy | CleanUp | Test ─▶ EndTest
+//!             │ ▲
+//!             │ └──────────── StartSource ◀─ a failure before the copy has started
+//!             ▼
+//!  Prepare ─▶ ShutDown ─▶ FinalCopy ─▶ Convert ─▶ Start ─▶ Completed
+//!                                                              │
+//!                  RolledBack ◀─ StartSource ◀─ StopCopy ◀─────┘
+//! ```
+//!
+//! A reconciliation advances one VM by one step, because each admitted request reads the snapshot.
+
+use novacron_model::compute::bulk_import::ImportBoot;
+use novacron_model::compute::bulk_import::job::screenshot_prefix;
+use novacron_model::compute::bulk_import::status::{
+    BulkImportAction as Action, ImportStep as Step, ImportedVm,
+};
+use novacron_model::compute::vm::VmState;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::{BulkImport, Bytes, Error, Level, Object, Result, Seconds, Time, Vm, key};
+use novacron_store::{Snapshot, object};
+
+use super::reconciler::{VmReconciler, current_runtime};
+use super::{is_reachable, store_entry};
+use crate::admission::{ProjectRef, Resource};
+use crate::compute::vm;
+use crate::controller::{Controller, created_uid};
+use crate::plan::Plan;
+
+/// How often a plan with work in progress checks its deadlines and its nodes.
+const POLL_INTERVAL: Seconds = Seconds(2);
+const CLEAN_UP_INTERVAL: Seconds = Seconds(60);
+/// The read rate per second that is assumed before one has been measured: about 1 Gbit/s.
+const ASSUMED_RATE: Bytes = Bytes::mib(100);
+const ASSUMED_CONVERSION_MS: u64 = 5 * 60 * 1000;
+const STATE_RESTORED: &str = "the cluster's state was restored or recovered, so the copy may be \
+    incomplete or may have been cut over; check it, or delete it and start the plan again";
+pub(super) const CANCELLED: &str = "it was cancelled";
+
+pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> {
+    let Some(plan) = object::by_key::<BulkImport>(state, plan_key)? else {
+        return Ok(Plan::default());
+    };
+    let project = ProjectRef::of(state, &plan)?;
+    let mut controller = Controller::new(state, &plan, now)?;
+    // A VM that is down comes before those that only wait.
+    let mut entries: Vec<&ImportedVm> = plan.status.vms.iter().collect();
+    entries.sort_by_key(|entry| matches!(entry.step, Step::Create | Step::Idle));
+    for before in entries {
+        let report = plan.status.report(before);
+        let entry = before.clone();
+        let mut reconciler = VmReconciler {
+            controller: &mut controller,
+            project: &project,
+            plan: &plan,
+            entry,
+            report,
+        };
+        reconciler.advance()?;
+        let after = reconciler.entry;
+        if after != *before || !controller.txn.is_empty() {
+            store_entry(&mut controller.txn, state, &project, &plan, &after)?;
+            return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
+        }
+    }
+    if plan.meta.deleting.is_some() && plan.status.vms.iter().all(is_final) {
+        let prefix = screenshot_prefix(plan.meta.uid);
+        let screenshots = state.scan(&prefix, &prefix).map(|record| record.key.clone());
+        controller.txn.deletes.extend(screenshots);
+        controller.txn.frees = true;
+        object::remove(&mut controller.txn, state, Some(project.uid), &plan);
+        return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
+    }
+    let wake = plan.status.vms.iter().filter_map(|entry| next_wake(&plan, entry, now)).min();
+    Ok(wake.map(Plan::wake).unwrap_or_default())
+}
+
+pub(super) fn is_final(entry: &ImportedVm) -> bool {
+    matches!(entry.step, Step::Completed | Step::RolledBack | Step::Abandoned)
+}
+
+fn next_wake(plan: &Object<BulkImport>, entry: &ImportedVm, now: Time) -> Option<Time> {
+    if is_final(entry) {
+        return None;
+    }
+    if entry.step != Step::Idle {
+        return Some(now.plus(POLL_INTERVAL));
+    }
+    let cutover = entry.request(Action::Cutover);
+    let times = [
+        cutover.and_then(|request| request.start_at),
+        cutover.and_then(|request| request.deadline_at),
+        Some(entry.step_started_at.plus(plan.spec.sync_interval)),
+        Some(now.plus(CLEAN_UP_INTERVAL)),
+    ];
+    times.into_iter().flatten().filter(|time| *time > now).min()
+}
+
+/// Whether the VM counts against `max_concurrent`. A rollback never waits.
+fn counts_against_limit(entry: &ImportedVm) -> bool {
+    matches!(
+        entry.step,
+        Step::Copy
+            | Step::Test
+            | Step::EndTest
+            | Step::Prepare
+            | Step::ShutDown
+            | Step::FinalCopy
+            | Step::Convert
+    )
+}
+
+impl VmReconciler<'_, '_> {
+    fn advance(&mut self) -> Result<()> {
+        match self.entry.step {
+            Step::Create => self.create(),
+            Step::Idle => self.idle(),
+            Step::Copy => self.copy_pass(),
+            Step::CleanUp => self.clean_up(),
+            Step::Test => {
+                self.await_test();
+                Ok(())
+            }
+            Step::EndTest => self.end_test(),
+            Step::Prepare | Step::ShutDown | Step::FinalCopy | Step::Convert => self.cut_over(),
+            Step::Start => self.await_start(),
+            Step::StopCopy => self.stop_for_rollback(),
+            Step::StartSource => self.start_source(),
+            Step::Unlock => self.unlock(),
+            Step::Completed | Step::RolledBack | Step::Abandoned => {
+                self.await_rollback();
+                Ok(())
+            }
+        }
+    }
+
+    fn create(&mut self) -> Result<()> {
+        let Some(spec) = self.entry.draft.take().filter(|_| !self.is_deleting()) else {
+            return self.abandon(CANCELLED);
+        };
+        let name = self.entry.name.to_string();
+        let vm_key = key::object::<Vm>(Some(self.project.uid), &name);
+        let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
+        let owner = self.plan.meta.owner.as_str();
+        let created = self.controller.submit_as(owner, |request| {
+            let txn = Vm::create(request, Draft { meta, spec: *spec })?.txn;
+            let uid = created_uid(&txn, &vm_key)?;
+            Ok((txn, uid))
+        });
+        match created {
+            Ok(uid) => {
+                self.entry.vm_uid = Some(uid);
+                self.enter(Step::Idle);
+                self.set_lock(&name, Some(ImportBoot::Never))
+            }
+            Err(error) => self.abandon(&error.with_hint()),
+        }
+    }
+
+    fn abandon(&mut self, reason: &str) -> Result<()> {
+        self.enter(Step::Abandoned);
+        for action in [Action::Start, Action::Test, Action::Cutover] {
+            self.finish(action, Some(reason.to_owned()));
+        }
+        self.entry.error = Some(reason.to_owned());
+        if self.is_deleting() { Ok(()) } else { self.note(Level::Error, "failed", reason) }
+    }
+
+    /// Unlocks the copy, without letting a test become a real start, and removes the snapshot.
+    fn unlock(&mut self) -> Result<()> {
+        if let Some(copy) = self.any_copy()
+            && let Some(lock) = &copy.status.import
+        {
+            if lock.boot == ImportBoot::Normal || self.stop_copy(Seconds(0))? {
+                self.set_lock(copy.name(), None)?;
+            }
+            return Ok(());
+        }
+        let gives_up = self.is_deleting() && !is_reachable(self.controller.state, self.plan);
+        if self.result().is_none() && self.entry.vm_uid.is_some() && !gives_up {
+            self.keep_job_assigned();
+            return Ok(());
+        }
+        if self.result().map_or(gives_up, |result| result.error.is_some()) {
+            self.note(Level::Warning, "snapshot_left", "a snapshot may be left on its source")?;
+        }
+        self.finish(Action::Rollback, Some(STATE_RESTORED.to_owned()));
+        self.abandon(STATE_RESTORED)
+    }
+
+    fn idle(&mut self) -> Result<()> {
+        // Everything below may overwrite or delete the copy.
+        if self.entry.handed_over {
+            return self.abandon("its copy has been in use");
+        }
+        if self.entry.request(Action::Rollback).is_some() {
+            self.finish(Action::Cutover, Some("it was rolled back".to_owned()));
+            self.roll_back_unstarted();
+            return Ok(());
+        }
+        for action in [Action::Start, Action::Test, Action::Cutover] {
+            if self.is_cancelled(action) {
+                self.finish(action, Some(CANCELLED.to_owned()));
+                return Ok(());
+            }
+        }
+        // After a failed attempt, the next one waits.
+        let has_snapshot = self.report.is_some_and(|report| report.has_snapshot);
+        let has_failed = self.entry.waiting_for.is_some() && has_snapshot;
+        if has_snapshot && (!has_failed || self.has_lasted(CLEAN_UP_INTERVAL)) {
+            self.enter(Step::CleanUp);
+            self.keep_job_assigned();
+            return Ok(());
+        }
+        let copy = match self.copy() {
+            _ if has_snapshot && (self.is_deleting() || self.copy().is_err()) => return Ok(()),
+            Ok(copy) if self.is_deleting() => {
+                self.controller.delete_vm(&self.entry.name, copy.meta.uid);
+                return Ok(());
+            }
+            Ok(copy) => copy,
+            Err(error) => return self.abandon(&error.message),
+        };
+        if vm::node(&copy).is_none() {
+            self.entry.waiting_for.clone_from(&copy.status.reason);
+            return Ok(());
+        }
+        if let Some(reason) = self.cutover_obstacle() {
+            self.finish(Action::Cutover, Some(reason));
+            return Ok(());
+        }
+        let busy = self.plan.status.vms.iter().filter(|entry| counts_against_limit(entry)).count();
+        if busy < self.plan.spec.max_concurrent as usize { self.begin_work() } else { Ok(()) }
+    }
+
+    fn begin_work(&mut self) -> Result<()> {
+        let is_tested = self.entry.request(Action::Test).is_some();
+        let is_incomplete = self.entry.synced_at.is_none();
+        if self.entry.request(Action::Start).is_some() || is_tested && is_incomplete {
+            return self.begin_pass();
+        }
+        if is_tested {
+            self.begin_test();
+            return Ok(());
+        }
+        if self.is_cutover_due() {
+            return self.begin_cutover();
+        }
+        let is_waiting = |entry: &ImportedVm| {
+            let now = self.now();
+            entry.requests.iter().any(|request| request.start_at.is_none_or(|time| time <= now))
+        };
+        let is_due = !self.entry.cold && self.has_lasted(self.plan.spec.sync_interval);
+        if is_due && !self.plan.status.vms.iter().any(is_waiting) {
+            self.begin_pass()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn begin_pass(&mut self) -> Result<()> {
+        self.enter_on_copy(Step::Copy).or_else(|error| self.fail_pass(&error))
+    }
+
+    fn copy_pass(&mut self) -> Result<()> {
+        if self.is_deleting() || self.is_cancelled(Action::Start) || self.copy().is_err() {
+            self.entry.synced_at = None;
+            self.enter(Step::Idle);
+            return Ok(());
+        }
+        match self.check_node_responds().and_then(|()| self.await_pass()) {
+            Ok(false) => Ok(()),
+            Ok(true) => {
+                self.enter(Step::Idle);
+                self.finish(Action::Start, None);
+                Ok(())
+            }
+            Err(error) => self.fail_pass(&error),
+        }
+    }
+
+    fn fail_pass(&mut self, error: &Error) -> Result<()> {
+        let reason = error.with_hint();
+        self.enter(Step::Idle);
+        self.entry.synced_at = None;
+        self.entry.error = Some(reason.clone());
+        self.finish(Action::Start, Some(reason.clone()));
+        self.finish(Action::Test, Some(reason.clone()));
+        self.note(Level::Error, "failed", &reason)
+    }
+
+    /// Whether the step's pass over the disks is complete. It is repeated if a disk has grown. A
+    /// full copy of a running source is followed by a pass that catches up with it.
+    pub(super) fn await_pass(&mut self) -> Result<bool> {
+        let Some(result) = self.result() else {
+            self.note_silent_node();
+            return Ok(false);
+        };
+        if let Some(error) = &result.error {
+            return Err(error.clone());
+        }
+        if !result.grown.is_empty() {
+            if !self.grow_volume(result)? {
+                self.enter_on_copy(self.entry.step)?;
+            }
+            return Ok(false);
+        }
+        let is_full =
+            self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
+        let is_warm = !self.entry.cold && self.entry.step != Step::FinalCopy;
+        // A source that loses its tracking every time gets no third pass.
+        let is_second = self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
+        self.entry.synced_at = Some(self.now());
+        self.entry.error = None;
+        if is_full && is_warm && !is_second {
+            self.enter_on_copy(self.entry.step)?;
+            return Ok(false);
+        }
+        self.entry.expected_downtime_ms = Some(self.expected_downtime());
+        Ok(true)
+    }
+
+    /// The last changes are fewer than those of the pass before, so that pass bounds their time.
+    fn expected_downtime(&self) -> u64 {
+        let rates = self.plan.status.reports.iter().filter_map(|report| report.rate);
+        let measured = self.report.and_then(|report| report.rate).or_else(|| rates.min());
+        let rate = measured.unwrap_or(ASSUMED_RATE).0;
+        let rate = rate.min(self.plan.spec.bandwidth.map_or(u64::MAX, |limit| limit.0)).max(1);
+        let time_of = |bytes: u64| bytes.saturating_mul(1000) / rate;
+        let pass = self.report.and_then(|report| report.last_pass).filter(|_| !self.entry.cold);
+        let copying = pass.map_or_else(|| time_of(self.entry.used.0), |pass| pass.duration_ms);
+        let size = self.entry.disks.iter().map(|disk| disk.size.0).sum();
+        let comparing = if self.plan.spec.verify { time_of(size) } else { 0 };
+        copying + comparing + if self.entry.convert { ASSUMED_CONVERSION_MS } else { 0 }
+    }
+
+    fn clean_up(&mut self) -> Result<()> {
+        let Some(result) = self.result() else {
+            self.keep_job_assigned();
+            return Ok(());
+        };
+        self.enter(Step::Idle);
+        let Some(error) = &result.error else { return Ok(()) };
+        let reason = format!("its snapshot cannot be removed from the source: {error}");
+        self.entry.waiting_for = Some(reason.clone());
+        self.note(Level::Warning, "snapshot_left", &reason)
+    }
+
+    fn begin_test(&mut self) {
+        let boot = if self.entry.convert { ImportBoot::TestUnconverted } else { ImportBoot::Test };
+        match self.start_copy(boot) {
+            Ok(()) => self.enter(Step::Test),
+            Err(error) => self.finish(Action::Test, Some(error.with_hint())),
+        }
+    }
+
+    /// The request keeps its result until the guest has been stopped.
+    fn await_test(&mut self) {
+        let Some(outcome) = self.test_outcome() else { return };
+        self.enter(Step::EndTest);
+        let mut requests = self.entry.requests.iter_mut();
+        if let Some(request) = requests.find(|request| request.action == Action::Test) {
+            request.error = outcome.err().map(|error| error.with_hint());
+        }
+    }
+
+    fn test_outcome(&mut self) -> Option<Result<()>> {
+        if self.is_cancelled(Action::Test) {
+            return Some(Err(Error::conflict(CANCELLED)));
+        }
+        if let Some(result) = self.result() {
+            self.entry.last_test = result.boot;
+            let seconds = self.plan.spec.boot_timeout.0;
+            let down = Error::conflict(format!("the guest did not come up within {seconds} s"));
+            let is_up = result.boot.is_some_and(|boot| boot.signal.is_some());
+            return Some(if is_up { Ok(()) } else { Err(result.error.clone().unwrap_or(down)) });
+        }
+        let copy =
+            match self.copy().and_then(|copy| self.controller.check_node(&copy).map(|()| copy)) {
+                Ok(copy) => copy,
+                Err(error) => return Some(Err(error)),
+            };
+        let runtime = current_runtime(&copy)?;
+        match runtime.state {
+            VmState::Running if self.entry.job.is_none() => {
+                self.enter_on_copy(Step::Test).err().map(Err)
+            }
+            VmState::Failed | VmState::Paused => {
+                let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
+                Some(Err(Error::conflict(format!("the guest does not run: {reason}"))))
+            }
+            VmState::Stopped if vm::is_stopped(&copy) => {
+                Some(Err(Error::conflict("the guest shut down before it was up")))
+            }
+            _ => None,
+        }
+    }
+
+    fn end_test(&mut self) -> Result<()> {
+        if self.stop_copy(Seconds(0))? {
+            let error = self.entry.request(Action::Test).and_then(|request| request.error.clone());
+            self.enter(Step::Idle);
+            self.finish(Action::Test, error);
+        }
+        Ok(())
+    }
+}

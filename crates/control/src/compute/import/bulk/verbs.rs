@@ -1,0 +1,230 @@
+//! Admission of a plan's verbs. Each adds a request to the VMs that it applies to.
+
+use novacron_model::compute::bulk_import::status::{
+    BulkImportAction, BulkImportRequest, ImportState, ImportStep, ImportedVm,
+};
+use novacron_model::compute::bulk_import::{
+    CutoverRequest, ImportStartRequest, ImportTestRequest, RollbackRequest,
+};
+use novacron_model::compute::hypervisor::HypervisorState;
+use novacron_model::compute::hypervisor::source::ImportSource;
+use novacron_model::task::Action;
+use novacron_model::text::count;
+use novacron_model::{BulkImport, Error, Hypervisor, Name, Object, Result};
+use novacron_store::{Txn, object};
+use uuid::Uuid;
+
+use super::check::{Inspection, awaits_cutover, evaluate};
+use super::store_entry;
+use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged};
+use crate::compute::import::exclusive::find_source;
+use crate::task;
+
+/// Adds the selected VMs that the plan lacks, and copies all that await their cutover.
+pub fn start(
+    request: &mut Request<'_>,
+    plan: &Object<BulkImport>,
+    inspection: &Inspection,
+    body: ImportStartRequest,
+) -> Result<Admitted> {
+    let (check, mut entries) =
+        evaluate(request.state, plan, inspection, body.ignore_capacity, request.now)?;
+    let mut errors = check.all_errors();
+    if let Some(first) = errors.next() {
+        let hint = match errors.count() {
+            0 => first.hint.clone(),
+            more => Some(format!(
+                "`novacron import-plan check {}` shows this and {}",
+                plan.name(),
+                count(more, "more problem")
+            )),
+        };
+        return Err(Error { hint, field: None, ..first });
+    }
+    let is_idle = |entry: &&ImportedVm| {
+        awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none()
+    };
+    entries.extend(plan.status.vms.iter().filter(is_idle).cloned());
+    if entries.is_empty() {
+        return Err(Error::conflict(format!(
+            "import plan \"{}\" has nothing to start",
+            plan.name()
+        ))
+        .hint(
+            "its VMs are being copied or have been cut over; to import one again after a \
+                   rollback, delete its copy",
+        ));
+    }
+    add_requests(request, plan, entries, |task| {
+        BulkImportRequest::new(BulkImportAction::Start, task)
+    })
+}
+
+pub fn test(
+    request: &mut Request<'_>,
+    plan: &Object<BulkImport>,
+    body: &ImportTestRequest,
+) -> Result<Admitted> {
+    let entries = choose(plan, &body.vms, "tested", |entry| {
+        if entry.cold && awaits_cutover(entry) {
+            Some("it is copied only at its cutover")
+        } else if entry.request(BulkImportAction::Test).is_some() {
+            Some("it is being tested")
+        } else {
+            past_copying(entry)
+        }
+    })?;
+    add_requests(request, plan, entries, |task| {
+        BulkImportRequest::new(BulkImportAction::Test, task)
+    })
+}
+
+/// A new request replaces a cutover that has not begun.
+pub fn cutover(
+    request: &mut Request<'_>,
+    plan: &Object<BulkImport>,
+    body: &CutoverRequest,
+) -> Result<Admitted> {
+    let begins = body.start_at.unwrap_or(request.now).max(request.now);
+    if body.deadline_at.is_some_and(|deadline| deadline <= begins) {
+        return Err(Error::invalid("deadline_at", "the deadline must be after the cutover begins"));
+    }
+    let entries = choose(plan, &body.vms, "cut over", past_copying)?;
+    add_requests(request, plan, entries, |task| BulkImportRequest {
+        start_at: body.start_at,
+        deadline_at: body.deadline_at,
+        keep_stopped: body.keep_stopped,
+        ..BulkImportRequest::new(BulkImportAction::Cutover, task)
+    })
+}
+
+/// Also withdraws a cutover that has not begun.
+pub fn rollback(
+    request: &mut Request<'_>,
+    plan: &Object<BulkImport>,
+    body: &RollbackRequest,
+) -> Result<Admitted> {
+    let entries = choose(plan, &body.vms, "rolled back", |entry| {
+        let left_source_off = plan.status.report(entry).is_some_and(|report| report.stopped_source);
+        let has_begun = entry.step == ImportStep::Completed
+            || entry.request(BulkImportAction::Cutover).is_some()
+            || left_source_off;
+        if entry.state == ImportState::RollingBack
+            || entry.request(BulkImportAction::Rollback).is_some()
+        {
+            Some("it is being rolled back")
+        } else {
+            (!has_begun).then_some("it has not been cut over")
+        }
+    })?;
+    for entry in entries.iter().filter(|entry| entry.handed_over) {
+        check_source_can_start(request, plan, entry)?;
+    }
+    add_requests(request, plan, entries, |task| BulkImportRequest {
+        force: body.force,
+        ..BulkImportRequest::new(BulkImportAction::Rollback, task)
+    })
+}
+
+/// Why a VM no longer awaits its cutover.
+fn past_copying(entry: &ImportedVm) -> Option<&'static str> {
+    (!awaits_cutover(entry)).then_some(match entry.state {
+        ImportState::CuttingOver => "its cutover has begun",
+        ImportState::RollingBack => "it is being rolled back",
+        ImportState::RolledBack => "it has been rolled back",
+        _ if entry.step == ImportStep::Completed => "it has been cut over",
+        _ => "its import has been abandoned",
+    })
+}
+
+/// A copy is not stopped for a source that cannot replace it.
+fn check_source_can_start(
+    request: &Request<'_>,
+    plan: &Object<BulkImport>,
+    entry: &ImportedVm,
+) -> Result<()> {
+    let name = &plan.spec.hypervisor;
+    let hypervisor = object::expect::<Hypervisor>(request.state, None, name.as_str())?;
+    if hypervisor.status.state != HypervisorState::Ready {
+        return Err(Error::unavailable(format!("hypervisor \"{name}\" is not reachable"))
+            .hint(format!("see `novacron hypervisor show {name}`")));
+    }
+    let source = ImportSource {
+        hypervisor: name.clone(),
+        id: entry.source_id.clone(),
+        uuid: entry.source_uuid.clone(),
+    };
+    if find_source(request.state, &source).is_none() {
+        let message = format!("the source of VM \"{}\" no longer exists", entry.name);
+        return Err(Error::conflict(message).hint("name the other VMs to roll back"));
+    }
+    Ok(())
+}
+
+/// The named VMs, or all that have no `obstacle`.
+fn choose(
+    plan: &Object<BulkImport>,
+    names: &[Name],
+    participle: &str,
+    obstacle: impl Fn(&ImportedVm) -> Option<&'static str>,
+) -> Result<Vec<ImportedVm>> {
+    let plan_name = plan.name();
+    if plan.status.vms.is_empty() {
+        return Err(Error::conflict(format!("import plan \"{plan_name}\" has not been started"))
+            .hint(format!("run `novacron import-plan start {plan_name}`")));
+    }
+    let hint = format!("see `novacron import-plan show {plan_name}`");
+    for name in names {
+        let Some(entry) = plan.status.vm(name.as_str()) else {
+            let message = format!("import plan \"{plan_name}\" has no VM \"{name}\"");
+            return Err(Error::invalid("vms", message).hint(hint));
+        };
+        if let Some(reason) = obstacle(entry) {
+            let message = format!("VM \"{name}\" cannot be {participle}: {reason}");
+            return Err(Error::conflict(message).hint(hint));
+        }
+    }
+    let is_chosen = |entry: &&ImportedVm| {
+        (names.is_empty() || names.contains(&entry.name)) && obstacle(entry).is_none()
+    };
+    let chosen: Vec<_> = plan.status.vms.iter().filter(is_chosen).cloned().collect();
+    if chosen.is_empty() {
+        let message = format!("no VM of import plan \"{plan_name}\" can be {participle}");
+        return Err(Error::conflict(message).hint(hint));
+    }
+    Ok(chosen)
+}
+
+fn add_requests(
+    request: &mut Request<'_>,
+    plan: &Object<BulkImport>,
+    entries: Vec<ImportedVm>,
+    new_request: impl Fn(Uuid) -> BulkImportRequest,
+) -> Result<Admitted> {
+    check_not_deleting(plan)?;
+    let project = request.project_ref()?;
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, Some(project.uid), plan);
+    let (action, verb) = match new_request(Uuid::nil()).action {
+        BulkImportAction::Start => (Action::Import, "start"),
+        BulkImportAction::Test => (Action::Test, "test"),
+        BulkImportAction::Cutover => (Action::Cutover, "cutover"),
+        BulkImportAction::Rollback => (Action::Rollback, "rollback"),
+    };
+    let task = task::start(request, &mut txn, action, plan, 0)?;
+    let noun = if action == Action::Import { "copy" } else { verb };
+    let text = format!(
+        "the {noun} of {} of import plan \"{}\" was requested",
+        count(entries.len(), "VM"),
+        plan.name()
+    );
+    request.record_event(&mut txn, &format!("bulk-import.{verb}"), &plan.reference(), text)?;
+    for mut entry in entries {
+        let added = new_request(task);
+        let replaced = Some("a later request has replaced this one".to_owned());
+        super::reconciler::finish_request(&mut entry, added.action, replaced);
+        entry.requests.push(added);
+        store_entry(&mut txn, request.state, &project, plan, &entry)?;
+    }
+    Ok(Admitted::task(txn, task))
+}

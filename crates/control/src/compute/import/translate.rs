@@ -1,0 +1,213 @@
+//! Translates another hypervisor's definition into a spec, and maps its networks.
+
+use std::collections::BTreeSet;
+
+use novacron_import as source;
+use novacron_model::compute::import::{
+    ImportAction, ImportChange, ImportDisk, ImportFormat, ImportPlan, ImportRequest,
+};
+use novacron_model::compute::vm::{
+    Cdrom, CpuModel, Disk, DiskBus, Firmware, Nic, NicModel, Preset, VmSpec,
+};
+use novacron_model::storage::image::ImageFormat;
+use novacron_model::text::excerpt;
+use novacron_model::{Bytes, Error, Name, Network, Object, Project, Result, network};
+use novacron_store::{Snapshot, object, version};
+use uuid::Uuid;
+
+const MAPPINGS_MAX: usize = 16;
+
+/// The VM that a definition becomes in a project. It has no `refusal` yet.
+pub fn translate(
+    state: &Snapshot,
+    project: &Object<Project>,
+    request: &ImportRequest,
+) -> Result<ImportPlan> {
+    let vm = source::read(&request.definition, &options(request)).map_err(|error| Error {
+        hint: error.hint,
+        ..Error::invalid("definition", error.message)
+    })?;
+    let name = match &request.name {
+        Some(name) => name.clone(),
+        None => Name::new(source::valid_name(&vm.name).ok_or_else(|| {
+            let message = format!("no name can be derived from \"{}\"", excerpt(&vm.name));
+            Error::invalid("name", message).hint("name the VM")
+        })?)?,
+    };
+    let mut changes: Vec<_> = vm.changes.iter().map(change).collect();
+    let nics = nics(state, project, request, &vm.nics, &mut changes)?;
+    let mut spec = VmSpec { nics: Some(nics), ..machine(&vm) };
+    keep_identity(state, request, &vm, &mut spec, &mut changes);
+    let mut disks = Vec::new();
+    for disk in &vm.disks {
+        let (name, size) = (Name::new(disk.name.as_str())?, disk.size.map(Bytes));
+        spec.disks.push(Disk {
+            name: name.clone(),
+            volume: None,
+            size: size.filter(|_| disk.source.is_none()),
+            pool: request.pool.clone(),
+            image: None,
+            owned: true,
+            bus: Some(if disk.bus == source::Bus::Virtio {
+                DiskBus::Virtio
+            } else {
+                DiskBus::Sata
+            }),
+        });
+        let (slot, file) = (disk.slot.clone(), disk.file_name().map(str::to_owned));
+        let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);
+        let format = stated.or_else(|| ImageFormat::of_file_name(file.as_deref()?));
+        disks.push(ImportDisk { name, slot, source: disk.source.clone(), file, size, format });
+    }
+    for drive in &vm.cdroms {
+        spec.cdroms.push(Cdrom { name: Name::new(drive.name.as_str())?, image: None });
+    }
+    let format = match vm.format {
+        source::Format::Ovf => ImportFormat::Ovf,
+        source::Format::Vmx => ImportFormat::Vmx,
+        source::Format::Libvirt => ImportFormat::Libvirt,
+        source::Format::Proxmox => ImportFormat::Proxmox,
+    };
+    let named: BTreeSet<_> = vm.nics.iter().filter_map(|nic| nic.network.clone()).collect();
+    let source_networks = named.into_iter().collect();
+    let warnings = Vec::new();
+    Ok(ImportPlan { format, name, spec, disks, source_networks, changes, warnings, refusal: None })
+}
+
+/// Keeps the SMBIOS UUID and the slots of the NICs, if the cluster version allows that.
+fn keep_identity(
+    state: &Snapshot,
+    request: &ImportRequest,
+    vm: &source::Definition,
+    spec: &mut VmSpec,
+    changes: &mut Vec<ImportChange>,
+) {
+    let is_supported = version::active(state.state()) >= version::BULK_IMPORTS;
+    let mut note = |setting: &str, detail: String| {
+        let action = ImportAction::Changed;
+        changes.push(ImportChange { setting: setting.to_owned(), action, detail });
+    };
+    let uuid = vm.uuid.map(Uuid::from_u128);
+    if is_supported && !request.new_uuid {
+        spec.smbios_uuid = uuid;
+    } else if let Some(uuid) = uuid {
+        note("UUID", format!("{uuid} → a new one, which may affect licences and activation"));
+    }
+    for (nic, imported) in spec.nics.iter_mut().flatten().zip(&vm.nics) {
+        let Some(slot) = imported.pci_slot else { continue };
+        if is_supported {
+            nic.pci_slot = Some(slot);
+        } else {
+            note(&imported.slot, format!("Linux will not name the interface ens{slot}"));
+        }
+    }
+}
+
+fn options(request: &ImportRequest) -> source::Options {
+    source::Options {
+        system: request.system.clone(),
+        configuration: request.configuration.clone(),
+        bus: request.disk_bus.map(|bus| match bus {
+            DiskBus::Virtio => source::Bus::Virtio,
+            DiskBus::Sata => source::Bus::Sata,
+        }),
+        nic_model: request.nic_model.map(|model| match model {
+            NicModel::Virtio => source::NicModel::Virtio,
+            NicModel::E1000e => source::NicModel::E1000e,
+        }),
+    }
+}
+
+/// The spec without its drives and NICs.
+fn machine(vm: &source::Definition) -> VmSpec {
+    VmSpec {
+        cpus: vm.cpus,
+        max_cpus: vm.max_cpus,
+        memory: Bytes(vm.memory),
+        max_memory: vm.max_memory.map(Bytes),
+        cpu_model: if vm.host_cpu { CpuModel::Host } else { CpuModel::default() },
+        preset: if vm.windows { Preset::Windows } else { Preset::Linux },
+        firmware: match vm.firmware {
+            source::Firmware::Bios => Firmware::Bios,
+            source::Firmware::Uefi => Firmware::Uefi,
+            source::Firmware::UefiSecure => Firmware::UefiSecure,
+        },
+        tpm: vm.tpm,
+        boot: vm.boot.clone(),
+        notes: vm.notes.clone(),
+        ..VmSpec::default()
+    }
+}
+
+fn change(change: &source::Change) -> ImportChange {
+    let action = match change.kind {
+        source::ChangeKind::Changed => ImportAction::Changed,
+        source::ChangeKind::Dropped => ImportAction::Dropped,
+    };
+    ImportChange { setting: change.setting.clone(), action, detail: change.detail.clone() }
+}
+
+fn nics(
+    state: &Snapshot,
+    project: &Object<Project>,
+    request: &ImportRequest,
+    imported: &[source::Nic],
+    changes: &mut Vec<ImportChange>,
+) -> Result<Vec<Nic>> {
+    check_mappings(request, imported)?;
+    let find =
+        |name: &str| object::get::<Network>(state, Some(project.meta.uid), name).ok().flatten();
+    let default = project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str);
+    let mut nics = Vec::new();
+    for nic in imported {
+        let mapped = |from: Option<&String>| {
+            request.networks.iter().find(|mapping| mapping.from.as_ref() == from)
+        };
+        let mapped = mapped(nic.network.as_ref())
+            .or_else(|| mapped(None))
+            .map(|mapping| mapping.to.to_string());
+        let namesake = nic.network.as_deref().and_then(source::valid_name);
+        let namesake = namesake.filter(|name| find(name).is_some());
+        let name = mapped.or(namesake).unwrap_or_else(|| default.to_owned());
+        let mut note = |detail: String| {
+            changes.push(ImportChange {
+                setting: nic.slot.clone(),
+                action: ImportAction::Changed,
+                detail,
+            });
+        };
+        if let Some(from) = nic.network.as_ref().filter(|from| **from != name) {
+            note(format!("network \"{from}\" → \"{name}\""));
+        }
+        let is_filtered = find(&name).is_some_and(|network| network.spec.filter);
+        let mut mac = nic.mac.as_deref();
+        if let Some(old) = mac.take_if(|_| request.new_macs || is_filtered) {
+            let reason =
+                if request.new_macs { "" } else { ", because the network blocks spoofing" };
+            note(format!("MAC address {old} → a new one{reason}"));
+        }
+        let is_virtio = nic.model == source::NicModel::Virtio;
+        nics.push(Nic {
+            network: Some(Name::new(name)?),
+            model: Some(if is_virtio { NicModel::Virtio } else { NicModel::E1000e }),
+            mac: mac.map(str::parse).transpose()?,
+            ..Nic::default()
+        });
+    }
+    Ok(nics)
+}
+
+/// A mapping that matches no NIC is probably misspelled.
+fn check_mappings(request: &ImportRequest, nics: &[source::Nic]) -> Result<()> {
+    if request.networks.len() > MAPPINGS_MAX {
+        return Err(Error::invalid(
+            "networks",
+            format!("at most {MAPPINGS_MAX} networks are mapped"),
+        ));
+    }
+    let used: Vec<&str> = nics.iter().filter_map(|nic| nic.network.as_deref()).collect();
+    let mut named = request.networks.iter().filter_map(|mapping| mapping.from.as_deref());
+    let Some(unknown) = named.find(|from| !used.contains(from)) else { return Ok(()) };
+    let message = format!("the definition has no network \"{}\"", excerpt(unknown));
+    Err(Error::invalid("networks", message).hint(format!("its networks are: {}", used.join(", "))))
+}

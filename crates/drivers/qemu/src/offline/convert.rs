@@ -1,0 +1,112 @@
+//! Converts a guest in place with `virt-v2v`, which mounts its disks in a VM of its own.
+
+use std::fmt::Write;
+use std::process::Stdio;
+
+use novacron_base::process::die_with_parent;
+use novacron_driver::backup::DiskLayers;
+use novacron_host::hardware::Accelerator;
+use novacron_model::compute::vm::Firmware;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::{Error, Result};
+use novacron_xml::escape;
+use tokio::process::Command;
+
+use crate::run_dir::{RunDir, io_failed};
+
+/// Debian has it on the search path, and RHEL outside it.
+const PROGRAMS: [&str; 3] = [
+    "/usr/bin/virt-v2v-in-place",
+    "/usr/local/bin/virt-v2v-in-place",
+    "/usr/libexec/virt-v2v-in-place",
+];
+const DOMAIN: &str = "convert.xml";
+const MESSAGE_CHARS_MAX: usize = 500;
+
+fn program() -> Option<&'static str> {
+    PROGRAMS.into_iter().find(|path| std::path::Path::new(path).exists())
+}
+
+pub(crate) fn is_installed() -> bool {
+    program().is_some()
+}
+
+pub(super) async fn run(
+    run: &RunDir,
+    disks: &[DiskLayers],
+    firmware: Firmware,
+    accelerator: Accelerator,
+) -> Result<()> {
+    let program = program().ok_or_else(|| {
+        Error::unsupported("this node has no virt-v2v").hint("install the package virt-v2v")
+    })?;
+    run.create()?;
+    let path = run.path().join(DOMAIN);
+    let written = tokio::fs::write(&path, domain(disks, firmware)?).await;
+    written.map_err(|error| io_failed("write", &path, &error))?;
+    let mut command = Command::new(program);
+    command.args(["--root", "first", "-i", "libvirtxml"]).arg(&path);
+    command.env("LC_ALL", "C").env("LIBGUESTFS_BACKEND", "direct");
+    if accelerator == Accelerator::Tcg {
+        command.env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
+    }
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    die_with_parent(&mut command);
+    let output = command.output().await;
+    let output =
+        output.map_err(|error| Error::unsupported(format!("{program} cannot be run: {error}")))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let reason = failure(&String::from_utf8_lossy(&output.stderr));
+    Err(Error::conflict(format!(
+        "virt-v2v failed: {}",
+        reason.unwrap_or_else(|| output.status.to_string())
+    )))
+}
+
+/// The paragraph that reports the error. A guest's files may supply parts of it.
+fn failure(stderr: &str) -> Option<String> {
+    let paragraph = stderr.split_once(": error: ")?.1.split("\n\n").next()?;
+    let words = paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
+    Some(words.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
+}
+
+/// The libvirt domain that names the disks and their formats.
+fn domain(disks: &[DiskLayers], firmware: Firmware) -> Result<String> {
+    let mut devices = String::new();
+    for (number, disk) in (0..=u8::MAX).zip(disks) {
+        let (kind, attribute, path) = match &disk.source {
+            DiskSource::File(path) => ("file", "file", path),
+            DiskSource::Block(path) => ("block", "dev", path),
+            _ => return Err(Error::unsupported("virt-v2v converts only files and block devices")),
+        };
+        let letters = [number / 26, number % 26].map(|digit| char::from(b'a' + digit));
+        let _ = write!(
+            devices,
+            "<disk type='{kind}' device='disk'><driver name='qemu' type='{}'/>\
+             <source {attribute}=\"{}\"/><target dev='sd{}' bus='scsi'/></disk>",
+            disk.format.as_str(),
+            escape(path.to_string_lossy().into_owned()),
+            String::from_iter(letters),
+        );
+    }
+    let firmware = if firmware == Firmware::Bios { "bios" } else { "efi" };
+    Ok(format!(
+        "<domain type='vmware'><name>guest</name><memory>1048576</memory>\
+         <os firmware='{firmware}'><type arch='x86_64'>hvm</type></os>\
+         <devices>{devices}</devices></domain>"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::failure;
+
+    #[test]
+    fn the_error_is_taken_without_the_advice_that_follows_it() {
+        let stderr = "virt-v2v-in-place: error: inspection could not \ndetect the source guest\n\n\
+                      If reporting bugs, run virt-v2v with debugging enabled";
+        assert_eq!(failure(stderr).unwrap(), "inspection could not detect the source guest");
+    }
+}

@@ -1,0 +1,46 @@
+//! The throwaway overlays on which a guest boots for a test.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use novacron_driver::Machine;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Error, Result};
+use novacron_storage::qcow2;
+
+use crate::run_dir::{RunDir, io_failed};
+
+const DIRECTORY: &str = "overlays";
+
+pub(crate) fn directory(run: &RunDir) -> PathBuf {
+    run.path().join(DIRECTORY)
+}
+
+/// Puts a new overlay on each drive of a test, which then is only read.
+pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
+    let Some(test) = &machine.test_boot else { return Ok(()) };
+    let directory = directory(run);
+    let failed = |error| io_failed("create overlays in", &directory, &error);
+    remove(run.path()).and_then(|()| fs::create_dir(&directory)).map_err(failed)?;
+    for (number, drive) in machine.drives.iter_mut().enumerate() {
+        let size = test.disk_sizes.get(number).filter(|_| drive.backing.is_none());
+        let size = size.ok_or_else(|| Error::internal("a drive cannot take an overlay"))?;
+        let path = directory.join(format!("{number}.qcow2"));
+        File::create(&path).and_then(|file| qcow2::create(&file, *size, None)).map_err(failed)?;
+        let original = std::mem::replace(&mut drive.source, DiskSource::File(path));
+        drive.backing = Some((original, drive.format));
+        drive.format = DiskFormat::Qcow2;
+        drive.shared = false;
+    }
+    Ok(())
+}
+
+/// Removes the overlays in a run directory, if it has any.
+pub(crate) fn remove(run: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(run.join(DIRECTORY)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads ranges of a disk's flat file from its datastore, and asks which ranges have changed.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+use bytes::{Bytes as Chunk, BytesMut};
+use novacron_driver::remote::RemoteDisk;
+use novacron_model::text::excerpt;
+use novacron_model::{Code, Error, Result};
+use reqwest::header::{CONTENT_RANGE, COOKIE, RANGE};
+use reqwest::{StatusCode, Url};
+
+use super::source::{change_id, devices, split_path};
+use crate::create::Location;
+use crate::objects::{VM, disk_size};
+use crate::snapshots::SNAPSHOT;
+use crate::soap::{Client, transport_error};
+use crate::xml::{reference, tag};
+
+/// The change ID that stands for a disk that was never written.
+const ALLOCATED: &str = "*";
+const OVA_HINT: &str = "export the VM as an OVA with vSphere's tools, and import that file";
+
+pub(super) struct FlatFile<'a> {
+    client: &'a Client,
+    /// The arguments of `QueryChangedDiskAreas` that name the disk.
+    disk: String,
+    url: Url,
+    path: String,
+    size: u64,
+    change_id: Option<String>,
+}
+
+impl<'a> FlatFile<'a> {
+    /// Opens the disk as it was at the snapshot with this ID, or else as it is.
+    pub async fn open(
+        client: &'a Client,
+        id: &str,
+        snapshot: Option<String>,
+        key: &str,
+    ) -> Result<Self> {
+        let owner = snapshot.as_deref().map_or((VM, id), |snapshot| (SNAPSHOT, snapshot));
+        let config = client.get(owner.0, owner.1, &["config"]).await?.values.remove("config");
+        let config = config.unwrap_or_default();
+        let device = devices(&config).iter().find(|device| device.text_at("key") == key);
+        let device =
+            device.ok_or_else(|| Error::conflict("a disk of the source has been removed"))?;
+        let name = device.text_at("backing.fileName");
+        let refused =
+            |reason: &str| Error::conflict(format!("disk \"{}\" {reason}", excerpt(name)));
+        if device.at("backing.parent").is_some() {
+            return Err(refused("is based on a snapshot").hint("delete the VM's snapshots first"));
+        }
+        let file =
+            split_path(name).and_then(|(store, path)| Some((store, path.strip_suffix(".vmdk")?)));
+        let (datastore, stem) = file.ok_or_else(|| refused("is not a flat file").hint(OVA_HINT))?;
+        let path = format!("{stem}-flat.vmdk");
+        let host = client.get(VM, id, &["runtime.host"]).await?;
+        let location = Location::of_host(client, host.text("runtime.host")).await?;
+        let mut url = client.url.clone();
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.clear().push("folder").extend(path.split('/'));
+        }
+        url.query_pairs_mut()
+            .append_pair("dcPath", &location.datacenter_path)
+            .append_pair("dsName", datastore);
+        let snapshot = snapshot.map(|snapshot| reference("snapshot", SNAPSHOT, &snapshot));
+        let disk =
+            [reference("_this", VM, id), snapshot.unwrap_or_default(), tag("deviceKey", key)];
+        let (size, change_id) = (disk_size(device).0, change_id(device));
+        Ok(Self { client, disk: disk.concat(), url, path, size, change_id })
+    }
+
+    /// `None` if the hypervisor cannot answer for this change ID.
+    async fn query(&self, since: &str) -> Result<Option<Vec<Range<u64>>>> {
+        let (mut ranges, mut offset) = (Vec::new(), 0);
+        while offset < self.size {
+            let arguments = [self.disk.clone(), tag("startOffset", offset), tag("changeId", since)];
+            let response =
+                match self.client.call("QueryChangedDiskAreas", &arguments.concat()).await {
+                    Err(error) if matches!(error.code, Code::Conflict | Code::Unsupported) => {
+                        return Ok(None);
+                    }
+                    response => response?,
+                };
+            let invalid = || Error::conflict("the hypervisor reports invalid changed areas");
+            let page = response.at("returnval").ok_or_else(invalid)?;
+            for area in page.named("changedArea") {
+                let (start, length) =
+                    area.number_at("start").zip(area.number_at("length")).ok_or_else(invalid)?;
+                ranges.push(start.min(self.size)..start.saturating_add(length).min(self.size));
+            }
+            let covered = page.number_at("startOffset").zip(page.number_at("length"));
+            let covered = covered.filter(|(start, _)| *start <= offset);
+            let end = covered.map(|(start, length)| start.saturating_add(length));
+            offset = end.filter(|end| *end > offset).ok_or_else(invalid)?;
+        }
+        Ok(Some(ranges))
+    }
+
+    fn check_response(&self, response: &reqwest::Response, range: &Range<u64>) -> Result<()> {
+        let (status, file) = (response.status(), excerpt(&self.path));
+        if status != StatusCode::PARTIAL_CONTENT {
+            let message = format!("the download of a part of \"{file}\" returned {status}");
+            return Err(match status {
+                _ if status.is_server_error() => Error::unavailable(message),
+                StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => Error::conflict(message)
+                    .hint("the hypervisor's user needs the privilege Datastore.FileManagement"),
+                _ => Error::conflict(message).hint(OVA_HINT),
+            });
+        }
+        let sent = response.headers().get(CONTENT_RANGE).and_then(|value| value.to_str().ok());
+        let wanted = format!("bytes {}-{}/{}", range.start, range.end - 1, self.size);
+        if sent != Some(&wanted) {
+            let sent = excerpt(sent.unwrap_or_default());
+            let message = format!("the datastore sent \"{sent}\" of \"{file}\" for \"{wanted}\"");
+            return Err(Error::conflict(message).hint(OVA_HINT));
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl RemoteDisk for FlatFile<'_> {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn change_id(&self) -> Option<&str> {
+        self.change_id.as_deref()
+    }
+
+    async fn allocated(&self) -> Result<Vec<Range<u64>>> {
+        let reported = if self.change_id.is_some() { self.query(ALLOCATED).await? } else { None };
+        Ok(reported.unwrap_or_else(|| std::iter::once(0..self.size).collect()))
+    }
+
+    async fn changed_since(&self, change_id: &str) -> Result<Option<Vec<Range<u64>>>> {
+        // A change ID is `UUID/NUMBER`, and a reset of the tracking chooses another UUID.
+        let history = |id: &str| id.rsplit_once('/').map(|(uuid, _)| uuid.to_owned());
+        if self.change_id.as_deref().is_none_or(|own| history(own) != history(change_id)) {
+            return Ok(None);
+        }
+        self.query(change_id).await
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Chunk> {
+        let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+        let send = async |cookie: &str| {
+            let request = self.client.http.get(self.url.clone()).header(RANGE, &bytes);
+            request.header(COOKIE, cookie).send().await.map_err(transport_error)
+        };
+        let session = self.client.session().await?;
+        let mut response = send(&session.cookie).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            self.client.forget(&session).await;
+            response = send(&self.client.session().await?.cookie).await?;
+        }
+        self.check_response(&response, &range)?;
+        let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        let mut data = BytesMut::with_capacity(length);
+        while data.len() <= length
+            && let Some(chunk) = response.chunk().await.map_err(transport_error)?
+        {
+            data.extend_from_slice(&chunk);
+        }
+        if data.len() != length {
+            return Err(Error::unavailable("the datastore sent a part of the wrong length"));
+        }
+        Ok(data.freeze())
+    }
+}

@@ -1,0 +1,48 @@
+//! Unpacks a Proxmox backup archive into the disks of a whole VM.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+use novacron_import::vma::Archive;
+use novacron_model::{Error, Result};
+
+use super::bundle::{Bundle, PackedDisk};
+use super::extents::create_blank;
+use super::extract::Extractor;
+use super::ovf::Ovf;
+use crate::io_error;
+
+fn invalid(error: novacron_import::Error) -> Error {
+    Error { hint: error.hint, ..Error::invalid("spec.source", error.message) }
+}
+
+/// Writes each disk as a raw file into the directory `to`.
+pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Bundle> {
+    let file = File::open(from).map_err(io_error::at(from, "read"))?;
+    let mut archive = Archive::open(BufReader::with_capacity(256 << 10, file)).map_err(invalid)?;
+    let definition = Ovf::parse_as("the backup's configuration", &archive.configuration)?;
+    let machine = definition.machine()?;
+    let (mut disks, mut files, mut total) = (Vec::new(), BTreeMap::new(), 0_u64);
+    for (disk, slot) in machine.disks.iter().zip(definition.slots()) {
+        let drive = archive.drives.iter().position(|drive| drive.slot == slot);
+        let missing = || Error::invalid("spec.source", format!("the backup lacks its disk {slot}"));
+        let drive = drive.ok_or_else(missing)?;
+        let (path, size) = (to.join(format!("disk-{}", disk.name)), archive.drives[drive].size);
+        total = total.saturating_add(size);
+        extractor.check_length(total)?;
+        create_blank(&path, size)?;
+        let file = File::options().write(true).open(&path).map_err(io_error::at(&path, "write"))?;
+        files.insert(drive, (file, path.clone()));
+        disks.push(PackedDisk { name: Some(disk.name.clone()), path, is_raw: true });
+    }
+    while let Some(runs) = archive.next_extent().map_err(invalid)? {
+        // The other drives hold the UEFI variables and the TPM's state, in Proxmox's own formats.
+        for (run, (file, path)) in runs.iter().filter_map(|run| Some((run, files.get(&run.drive)?)))
+        {
+            extractor.write_at((file, path), &run.data, run.offset)?;
+        }
+    }
+    Ok(Bundle { os: String::new(), kernel: None, disks, machine: Some(machine) })
+}
