@@ -64,6 +64,8 @@ const PAGES = [
   ...['templates', 'scaling-groups', 'import', 'usage', 'anomalies', 'right-sizing'].map(
     (list) => `/p/default/${list}`,
   ),
+  '/p/default/import-plans',
+  '/p/default/new-import-plan',
   '/hypervisors',
   '/profiles',
   '/device-classes',

@@ -58,3 +58,17 @@ test('the plan is shown before any disk is chosen, and the VM keeps its MAC addr
     ['sata', 'old-db-root', '00:50:56:01:02:03'],
   )
 })
+
+test('a second import after a deletion uploads its disk under another name', async () => {
+  await server.cli('delete', 'old-db', '--yes')
+  await navigate(page, 'Import', 'Import files')
+  const disk = Buffer.concat([diskContent(), diskContent()])
+  await page
+    .getByLabel('Files', { exact: true })
+    .setInputFiles([file('db.vmx', VMX), file('db.vmdk', disk)])
+  await page.getByLabel('Accept disks of any format and size').check()
+  await page.getByRole('button', { name: 'Import', exact: true }).click()
+  await page.waitForURL(/\/vms\/old-db$/)
+  const images = (await server.list('volume')).map(({ spec }) => spec.image)
+  assert.deepEqual(images, ['old-db-root-2'])
+})

@@ -1,28 +1,19 @@
 // A simulated vCenter server is added, and one of its VMs is adopted, migrated and released.
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { after, afterEach, before, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { navigate, saveScreenshot, TestServer, until } from '../support/server.mjs'
+import { startSimulator } from '../support/vsphere.mjs'
 
-let server, page, simulator, url, fingerprint
+let server, page, simulator
 before(async () => {
-  const program = execFileSync(
-    fileURLToPath(new URL('../../../setup/vsphere-simulator/build', import.meta.url)),
-    { encoding: 'utf8' },
-  ).trim()
-  simulator = spawn(program, ['-vms', '6'])
-  ;[url, fingerprint] = String(await once(simulator.stdout, 'data'))
-    .trim()
-    .split(' ')
+  simulator = await startSimulator(6)
   server = await TestServer.start({ hosts: 1 })
   page = await server.newPage()
 })
 afterEach(() => server.checkConsoleErrors())
 after(async () => {
   await server?.end()
-  simulator?.stdin.end()
+  simulator?.stop()
 })
 
 test('a hypervisor is added, and a VM is adopted, migrated and released', async () => {
@@ -30,10 +21,10 @@ test('a hypervisor is added, and a VM is adopted, migrated and released', async 
   await page.getByRole('button', { name: 'Add a hypervisor' }).click()
   for (const [label, value] of Object.entries({
     Name: 'vc1',
-    URL: url,
+    URL: simulator.url,
     User: 'admin',
     Password: 'secret',
-    'Certificate fingerprint': fingerprint,
+    'Certificate fingerprint': simulator.fingerprint,
   }))
     await page.getByLabel(label, { exact: true }).fill(value)
   await saveScreenshot(page, 'hypervisor-add')

@@ -35,6 +35,7 @@ const PLURALS: Record<KindName, string> = {
   dashboard: 'dashboards',
   model: 'models',
   hypervisor: 'hypervisors',
+  'bulk-import': 'bulk-imports',
   'discovered-vm': 'discovered-vms',
   'tiering-policy': 'tiering-policies',
   template: 'templates',
@@ -98,6 +99,7 @@ export function readKind(text: string): KindName | undefined {
 /** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
   if (kind === 'dr-plan') return 'DR plan'
+  if (kind === 'bulk-import') return 'import plan'
   return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ').replace(/ ip$/, ' IP')
 }
 
@@ -107,5 +109,6 @@ export function called({ kind, name }: { kind: string; name: string }): string {
 }
 
 export function displayPlural(kind: KindName): string {
+  if (kind === 'bulk-import') return 'import plans'
   return kind === 'vm' ? 'VMs' : PLURALS[kind].replaceAll('-', ' ').replace(/ ips$/, ' IPs')
 }

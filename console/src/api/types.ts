@@ -44,6 +44,7 @@ export type KindName =
   | 'dashboard'
   | 'model'
   | 'hypervisor'
+  | 'bulk-import'
   | 'discovered-vm'
   | 'tiering-policy'
   | 'template'
@@ -138,6 +139,10 @@ export type BackupKey = Obj<Sent<S['BackupKeySpec']>, Sent<S['BackupKeyStatus']>
 export type BackupJob = Obj<Sent<S['BackupJobSpec']>, Sent<S['BackupJobStatus']>>
 export type BackupPolicy = Obj<Sent<S['BackupPolicySpec']>, Sent<S['BackupPolicyStatus']>>
 export type BootTest = Obj<Sent<S['BootTestSpec']>, Sent<S['BootTestStatus']>>
+export type BulkImport = Obj<Sent<S['BulkImportSpec']>, Sent<S['BulkImportStatus']>>
+export type BulkImportCheck = Sent<S['BulkImportCheck']>
+export type BulkImportProgress = Sent<S['BulkImportProgress']>
+export type ImportedVm = Sent<S['ImportedVm']>
 export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
 
 export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
@@ -238,6 +243,7 @@ export interface Kinds {
   pool: Pool
   model: Model
   hypervisor: Hypervisor
+  'bulk-import': BulkImport
   'discovered-vm': DiscoveredVm
   profile: Profile
   'device-class': DeviceClass

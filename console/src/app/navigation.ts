@@ -10,6 +10,7 @@ import {
   Gauge,
   Group,
   HardDrive,
+  Import,
   ListTree,
   Monitor,
   Network,
@@ -81,6 +82,14 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         keywords: 'virtual machines instances snapshots live migration migrate',
       }),
       single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso catalog' }),
+      tabs('Import', Import, [
+        {
+          to: `${base}/import-plans`,
+          label: 'Import plans',
+          keywords: 'vmware vsphere warm migration cutover bulk',
+        },
+        { to: `${base}/import`, label: 'Import files', keywords: 'ova ovf vmx proxmox libvirt' },
+      ]),
       tabs('Auto-scaling', Scaling, [
         {
           to: `${base}/scaling-groups`,

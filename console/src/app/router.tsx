@@ -199,6 +199,25 @@ const routes = root.addChildren([
         ),
       ),
       page(
+        '/import-plans',
+        lazyRouteComponent(
+          () => import('../pages/import-plans/ImportPlansPage'),
+          'ImportPlansPage',
+        ),
+      ),
+      page(
+        '/import-plans/$name',
+        lazyRouteComponent(() => import('../pages/import-plans/ImportPlanPage'), 'ImportPlanPage'),
+      ),
+      page(
+        '/import-plans/$name/edit',
+        lazyRouteComponent(() => import('../pages/import-plans/wizard/WizardPage'), 'EditPlanPage'),
+      ),
+      page(
+        '/new-import-plan',
+        lazyRouteComponent(() => import('../pages/import-plans/wizard/WizardPage'), 'NewPlanPage'),
+      ),
+      page(
         '/import',
         lazyRouteComponent(() => import('../pages/import/ImportPage'), 'ImportPage'),
       ),

@@ -21,6 +21,8 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/backups/${ref.name}`
     case 'backup-policy':
       return `${base}/backup-policies/${ref.name}`
+    case 'bulk-import':
+      return `${base}/import-plans/${ref.name}`
     case 'dr-plan':
       return `${base}/dr-plans/${ref.name}`
     case 'alert':

@@ -69,6 +69,12 @@ const STYLES: Record<string, StateStyle> = {
   halted: { tone: 'bad', shape: 'alert' },
   serving: { tone: 'ok', shape: 'dot' },
   warm: { tone: 'idle', shape: 'pause' },
+  created: { tone: 'idle', shape: 'clock' },
+  copying: { tone: 'busy', shape: 'spin' },
+  cutting_over: { tone: 'busy', shape: 'spin' },
+  completed: { tone: 'ok', shape: 'check' },
+  rolling_back: { tone: 'busy', shape: 'spin' },
+  rolled_back: { tone: 'warn', shape: 'square' },
   in_progress: { tone: 'busy', shape: 'spin' },
 }
 
@@ -107,9 +113,10 @@ export function verbsFor(vm: Vm): {
   const up = state === 'running' || state === 'starting'
   return {
     start:
-      state === 'stopped' ||
-      state === 'failed' ||
-      (state === 'pending' && vm.spec.run === 'stopped'),
+      !vm.status.import &&
+      (state === 'stopped' ||
+        state === 'failed' ||
+        (state === 'pending' && vm.spec.run === 'stopped')),
     stop: up || state === 'paused' || state === 'failed' || state === 'stopping',
     pause: state === 'running',
     resume: state === 'paused',

@@ -37,9 +37,10 @@ function entry(name: string, type: string, content: Blob): BlobPart[] {
 }
 
 /** The only file, or an archive of all files that is named after the descriptor. */
-export function asOneFile(files: File[]): File | undefined {
+export function asOneFile(files: File[], descriptor?: File): File | undefined {
   const bySize = [...files].sort((a, b) => a.size - b.size || a.name.localeCompare(b.name))
   const main =
+    descriptor ??
     bySize.find((file) => /\.ovf$/i.test(file.name)) ??
     bySize.find((file) => /\.vmdk$/i.test(file.name)) ??
     bySize[0]

@@ -5,6 +5,8 @@ import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
 import type { VerbBody } from '../../api/requestTypes'
 import type { DiscoveredVm, ObjectRef } from '../../api/types'
+import { useProject } from '../../app/project'
+import { PageLink } from '../../components/cells'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
@@ -113,6 +115,7 @@ export function ReleaseDialog({
 
 export function ImportDialog({ item, onClose }: { item: DiscoveredVm; onClose: () => void }) {
   const { hypervisor, vm } = item.spec
+  const project = useProject()
   const command = (dryRun: boolean): string =>
     commandLine(['import', '--from', hypervisor, vm.id], [['dry-run', dryRun]])
   return (
@@ -126,7 +129,11 @@ export function ImportDialog({ item, onClose }: { item: DiscoveredVm; onClose: (
       }
     >
       <div className="space-y-3">
-        <p>The command line copies the disks. First review the settings that change:</p>
+        <p>
+          An <PageLink to={`/p/${project}/new-import-plan`}>import plan</PageLink> copies VMs while
+          they run. To copy a stopped VM with the command line, first review the settings that
+          change:
+        </p>
         <CommandLine text={command(true)} />
         <p>
           Then shut the VM down, delete its snapshots, and import it. The original stays unchanged.

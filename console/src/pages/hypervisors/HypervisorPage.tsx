@@ -156,6 +156,16 @@ export function HypervisorPage() {
             <DialogButton label="Edit">
               {(close) => <HypervisorDialog hypervisor={hypervisor} onClose={close} />}
             </DialogButton>
+            {hypervisor.spec.kind === 'vsphere' && (
+              <Link
+                to="/p/$project/new-import-plan"
+                params={{ project }}
+                hash={name}
+                className="btn"
+              >
+                Import VMs
+              </Link>
+            )}
             <DialogButton label="Create a VM" className="btn btn-primary">
               {(close) => (
                 <CreateRemoteVm

@@ -22,11 +22,12 @@ import {
   readDefinition,
   requireDefaultDisks,
   unambiguousName,
-  withExtents,
+  withReferencedFiles,
   type Definition,
 } from './files'
 import {
   createImported,
+  freeImageName,
   importCommand,
   planImport,
   uploadDisk,
@@ -48,6 +49,7 @@ export function ImportPage() {
     system: '',
     configuration: '',
     newMacs: false,
+    newUuid: false,
   })
   const { data, error, isFetching } = useQuery({
     queryKey: ['import-plan', project, chosen.id, values],
@@ -83,7 +85,7 @@ export function ImportPage() {
               setChosen({ files: Array.from(event.target.files ?? []), id: crypto.randomUUID() })
               set({ networks: [] })
             }}
-            hint="An OVA, or an .ovf, .vmx, libvirt .xml or Proxmox .conf file with its disks. The definition alone shows the result"
+            hint="An OVA, a Proxmox .vma or .vma.gz backup, or an .ovf, .vmx, libvirt .xml or Proxmox .conf file with its disks. The definition alone shows the result"
           />
           <TextField label="Name" placeholder={data?.plan.name} {...bind('name')} />
           <NetworkFields
@@ -113,6 +115,11 @@ export function ImportPage() {
             label="Give the NICs new MAC addresses"
             checked={values.newMacs}
             onChange={(newMacs) => set({ newMacs })}
+          />
+          <Checkbox
+            label="Give the VM a new UUID"
+            checked={values.newUuid}
+            onChange={(newUuid) => set({ newUuid })}
           />
           <CommandLine text={importCommand(data?.definition.file.name ?? 'FILE', values)} stacked />
         </Panel>
@@ -177,19 +184,21 @@ function Result({
           : { format: expectedFormat(disk, disk.chosen), size: disk.size }
         if (file)
           uploads.push({
-            file: await withExtents(file, files),
+            file: await withReferencedFiles(file, files),
             image: `${plan.name}-${disk.name}`,
             disk: disk.name,
             expected,
           })
       }
-      for (const upload of uploads)
+      for (const upload of uploads) {
+        upload.image = await freeImageName(project, upload.image, upload.file)
         await uploadDisk(
           project,
           upload,
           (sending) => setProgress({ sending, total: upload.file.size }),
           abort.current.signal,
         )
+      }
       const vm = await createImported(project, plan, uploads)
       await navigate({ to: '/p/$project/vms/$name', params: { project, name: vm.meta.name } })
     },
@@ -201,6 +210,9 @@ function Result({
   return (
     <Panel title={`VM ${plan.name}`} className="space-y-3">
       <Reason text={refusal && [refusal.message, refusal.hint].filter(Boolean).join('; ')} failed />
+      {plan.warnings?.map((warning) => (
+        <Reason key={warning} text={warning} failed={false} />
+      ))}
       <DetailList
         details={[
           ['CPUs', spec.cpus],

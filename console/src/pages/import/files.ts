@@ -1,17 +1,19 @@
 // Finds a VM's definition and disks among the files that the user has chosen.
 import { Problem } from '../../api/client'
 import { asOneFile } from '../../components/image/archive'
+import { backupConfiguration } from './vma'
 
 const BLOCK = 512
 const TEXT_BYTES_MAX = 800 << 10
 const ENTRIES_MAX = 4096
+const SPARSE_HEAD_BYTES = 16 << 10
 /** Volumes of LVM, ZFS and Ceph have no extension until they are exported. */
 const EXTENSIONS = ['.qcow2', '.raw', '.img', '.vmdk']
 
 export interface Definition {
   file: File
   text: string
-  /** It is the descriptor inside an OVA. */
+  /** It is inside an OVA or a Proxmox backup, which also has the disks. */
   isArchive: boolean
 }
 
@@ -68,10 +70,12 @@ async function descriptorOf(archive: File): Promise<Blob> {
 }
 
 export async function readDefinition(files: File[]): Promise<Definition> {
+  const backup = files.find(({ name }) => /\.vma(\.\w+)?$/i.test(name))
+  if (backup) return { file: backup, isArchive: true, text: await backupConfiguration(backup) }
   const [file] = ['ova', 'ovf', 'vmx', 'conf', 'xml'].flatMap((extension) =>
     files.filter(({ name }) => name.toLowerCase().endsWith(`.${extension}`)),
   )
-  if (!file) throw invalid('none of the files ends in .ova, .ovf, .vmx, .conf or .xml')
+  if (!file) throw invalid('none of the files ends in .ova, .ovf, .vmx, .vma, .conf or .xml')
   const isArchive = /\.ova$/i.test(file.name)
   return { file, isArchive, text: await readText(isArchive ? await descriptorOf(file) : file) }
 }
@@ -114,16 +118,31 @@ export function unambiguousName(disk: NamedDisk, disks: NamedDisk[]): string | n
     : disk.file
 }
 
-/** The file to upload for a disk. A VMDK descriptor is packed together with its extents. */
-export async function withExtents(disk: File, files: File[]): Promise<File> {
-  const text = /\.vmdk$/i.test(disk.name) && disk.size <= TEXT_BYTES_MAX ? await readText(disk) : ''
-  if (text.startsWith('KDMV')) return disk
-  const extents = [...text.matchAll(/^(?:RW|RDONLY)\s+\d+\s+\w+\s+"([^"]+)"/gm)].map(
-    ([, name = '']) => {
-      const extent = files.find((file) => file.name === name)
-      if (!extent) throw invalid(`${disk.name} needs the file ${name}; choose it too`)
-      return extent
-    },
-  )
-  return asOneFile([disk, ...new Set(extents)]) ?? disk
+/** The descriptor of a VMDK, which a sparse file has in its first sectors. */
+async function vmdkDescriptor(file: File): Promise<{ text: string; isSparse: boolean }> {
+  if (!/\.vmdk$/i.test(file.name) || /-flat\.vmdk$/i.test(file.name))
+    return { text: '', isSparse: false }
+  const isSparse = (await file.slice(0, 4).text()) === 'KDMV'
+  if (isSparse) return { text: await file.slice(BLOCK, SPARSE_HEAD_BYTES).text(), isSparse }
+  return { text: file.size <= TEXT_BYTES_MAX ? await readText(file) : '', isSparse }
+}
+
+/** The file to upload for a disk. A VMDK is packed together with its extents and its parents. */
+export async function withReferencedFiles(disk: File, files: File[]): Promise<File> {
+  const needed = new Set([disk])
+  const add = (descriptor: File, name: string): File => {
+    const found = files.find((file) => file.name === name)
+    if (!found) throw invalid(`${descriptor.name} needs the file ${name}; choose it too`)
+    needed.add(found)
+    return found
+  }
+  const layers = new Set([disk])
+  for (const layer of layers) {
+    const { text, isSparse } = await vmdkDescriptor(layer)
+    const extents = isSparse ? [] : text.matchAll(/^(?:RW|RDONLY)\s+\d+\s+\w+\s+"([^"]+)"/gm)
+    for (const [, name = ''] of extents) add(layer, name)
+    const parent = /^parentFileNameHint\s*=\s*"(?:[^"]*[\\/])?([^"]+)"/im.exec(text)?.[1]
+    if (parent) layers.add(add(layer, parent))
+  }
+  return asOneFile([...needed], disk) ?? disk
 }

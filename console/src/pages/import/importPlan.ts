@@ -1,5 +1,6 @@
 // Plans an import on the server, and carries it out: the disks become images, and the VM is created from them.
 import { createVm } from '../../api/actions'
+import { fetchList } from '../../api/cache'
 import { asProblem, request } from '../../api/client'
 import type { ImportPlan, Vm } from '../../api/types'
 import { previousUploadState, type UploadState } from '../../api/upload'
@@ -18,6 +19,7 @@ export interface ImportForm {
   system: string
   configuration: string
   newMacs: boolean
+  newUuid: boolean
 }
 
 /** A file that becomes an image. */
@@ -47,6 +49,7 @@ export function planImport(
     definition,
     networks: form.networks,
     new_macs: form.newMacs,
+    new_uuid: form.newUuid,
     ...Object.fromEntries(given.filter(([, value]) => value)),
   }
   return request<ImportPlan>(
@@ -67,11 +70,21 @@ export function importCommand(file: string, form: ImportForm): string {
       ['disk-bus', form.bus],
       ['nic-model', form.model],
       ['new-macs', form.newMacs],
+      ['new-uuid', form.newUuid],
       ['pool', form.pool],
       ['system', form.system],
       ['configuration', form.configuration],
     ],
   )
+}
+
+/** The images of an earlier import outlive its VM, so a name that another file has taken gets a number. */
+export async function freeImageName(project: string, wanted: string, file: File): Promise<string> {
+  const taken = new Set((await fetchList('image', project)).items.map(({ meta }) => meta.name))
+  for (let number = 1; ; number++) {
+    const name = number === 1 ? wanted : `${wanted}-${number}`
+    if (!taken.has(name) || (await previousUploadState(project, name, file, undefined))) return name
+  }
 }
 
 /** Reuses the image of an earlier attempt with the same file. */

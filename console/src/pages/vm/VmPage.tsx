@@ -106,6 +106,7 @@ export function VmPage() {
         {(current) => (
           <>
             <Reason vm={current} />
+            <ImportLock vm={current} />
             <Pending vm={current} />
             <Tabs
               label="VM"
@@ -176,6 +177,24 @@ function Head({ vm }: { vm: Vm }) {
         </span>
       ))}
     </>
+  )
+}
+
+function ImportLock({ vm }: { vm: Vm }) {
+  const plan = vm.status.import?.plan
+  if (!plan) return null
+  return (
+    <p className="mb-3 rounded-md bg-warn-soft px-3 py-2 text-warn">
+      Import plan{' '}
+      <Link
+        to="/p/$project/import-plans/$name"
+        params={{ project: vm.meta.project ?? 'default', name: plan }}
+        className="underline"
+      >
+        {plan}
+      </Link>{' '}
+      writes this VM’s disks. Until its cutover, you can only edit or delete it.
+    </p>
   )
 }
 
