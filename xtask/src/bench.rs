@@ -45,6 +45,7 @@ mod terraform;
 mod tsdb;
 mod volume_move;
 mod vsphere;
+mod warm_import;
 mod workers;
 
 use std::fs;
@@ -82,6 +83,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("create", |report, _| create::measure(report)),
     ("clone", |report, _| clone::measure(report)),
     ("import", |report, _| import::measure(report)),
+    ("import-plans", |report, _| warm_import::measure(report)),
     ("autoscaling-replay", |report, _| autoscaling::replay(report)),
     ("autoscaling-warm", |report, _| autoscaling::warm_member(report)),
     ("autoscaling-estimate", |report, _| migration_estimate::measure(report)),
