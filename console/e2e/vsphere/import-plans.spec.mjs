@@ -82,7 +82,12 @@ test('the plan shows progress, the expected downtime and the screen of a test', 
 
 test('all VMs are cut over, and one is rolled back', async () => {
   await button('Cut over').click()
+  await page.getByLabel('Begin at').pressSequentially('1231')
+  await button('Cut over', dialog()).click()
+  await dialog().getByText('Enter both a date and a time').waitFor()
   await saveScreenshot(page, 'import-plan-cutover')
+  await button('Cancel').click()
+  await button('Cut over').click()
   await button('Cut over', dialog()).click()
   for (const name of ['db', 'web']) await hasState(name, 'completed')
   await rowAction(page, 'web', 'Roll back')

@@ -1,4 +1,5 @@
 // The dialogs that adopt, release or copy a discovered VM.
+import { Link } from '@tanstack/react-router'
 import { keys, queryClient } from '../../api/cache'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
@@ -6,7 +7,6 @@ import { useList } from '../../api/queries'
 import type { VerbBody } from '../../api/requestTypes'
 import type { DiscoveredVm, ObjectRef } from '../../api/types'
 import { useProject } from '../../app/project'
-import { PageLink } from '../../components/cells'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
@@ -130,9 +130,17 @@ export function ImportDialog({ item, onClose }: { item: DiscoveredVm; onClose: (
     >
       <div className="space-y-3">
         <p>
-          An <PageLink to={`/p/${project}/new-import-plan`}>import plan</PageLink> copies VMs while
-          they run. To copy a stopped VM with the command line, first review the settings that
-          change:
+          An{' '}
+          <Link
+            to="/p/$project/new-import-plan"
+            params={{ project }}
+            hash={hypervisor}
+            className="link"
+          >
+            import plan
+          </Link>{' '}
+          copies VMs while they run. To copy a stopped VM with the command line, first review the
+          settings that change:
         </p>
         <CommandLine text={command(true)} />
         <p>

@@ -15,7 +15,7 @@ import { RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { VerbDialog } from './VerbDialog'
-import { appliesTo, reportOf, VERBS } from './verbs'
+import { appliesTo, reportOf, scheduledTime, VERBS } from './verbs'
 
 const POLL_MS = 1000
 const SIGNALS = {
@@ -138,7 +138,7 @@ function TestResult({ plan, vm, mayView }: VmProps & { mayView: boolean }) {
 
 function Details({ plan, vm, progress }: VmProps & { progress?: Progress }) {
   const report = reportOf(plan, vm)
-  const scheduled = vm.requests.find(({ action }) => action === 'cutover')?.start_at
+  const scheduled = scheduledTime(vm)
   const corrected = report?.last_pass?.corrected
   const notes = [
     vm.waiting_for,
@@ -160,7 +160,7 @@ function Details({ plan, vm, progress }: VmProps & { progress?: Progress }) {
 
 function LastPass({ vm }: { vm: ImportedVm }) {
   if (vm.handed_over || !vm.synced_at) return vm.error ? null : <Dash />
-  if (vm.cold) return <p className="text-dim">Copied during the cutover</p>
+  if (vm.cold) return <p className="text-dim">Will be copied at the cutover</p>
   return (
     <p className="text-dim">
       Copied <Ago time={vm.synced_at} />

@@ -9,15 +9,21 @@ export const VERBS: { verb: Verb; label: string }[] = [
   { verb: 'rollback', label: 'Roll back' },
 ]
 
+const hasRequest = (vm: ImportedVm, verb: Verb): boolean =>
+  vm.requests.some(({ action }) => action === verb)
+
+export const scheduledTime = ({ requests }: Pick<ImportedVm, 'requests'>) =>
+  requests.find(({ action }) => action === 'cutover')?.start_at
+
 export function appliesTo(plan: BulkImport, verb: Verb, vm: ImportedVm): boolean {
   if (vm.state === 'rolling_back' || vm.step === 'rolled_back' || vm.step === 'abandoned')
     return false
   const hasBegun = vm.handed_over || vm.state === 'cutting_over'
   if (verb === 'rollback') {
-    const isRequested = vm.requests.some(({ action }) => action === 'cutover')
-    return hasBegun || isRequested || Boolean(reportOf(plan, vm)?.stopped_source)
+    return hasBegun || hasRequest(vm, 'cutover') || Boolean(reportOf(plan, vm)?.stopped_source)
   }
-  return !hasBegun && (verb === 'cutover' || !vm.cold)
+  const isTestable = !vm.cold && !hasRequest(vm, 'test')
+  return !hasBegun && (verb === 'cutover' || isTestable)
 }
 
 export const eligibleVms = (plan: BulkImport, verb: Verb): ImportedVm[] =>

@@ -12,7 +12,7 @@ import { CommandLine } from '../../../components/Copy'
 import { useForm } from '../../../components/form/useForm'
 import { useShownAtField } from '../../../components/form/useShownAtField'
 import { Empty, Loaded, Page, Panel } from '../../../components/Page'
-import { ProblemBox } from '../../../components/Problem'
+import { ProblemBox, Reason } from '../../../components/Problem'
 import { createCommand, selectsAnything, toDraft, toSpec, type Draft } from './draft'
 import { MappingStep } from './MappingStep'
 import { OptionsStep } from './OptionsStep'
@@ -24,6 +24,9 @@ const STEPS = [
   { title: 'Map networks and pools', Step: MappingStep, fields: /networks|pool|node/ },
   { title: 'Options', Step: OptionsStep, fields: /spec\./ },
 ]
+
+const ALREADY_STARTED =
+  'VMs that have been started keep their names, order, mappings and hardware. To take one out of the plan, deselect it and delete its copy.'
 
 export function NewPlanPage() {
   // A hypervisor's page names itself in the URL's fragment.
@@ -127,6 +130,7 @@ function Wizard({ initial, hypervisors, existing }: Props) {
           </li>
         ))}
       </ol>
+      {Boolean(existing?.status.vms.length) && <Reason text={ALREADY_STARTED} failed={false} />}
       <Panel title={title} className="space-y-4">
         {problem && !isAtField && <ProblemBox error={problem} compact />}
         <Step
