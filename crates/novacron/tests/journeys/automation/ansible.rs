@@ -16,9 +16,9 @@ fn play(daemon: &Daemon, args: &[&str]) -> String {
 #[test]
 fn the_modules_change_once_and_check_mode_changes_nothing() {
     let daemon = Daemon::start_with(&["--sim", "1"]);
-    assert!(play(&daemon, &["--check"]).contains("changed=7"));
+    assert!(play(&daemon, &["--check"]).contains("changed=8"));
     assert_eq!(daemon.json(&["list"]), json!([]));
-    assert!(play(&daemon, &[]).contains("changed=7"));
+    assert!(play(&daemon, &[]).contains("changed=8"));
     assert!(play(&daemon, &[]).contains("changed=0"));
 
     let grown = ["-ememory=512MiB", "-esize=16MiB", "--tags=vm"];

@@ -1,11 +1,11 @@
-//! A run of Terraform is interrupted, or the cluster changes its leader during it.
+//! A run of Terraform is interrupted, outlasts the leader, or goes through a worker.
 
 use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 
-use super::tools::Workspace;
-use crate::cluster::membership::three_voters;
+use super::tools::{Workspace, stdout_of};
+use crate::cluster::membership::{server, three_voters, token};
 use crate::support::daemon::{Daemon, eventually, signal, state_of};
 
 /// It waits for a node with the label.
@@ -92,4 +92,34 @@ fn create_before_destroy_never_deletes_the_only_object() {
     assert!(workspace.fails(&["apply", "-auto-approve"]).contains("timed out"));
     assert!(workspace.fails(&["apply", "-auto-approve"]).contains("exists already"));
     assert_eq!(count(&daemon, "vm"), 1);
+}
+
+#[test]
+#[ignore = "needs OpenTofu"]
+fn a_run_through_a_worker_finds_what_it_has_just_created() {
+    let (dir, [a, _b, _c]) = three_voters();
+    let mut worker = server(dir.path(), "w", &["--join", &token(&a, &["--role", "worker"])]);
+    worker.up();
+    let secret = a.run(&["token", "create", "deploy"]);
+    let resources = r#"
+    resource "novacron_volume" "all" {
+      count = 10
+      name  = "data-${count.index}"
+      size  = "1MiB"
+    }
+    resource "novacron_vm" "web" {
+      name          = "web"
+      memory        = "64MiB"
+      desired_state = "stopped"
+      disks         = [{ name = "data", volume = novacron_volume.all[0].name }]
+    }"#;
+    let workspace = Workspace::new(&worker, resources);
+    let run = |args: &[&str]| {
+        stdout_of(workspace.command(args).env("NOVACRON_TOKEN", secret.trim()));
+    };
+    run(&["apply", "-auto-approve"]);
+    run(&["plan", "-detailed-exitcode"]);
+    assert_eq!(count(&a, "volume"), 10);
+    run(&["destroy", "-auto-approve"]);
+    assert_eq!(count(&a, "volume"), 0);
 }

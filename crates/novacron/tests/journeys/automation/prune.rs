@@ -50,3 +50,22 @@ fn only_selected_objects_that_the_files_lack_are_deleted() {
     assert_eq!(names(&daemon, "group"), [""; 0]);
     daemon.run(&["--project", "staging", "show", "db"]);
 }
+
+#[test]
+fn an_object_that_an_earlier_deletion_has_changed_is_deleted_too() {
+    const ATTACHED: &str = "---\nkind: vm\nmeta: {name: db, labels: {app: shop}}
+spec: {nics: [{network: app}]}
+---\nkind: floating-ip\nmeta: {name: front, labels: {app: shop}}\nspec: {pool: lan, vm: db}\n";
+    let daemon = simulated();
+    daemon.run(&["network", "create", "app", "--subnet", "10.10.0.0/24"]);
+    let file = daemon.data().join("shop.yaml");
+    let apply = ["apply", "-f", file.to_str().unwrap()];
+    let pool = "---\nkind: address-pool\nmeta: {name: lan}
+spec: {ranges: [{first: 192.0.2.100, last: 192.0.2.110}]}\n";
+    fs::write(&file, [KEPT, pool, ATTACHED].concat()).unwrap();
+    daemon.run(&apply);
+    fs::write(&file, KEPT).unwrap();
+    daemon.run(&[&apply[..], &["--prune", "--selector", "app=shop", "--yes"]].concat());
+    assert_eq!(names(&daemon, "vm"), ["web"]);
+    assert_eq!(names(&daemon, "floating-ip"), [""; 0]);
+}

@@ -206,3 +206,25 @@ fn a_disk_that_grew_outside_is_never_touched_and_late_values_are_no_surprise() {
         (6144, &json!("user"))
     );
 }
+
+#[test]
+#[ignore = "needs OpenTofu"]
+fn values_that_the_server_respells_cause_no_plan_and_a_moved_nic_is_announced() {
+    let resources = r#"
+    resource "novacron_network" "all" {
+      for_each = toset(["a", "b"])
+      name     = each.key
+    }
+    resource "novacron_vm" "web" {
+      name       = "web"
+      memory     = "0.25GiB"
+      nics       = [{ network = "a", mac = "52:54:00:AB:CD:EF" }, { network = "b" }]
+      depends_on = [novacron_network.all]
+    }"#;
+    let daemon = Daemon::start_with(&["--sim", "1"]);
+    let workspace = Workspace::new(&daemon, resources);
+    workspace.converge();
+    assert_eq!(daemon.vm("web")["spec"]["nics"][0]["mac"], "52:54:00:ab:cd:ef");
+    workspace.edit(r#"{ network = "a", mac = "52:54:00:AB:CD:EF" }, "#, "");
+    assert!(workspace.converge().contains("nics[0] gets new addresses"));
+}

@@ -23,6 +23,7 @@
     - novacron.core.backup: {name: first, vm: web, repository: vault}
     - novacron.core.power: {name: web, state: stopped}
     - novacron.core.object: {kind: user, name: robot, spec: {kind: service}}
+    - novacron.core.object: {kind: token, name: deploy, spec: {purpose: api}}
     - novacron.core.object_info: {kind: vm, labels: {tier: "1"}}
       register: found
       failed_when: not ansible_check_mode and found.objects | length != 1
