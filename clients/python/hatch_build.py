@@ -10,8 +10,12 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 DOCUMENT = "../../docs/reference/openapi.json"
-# Without hooks the code is not formatted, which halves the time.
-GENERATOR_SETTINGS = {"post_hooks": [], "literal_enums": True}
+GENERATOR_SETTINGS = {
+    # Without hooks the code is not formatted, which halves the time.
+    "post_hooks": [],
+    "literal_enums": True,
+    "content_type_overrides": {"image/png": "application/octet-stream"},
+}
 
 
 class GenerateHook(BuildHookInterface):  # type: ignore[type-arg]
