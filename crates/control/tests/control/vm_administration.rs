@@ -116,8 +116,12 @@ fn settings_that_older_nodes_would_ignore_wait_for_cluster_version_5() {
         json!({"wait_for_agent": true}),
         json!({"reserve_when_stopped": true}),
         json!({"nics": [{"link_down": true}]}),
+        json!({"nics": [{"pci_slot": 192}]}),
     ] {
         let refused = error_text(world.create::<Vm>("web", spec));
         assert!(refused.contains("requires cluster version 5"), "{refused}");
     }
+    let plan = json!({"hypervisor": "vc1", "patterns": ["*"]});
+    let refused = error_text(world.create::<novacron_model::BulkImport>("wave", plan));
+    assert!(refused.contains("requires cluster version 5"), "{refused}");
 }

@@ -192,9 +192,7 @@ async fn free_image_name(session: &Session, args: &ImportArgs, wanted: &str) -> 
             Ok(_) => {}
             Err(failure) if failure.exit == NOT_FOUND => {
                 if name != wanted {
-                    output::note(format!(
-                        "image \"{wanted}\" is left from an earlier import; using \"{name}\""
-                    ));
+                    output::note(format!("image \"{wanted}\" exists already; using \"{name}\""));
                 }
                 return Ok(name);
             }
@@ -350,6 +348,12 @@ async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
     if args.dry_run || args.mapping != MappingArgs::default() {
         return Err(files::not_a_definition(&args.source));
     }
+    if let Some(name) = &args.name
+        && session.read(&NOUN, name).await.is_ok()
+    {
+        let message = format!("{} exists already", NOUN.display_name(name));
+        return Err(novacron_model::Error::conflict(message).hint("use another name").into());
+    }
     let wanted = args.image.clone().or_else(|| args.name.clone());
     let wanted = wanted.map_or_else(|| image::name_from(&args.source), Ok)?;
     let image = free_image_name(session, args, &wanted).await?;
@@ -359,7 +363,7 @@ async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
     let response =
         create(session, args, name, json!({"image": image})).await.map_err(|failure| {
             failure.hint(format!(
-                "the image was kept; retry with `novacron vm create {name} --image {image}`"
+                "the image was kept; retry with `novacron vm create NAME --image {image}`"
             ))
         })?;
     wait(session, args, name, response).await

@@ -11,8 +11,8 @@ use super::Args;
 const BUS: &str = "numbered";
 /// The bus takes the numbers from here on: one for itself, and one for each port.
 const BUS_NUMBER: u8 = 0xf0;
-/// Its slot on the main root bus, below that of the hot-plug bridge.
-const BUS_ADDRESS: &str = "0x1b";
+/// Its slot on the main root bus, below those of the host devices' ports and the hot-plug bridge.
+const BUS_ADDRESS: &str = "0x1a";
 /// Each chassis has its own slot numbers, and no other port is in this one.
 const CHASSIS: u8 = 0xf0;
 

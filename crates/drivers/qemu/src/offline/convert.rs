@@ -20,6 +20,7 @@ const PROGRAMS: [&str; 3] = [
     "/usr/local/bin/virt-v2v-in-place",
     "/usr/libexec/virt-v2v-in-place",
 ];
+const NBDKIT: [&str; 3] = ["/usr/bin/nbdkit", "/usr/sbin/nbdkit", "/usr/local/sbin/nbdkit"];
 const DOMAIN: &str = "convert.xml";
 const MESSAGE_CHARS_MAX: usize = 500;
 
@@ -28,7 +29,8 @@ fn program() -> Option<&'static str> {
 }
 
 pub(crate) fn is_installed() -> bool {
-    program().is_some()
+    // Debian's package does not depend on nbdkit, through which virt-v2v reads the disks.
+    program().is_some() && NBDKIT.iter().any(|path| std::path::Path::new(path).exists())
 }
 
 pub(super) async fn run(
@@ -38,7 +40,8 @@ pub(super) async fn run(
     accelerator: Accelerator,
 ) -> Result<()> {
     let program = program().ok_or_else(|| {
-        Error::unsupported("this node has no virt-v2v").hint("install the package virt-v2v")
+        Error::unsupported("this node has no virt-v2v")
+            .hint("install the packages virt-v2v and nbdkit")
     })?;
     run.create()?;
     let path = run.path().join(DOMAIN);

@@ -21,8 +21,11 @@ pub struct Fixture {
 impl Fixture {
     /// The hypervisor is named `vc1`. `args` are for the simulator.
     pub fn start(args: &[&str]) -> Self {
+        Self::on(Daemon::start(), args)
+    }
+
+    pub fn on(daemon: Daemon, args: &[&str]) -> Self {
         let simulator = VsphereSimulator::start(&simulator_program(), args).unwrap();
-        let daemon = Daemon::start();
         add(&daemon, &simulator);
         Self { daemon, simulator }
     }

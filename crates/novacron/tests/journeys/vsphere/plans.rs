@@ -1,6 +1,7 @@
 //! Import plans, against sources whose guests write all the time.
 
 mod checks;
+mod cluster;
 mod estates;
 mod failures;
 mod guests;

@@ -82,11 +82,30 @@ pub(super) fn evaluate(
         }
         report.vms.push(checker.check_vm(selected, known, inspection.sources.get(&selected.vm.id)));
     }
+    let is_deselected = |entry: &&ImportedVm| {
+        awaits_cutover(entry)
+            && selection.vms.iter().all(|selected| selected.vm.uuid != entry.source_uuid)
+    };
+    report.vms.extend(plan.status.vms.iter().filter(is_deselected).map(deselected));
     let is_added = |entry: &&ImportedVm| plan.status.vm(entry.name.as_str()).is_none();
     if plan.status.vms.len() + checker.entries.iter().filter(is_added).count() > VMS_MAX {
         report.errors.push(Error::conflict(format!("the plan would have over {VMS_MAX} VMs")));
     }
     Ok((report, checker.entries))
+}
+
+fn deselected(entry: &ImportedVm) -> CheckedVm {
+    let warning = "it is no longer selected, but stays in the plan until its copy is deleted";
+    CheckedVm {
+        source_name: entry.source_name.clone(),
+        source_id: entry.source_id.clone(),
+        name: Some(entry.name.clone()),
+        order: entry.order,
+        cold: entry.cold,
+        used: entry.used,
+        warnings: vec![warning.to_owned()],
+        ..CheckedVm::default()
+    }
 }
 
 /// Whether the plan can still copy to the VM.
@@ -303,7 +322,7 @@ impl Checker<'_> {
         if report.iter().flat_map(|report| &report.hypervisors).any(|driver| !driver.has(VIRT_V2V))
         {
             return Err(Error::unsupported(format!("node \"{node}\" has no virt-v2v"))
-                .hint("install the package virt-v2v there, and restart NovaCron"));
+                .hint("install the packages virt-v2v and nbdkit there, and restart NovaCron"));
         }
         for name in draft.disks.iter().filter_map(|disk| disk.pool.as_ref()) {
             if object::expect::<Pool>(self.state, None, name.as_str())?.spec.rbd.is_some() {

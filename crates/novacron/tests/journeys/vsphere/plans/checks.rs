@@ -71,6 +71,19 @@ fn a_check_after_the_start_counts_what_is_still_to_be_copied() {
 }
 
 #[test]
+fn a_vm_leaves_a_started_plan_when_it_is_deselected_and_its_copy_is_deleted() {
+    let fixture = Fixture::start(&[]);
+    let [kept, dropped] = ["a", "b"].map(|name| fixture.guest(name, "disk=4194304"));
+    fixture.create_plan("--vm a,b");
+    fixture.run("import-plan start wave");
+    fixture.run("import-plan set wave --vm a");
+    assert!(fixture.run("import-plan check wave").contains("b: it is no longer selected"));
+    fixture.run("delete b --yes");
+    fixture.run("import-plan cutover wave");
+    assert!(!fixture.is_on(&kept) && fixture.is_on(&dropped));
+}
+
+#[test]
 fn the_vms_of_a_plan_count_against_a_quota_together() {
     let fixture = Fixture::start(&[]);
     for name in ["a", "b"] {

@@ -61,13 +61,14 @@ fn virt_v2v_converts_a_guest_whose_source_stays_off() {
     eventually("virt-v2v", || fixture.daemon.graphql(query).to_string().contains("convert"));
     fixture.outside("PowerOnVM_Task", &source.id, "");
     let task = fixture.entry("web")["requests"][0]["task"].as_str().unwrap().to_owned();
-    assert!(fixture.fails_with(1, &format!("task wait {task}")).contains("source was started"));
+    let failure = fixture.fails_with(1, &format!("task wait {task}"));
+    assert!(failure.contains("source was started"), "{failure}");
 
     fixture.run("import-plan cutover wave");
     assert_eq!(fixture.daemon.vm("web")["spec"]["disks"][0]["bus"], "virtio");
-    let was_converted = ["exec", "web", "--", "test", "-d", "/usr/lib/virt-sysprep"];
     fixture.daemon.retry_until_success(BOOT, &["exec", "web", "--", "test", "-b", "/dev/vda"]);
-    fixture.daemon.run(&was_converted);
+    let traces = fixture.daemon.sh("web", "ls /boot; grep -rl virt-v2v /etc; true");
+    assert!(traces.contains(".pre-v2v") || traces.contains("/etc/"), "{traces}");
 }
 
 #[test]
