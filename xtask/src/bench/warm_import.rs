@@ -60,7 +60,8 @@ fn peak_memory(vms: usize) -> Result<f64> {
         bench.source(&format!("db{number}"), SIZE / 8)?;
     }
     bench.cli("import-plan create bench --from vc --pattern db* --network lan")?;
-    bench.cli("import-plan start bench")?;
+    // The copies are never started, so they need not fit.
+    bench.cli("import-plan start bench --ignore-capacity")?;
     let status = fs::read_to_string(format!("/proc/{}/status", bench.daemon.pid()))?;
     let peak =
         status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
