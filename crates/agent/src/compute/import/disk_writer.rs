@@ -11,8 +11,8 @@ use super::ranges::split;
 
 /// The cluster size of qcow2.
 const BLOCK: usize = 64 << 10;
-/// The most bytes of one read.
-pub(super) const CHUNK: u64 = 4 << 20;
+/// The most bytes of one read. The allocator keeps larger buffers for longer after their use.
+pub(super) const CHUNK: u64 = 1 << 20;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
 /// What the volume is known to hold where it is written.

@@ -24,7 +24,7 @@ use super::disk_writer::{CHUNK, DiskWriter};
 use super::job::{Job, is_transient};
 use super::ranges::{gaps, split, total, within};
 
-const READS_IN_FLIGHT: usize = 6;
+const READS_IN_FLIGHT: usize = 8;
 const READ_ATTEMPTS: usize = 5;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the progress is shown, and the bandwidth limit is read again.
