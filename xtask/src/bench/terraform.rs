@@ -24,13 +24,15 @@ const PROVIDER: &str = "terraform-provider-novacron";
 const SOURCE: &str = "novacron.local/novacron/novacron";
 
 pub fn measure(report: &mut Report) -> Result<()> {
-    let (mut applies, mut calls) = (Vec::new(), Vec::new());
+    let (mut applies, mut calls, mut floors) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         applies.push(Workspace::new(VMS)?.time(&["apply", "-auto-approve"])?);
         calls.push(create_by_rest(&simulated()?)?);
+        floors.push(apply_without_provider()?);
     }
     let (apply, rest) = (median(&mut applies), median(&mut calls));
-    let details = format!("{apply:.2} s against {rest:.2} s");
+    let floor = median(&mut floors);
+    let details = format!("{apply:.2} s against {rest:.2} s; {floor:.2} s without a provider");
     report.with_runs(ROUNDS).at_most(
         "apply of 100 VMs vs. REST calls",
         apply / rest,
@@ -56,8 +58,17 @@ pub fn measure(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+/// Each simulated host has room for 32 VMs.
 fn simulated() -> Result<Daemon> {
-    Daemon::start_with(&["--sim", "10"])
+    Daemon::start_with(&["--sim", "32"])
+}
+
+/// What OpenTofu needs for as many of its built-in resources, which do nothing.
+fn apply_without_provider() -> Result<f64> {
+    let workspace = Workspace::new(VMS)?;
+    let configuration = json!({"resource": {"terraform_data": {"all": {"count": VMS}}}});
+    fs::write(workspace.dir.path().join("main.tf.json"), configuration.to_string())?;
+    workspace.time(&["apply", "-auto-approve"])
 }
 
 /// A configuration with running VMs, and a daemon of its own.
