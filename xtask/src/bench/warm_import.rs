@@ -46,10 +46,16 @@ pub fn measure(report: &mut Report) -> Result<()> {
     report.with_runs(ROUNDS).at_most(title, cutover / cold, 0.15, "×", &details);
     drop(bench);
 
-    let (few, many) = (peak_memory(2)?, peak_memory(20)?);
+    let mut peaks = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (values, vms) in peaks.iter_mut().zip([2, 20]) {
+            values.push(peak_memory(vms)?);
+        }
+    }
+    let [few, many] = peaks.map(|mut values| median(&mut values));
     let details = format!("{many:.0} MiB against {few:.0} MiB, two VMs of 256 MiB at a time");
     let title = "daemon's peak memory for a plan of 20 VMs vs. 2";
-    report.with_runs(1).at_most(title, many / few, 1.2, "×", &details);
+    report.with_runs(ROUNDS).at_most(title, many / few, 1.2, "×", &details);
     Ok(())
 }
 
