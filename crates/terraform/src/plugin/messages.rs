@@ -90,6 +90,15 @@ pub struct SchemaResponse {
     pub resources: BTreeMap<String, Schema>,
     #[prost(btree_map = "string, message", tag = "3")]
     pub data_sources: BTreeMap<String, Schema>,
+    #[prost(message, optional, tag = "6")]
+    pub capabilities: Option<ServerCapabilities>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ServerCapabilities {
+    /// A run starts the provider several times, and may then reuse the schema of the first start.
+    #[prost(bool, tag = "2")]
+    pub get_provider_schema_optional: bool,
 }
 
 /// To validate a resource, configure the provider, or read a data source.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::messages::{self, Block, NestedType, Schema, SchemaResponse};
+use super::messages::{self, Block, NestedType, Schema, SchemaResponse, ServerCapabilities};
 use crate::schema::{Attribute, Presence, RESOURCES, Type};
 use crate::settings;
 
@@ -11,8 +11,11 @@ const SINGLE: i32 = 1;
 const LIST: i32 = 2;
 
 pub fn all() -> SchemaResponse {
-    let mut response =
-        SchemaResponse { provider: Some(schema(&settings::ty(), "")), ..SchemaResponse::default() };
+    let mut response = SchemaResponse {
+        provider: Some(schema(&settings::ty(), "")),
+        capabilities: Some(ServerCapabilities { get_provider_schema_optional: true }),
+        ..SchemaResponse::default()
+    };
     for resource in RESOURCES.iter() {
         let noun = resource.kind.descriptor().display_name;
         let managed = schema(&resource.ty, &format!("Manages one {noun}."));
