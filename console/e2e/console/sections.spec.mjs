@@ -5,7 +5,15 @@ import { after, afterEach, before, test } from 'node:test'
 import { fill, navigate, rowAction, TestServer, until } from '../support/server.mjs'
 
 /** The sections that other files of `make test` cover. */
-const COVERED_ELSEWHERE = ['VMs', 'Images', 'Volumes', 'Networks', 'Nodes', 'Projects and quotas']
+const COVERED_ELSEWHERE = [
+  'VMs',
+  'Images',
+  'Import',
+  'Volumes',
+  'Networks',
+  'Nodes',
+  'Projects and quotas',
+]
 const covered = [...COVERED_ELSEWHERE]
 
 let server

@@ -60,8 +60,9 @@ test('the plan is shown before any disk is chosen, and the VM keeps its MAC addr
 })
 
 test('a second import after a deletion uploads its disk under another name', async () => {
-  await server.cli('delete', 'old-db', '--yes')
   await navigate(page, 'Import', 'Import files')
+  await page.getByLabel('Files', { exact: true }).waitFor()
+  await server.cli('delete', 'old-db', '--yes')
   const disk = Buffer.concat([diskContent(), diskContent()])
   await page
     .getByLabel('Files', { exact: true })
