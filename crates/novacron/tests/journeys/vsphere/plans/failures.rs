@@ -59,7 +59,8 @@ fn an_interrupted_first_copy_continues_from_its_checkpoint() {
     fixture.simulator.write(&source, "offset=1048576", &noise(1, DISK - MIB)).unwrap();
     fixture.create_plan("--vm db --bandwidth 1MiB");
     fixture.run("import-plan start wave --no-wait");
-    fixture.control("hold?call=read&skip=6");
+    // Each read has 1 MiB. The pass must not end, so its last one is held.
+    fixture.control(&format!("hold?call=read&skip={}", DISK / MIB - 1));
     fixture.daemon.until(&["import-plan", "show", "wave"], "a checkpoint", |plan| {
         plan["status"]["reports"][0]["disks"][0]["copied"].as_u64().is_some_and(|copied| copied > 0)
     });
