@@ -58,7 +58,7 @@ fn check_copies_stopped(state: &Snapshot, source: &Object<Vm>, info: &VmInfo) ->
     let copies = copies_of(state, &info.uuid);
     if copies.iter().any(|copy| is_changing_over(state, copy)) {
         let message = format!("VM \"{}\" is being cut over or rolled back", source.name());
-        return Err(Error::conflict(message).hint("use `novacron import-plan rollback PLAN`"));
+        return Err(Error::conflict(message).hint("roll its import back to start it"));
     }
     let is_connected = |copy: &Object<Vm>| {
         let boot = copy.status.import.as_ref().map(|lock| lock.boot);
