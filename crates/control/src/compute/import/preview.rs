@@ -1,4 +1,4 @@
-//! Tries the creation and the placement of imported VMs on a private copy of the state.
+//! Dry-runs the creation and scheduling of imported VMs on a snapshot of the state.
 
 use std::collections::BTreeMap;
 
