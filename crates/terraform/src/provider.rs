@@ -105,7 +105,7 @@ impl Provider {
             None => Value::Null,
         };
         response.state = Some(encode(&resource.ty, &refreshed));
-        response.private = private.to_bytes();
+        response.private = private.into_bytes();
         Ok(())
     }
 
@@ -189,7 +189,7 @@ impl Provider {
         private.installation = installation;
         private.set_configured(ty, &decode(ty, request.config.as_ref())?);
         response.state = Some(encode(ty, &state));
-        response.private = private.to_bytes();
+        response.private = private.into_bytes();
         failure.map_or(Ok(()), Err)
     }
 
@@ -205,7 +205,7 @@ impl Provider {
         response.resources.push(ImportedResource {
             type_name: request.type_name.clone(),
             state: Some(encode(&resource.ty, &state)),
-            private: private.to_bytes(),
+            private: private.into_bytes(),
         });
         Ok(())
     }

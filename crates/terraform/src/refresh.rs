@@ -32,15 +32,26 @@ impl PrivateState {
     /// Without a record, as after editing the state by hand, the state is its own baseline.
     pub fn read(bytes: &[u8], state: &Value) -> Self {
         let fallback = |_| Self { baseline: state.clone(), ..Self::default() };
-        serde_json::from_slice(bytes).unwrap_or_else(fallback)
+        let mut private: Self = serde_json::from_slice(bytes).unwrap_or_else(fallback);
+        if let Some(baseline) = private.baseline.as_object_mut() {
+            for name in keys(&[state]) {
+                baseline.entry(name).or_insert(Value::Null);
+            }
+        }
+        private
     }
 
     pub fn is_from_another(&self, installation: Option<&str>) -> bool {
         self.installation.as_deref().zip(installation).is_some_and(|(then, now)| then != now)
     }
 
-    pub fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
+    /// Leaves out the baseline's null attributes, which [`Self::read`] restores, because Terraform
+    /// rewrites its whole state file after each resource.
+    pub fn into_bytes(mut self) -> Vec<u8> {
+        if let Some(baseline) = self.baseline.as_object_mut() {
+            baseline.retain(|_, value| !value.is_null());
+        }
+        serde_json::to_vec(&self).unwrap_or_default()
     }
 
     pub fn set_baseline(&mut self, mut attributes: Value) {
