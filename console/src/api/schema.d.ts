@@ -4077,6 +4077,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/volumes/{name}/move-replica": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Moves the secondary copy of a replicated volume, and of its VM's other volumes, to a node. */
+        post: operations["move_replica_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/promote": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Makes a stale copy of a replicated volume, and of its VM's other volumes, the current one. The writes that it lacks are lost. */
+        post: operations["promote_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/volumes/{name}/recall": {
         parameters: {
             query?: never;
@@ -4111,6 +4151,26 @@ export interface paths {
         put?: never;
         /** Changes the name, and every reference to it. The UID stays the same. */
         post: operations["rename_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/verify": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Starts comparing the two copies of a replicated volume. */
+        post: operations["verify_volume"];
         delete?: never;
         options?: never;
         head?: never;
@@ -8214,6 +8274,15 @@ export interface components {
             /** @description The key in plain text. Keep it outside the cluster, because the backups cannot be read without it. */
             key: string;
         };
+        /** @description The CPUs and memory that a VM with `ha: restart` holds on the node of its volumes' other copy. */
+        FailoverReservation: {
+            /** @description The reserved CPU, in thousandths of a CPU. */
+            cpu: components["schemas"]["MilliCpu"];
+            /** @description The reserved memory. */
+            memory: components["schemas"]["Bytes"];
+            /** @description The node on which the VM would restart. */
+            node: components["schemas"]["Name"];
+        };
         /** @description Why a verb failed, such as a stop timeout or a missing snapshot. Tasks report it. A failed start is reported through `state` and `exit` instead. */
         Failure: {
             /** @description The operation that failed. */
@@ -11326,7 +11395,7 @@ export interface components {
             spec: components["schemas"]["PoolSpecInput"];
         };
         /** @enum {string} */
-        PoolKind: "dir" | "lvm" | "rbd";
+        PoolKind: "dir" | "lvm" | "rbd" | "drbd";
         PoolMapping: {
             /** @description The name of a datastore. */
             from: string;
@@ -11380,12 +11449,14 @@ export interface components {
             cost?: number | null;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"];
-            /** @description The LVM thin pool to use. Required for the kind `lvm`. */
+            /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
             lvm?: components["schemas"]["LvmPool"] | null;
             /** @description Absolute path of the directory on each node. Defaults to a directory in the node's data directory. */
             path?: string | null;
             /** @description The Ceph pool to use, and the access to it. Required for the kind `rbd`. */
             rbd?: components["schemas"]["RbdPool"] | null;
+            /** @description The settings of the kind `drbd`. */
+            replication?: components["schemas"]["ReplicationSettings"] | null;
             /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
             shared?: boolean;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
@@ -11399,12 +11470,14 @@ export interface components {
             cost?: number | null;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"];
-            /** @description The LVM thin pool to use. Required for the kind `lvm`. */
+            /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
             lvm?: components["schemas"]["LvmPool"] | null;
             /** @description Absolute path of the directory on each node. Defaults to a directory in the node's data directory. */
             path?: string | null;
             /** @description The Ceph pool to use, and the access to it. Required for the kind `rbd`. */
             rbd?: components["schemas"]["RbdPoolInput"] | null;
+            /** @description The settings of the kind `drbd`. */
+            replication?: components["schemas"]["ReplicationSettingsInput"] | null;
             /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
             shared?: boolean;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
@@ -11415,12 +11488,14 @@ export interface components {
             cost?: (number | null) | null;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"] | null;
-            /** @description The LVM thin pool to use. Required for the kind `lvm`. */
+            /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
             lvm?: components["schemas"]["LvmPoolPatch"] | null;
             /** @description Absolute path of the directory on each node. Defaults to a directory in the node's data directory. */
             path?: (string | null) | null;
             /** @description The Ceph pool to use, and the access to it. Required for the kind `rbd`. */
             rbd?: components["schemas"]["RbdPoolPatch"] | null;
+            /** @description The settings of the kind `drbd`. */
+            replication?: components["schemas"]["ReplicationSettingsPatch"] | null;
             /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
             shared?: boolean | null;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
@@ -12515,6 +12590,157 @@ export interface components {
         RenameRequest: {
             /** @description The new name; for a snapshot, without the VM prefix. */
             name: components["schemas"]["Name"];
+        };
+        /** @description One copy of a replicated volume. */
+        Replica: {
+            /** @description The last error on its node. */
+            error?: string | null;
+            /** @description The volume is used on this node. */
+            is_primary: boolean;
+            /** @description The node that holds the copy. */
+            node: components["schemas"]["Name"];
+            /** @description For a copy that was current once: since when it lacks writes. */
+            outdated_at?: components["schemas"]["Time"] | null;
+            /**
+             * Format: int32
+             * @description The progress of a running resync, in steps of five percent.
+             */
+            resync_percent?: number | null;
+            /** @description Whether the copy has all writes. */
+            state: components["schemas"]["ReplicaState"];
+        };
+        /**
+         * @description The state of a copy's data.
+         * @enum {string}
+         */
+        ReplicaDisk: "absent" | "detached" | "failed" | "inconsistent" | "consistent";
+        /** @description The nodes that must have a copy of a volume. */
+        ReplicaPlacement: {
+            /** @description When the first copy was placed. */
+            created_at: components["schemas"]["Time"];
+            /** @description The node that is a second primary, because the volume's guest is migrating to it. */
+            migration_target?: components["schemas"]["Name"] | null;
+            /** @description The primary and, if there is one, its peer. Empty once the volume has left the pool. */
+            nodes: components["schemas"]["Name"][];
+            /** @description The replicated pool. It differs from `spec.pool` during a move. */
+            pool: components["schemas"]["Name"];
+            /** @description The nodes that must delete their copy. */
+            removing?: components["schemas"]["Name"][];
+            /** @description The primary has tracked every write since its copy was all zeros, so its first peer needs no full resync. */
+            skips_initial_sync?: boolean;
+            /** @description When a user last asked for a verification. */
+            verify_requested_at?: components["schemas"]["Time"] | null;
+        };
+        /** @description The state of one copy, as its node observes it. */
+        ReplicaReport: {
+            /** @description The node accepts that its peer is a primary too. */
+            allows_two_primaries: boolean;
+            /** @description The host's boot in which this was observed. */
+            boot_id: string;
+            /** @description The state of the copy's data. */
+            disk: components["schemas"]["ReplicaDisk"];
+            /** @description Why the node's last step failed. */
+            error?: string | null;
+            /** @description The connected peer has no usable data. */
+            has_peer_failed: boolean;
+            /** @description The device can be opened on this node. */
+            is_primary: boolean;
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+            /**
+             * Format: int32
+             * @description The TCP port on which the node waits for its peer.
+             */
+            port?: number | null;
+            /** @description The X25519 key from which the two nodes derive their shared secret, in base64. */
+            public_key?: string | null;
+            /**
+             * Format: int32
+             * @description The progress of a running resync, in steps of five percent.
+             */
+            resync_percent?: number | null;
+            /**
+             * Format: int64
+             * @description The generation of the set that the node knew.
+             */
+            set_generation: number;
+            /** @description The size of the logical volume. */
+            size: components["schemas"]["Bytes"];
+            /** @description The copy has existed on this node, whether or not it still does. */
+            was_created: boolean;
+        };
+        /** @description A request about one copy of a replicated volume. */
+        ReplicaRequest: {
+            /** @description The node that has the copy, or is to get it. */
+            node: components["schemas"]["Name"];
+        };
+        /** @description The copies that have every acknowledged write. A guest starts only on one of them. Each change requires that the set and the volume's location are unchanged. */
+        ReplicaSet: {
+            /** @description The nodes of the current copies. Empty if that is unknown, after a state restore or after both disks have failed. DRBD then decides when the copies connect. */
+            current: components["schemas"]["Name"][];
+            /** @description The size that both copies must have. */
+            device_size: components["schemas"]["Bytes"];
+            /**
+             * Format: int64
+             * @description Increases whenever `current` is set.
+             */
+            generation: number;
+            /** @description A user has declared the only member current, although it was stale. */
+            is_forced?: boolean;
+            /** @description The other copy was removed without word from the only member, whose disk may have failed earlier. If that member reports a failure next, the set becomes unknown. */
+            is_unconfirmed?: boolean;
+            /** @description The copies that were current once. */
+            stale?: components["schemas"]["StaleReplica"][];
+            /** @description The last complete comparison of the copies. */
+            verification?: components["schemas"]["ReplicaVerification"] | null;
+        };
+        /**
+         * @description The state of one copy of a replicated volume.
+         * @enum {string}
+         */
+        ReplicaState: "current" | "creating" | "syncing" | "stale" | "failed" | "unknown" | "deleting";
+        /** @description The result of comparing a volume's two copies. */
+        ReplicaVerification: {
+            /** @description When the comparison ended. */
+            finished_at: components["schemas"]["Time"];
+            /** @description The size of the blocks that differed. The secondary gets them from the primary. */
+            mismatched_bytes: components["schemas"]["Bytes"];
+        };
+        /** @description The settings of a replicated pool. */
+        ReplicationSettings: {
+            /**
+             * @description How long a copy may be stale before it is rebuilt on another node. Defaults to an hour.
+             * @default 3600
+             */
+            rebuild_delay: components["schemas"]["Seconds"];
+            /**
+             * @description The limit of each volume's resync and verification, in bytes per second. Defaults to 100 MiB.
+             * @default 104857600
+             */
+            resync_rate: components["schemas"]["Bytes"];
+            /**
+             * @description The time between two comparisons of a volume's copies. Defaults to 30 days; 0 turns them off.
+             * @default 2592000
+             */
+            verify_interval: components["schemas"]["Seconds"];
+        };
+        /** @description The settings of a replicated pool. */
+        ReplicationSettingsInput: {
+            /** @description How long a copy may be stale before it is rebuilt on another node. Defaults to an hour. */
+            rebuild_delay?: components["schemas"]["SecondsInput"];
+            /** @description The limit of each volume's resync and verification, in bytes per second. Defaults to 100 MiB. */
+            resync_rate?: components["schemas"]["BytesInput"];
+            /** @description The time between two comparisons of a volume's copies. Defaults to 30 days; 0 turns them off. */
+            verify_interval?: components["schemas"]["SecondsInput"];
+        };
+        /** @description The settings of a replicated pool. */
+        ReplicationSettingsPatch: {
+            /** @description How long a copy may be stale before it is rebuilt on another node. Defaults to an hour. */
+            rebuild_delay?: components["schemas"]["SecondsInput"] | null;
+            /** @description The limit of each volume's resync and verification, in bytes per second. Defaults to 100 MiB. */
+            resync_rate?: components["schemas"]["BytesInput"] | null;
+            /** @description The time between two comparisons of a volume's copies. Defaults to 30 days; 0 turns them off. */
+            verify_interval?: components["schemas"]["SecondsInput"] | null;
         };
         Repository: {
             /** @description The object's identity, labels and annotations. */
@@ -13862,6 +14088,13 @@ export interface components {
             state?: components["schemas"]["SnapshotState"];
             /** @description The clone that this temporary snapshot was taken for; it is deleted after the clone's last copy. */
             taken_for?: components["schemas"]["ObjectRef"] | null;
+        };
+        /** @description A copy that has left the set. */
+        StaleReplica: {
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+            /** @description When it left the set. */
+            outdated_at: components["schemas"]["Time"];
         };
         StopOrder: {
             /** @description Force the VM off when the timeout expires; otherwise the task fails and the guest keeps running. */
@@ -15304,6 +15537,8 @@ export interface components {
             away?: components["schemas"]["Away"] | null;
             /** @description The source's side of a migration. */
             departure?: components["schemas"]["MigrationSide"] | null;
+            /** @description What it holds on the node of its replicated volumes' other copies. */
+            failover_reservation?: components["schemas"]["FailoverReservation"] | null;
             /** @description The addresses at which the VM's node reaches its NICs on managed networks. Derived when read. */
             host_addresses?: string[];
             /** @description Set while an import plan controls the VM. */
@@ -15517,7 +15752,7 @@ export interface components {
             volume?: components["schemas"]["Name"];
         };
         VolumeSpec: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;
@@ -15533,7 +15768,7 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecInput: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;
@@ -15549,7 +15784,7 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecPatch: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"] | null;
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;
@@ -15591,6 +15826,14 @@ export interface components {
             moving?: components["schemas"]["VolumeMove"] | null;
             /** @description Explains the state, such as an error, or a move, restore or archive in progress. */
             reason?: string | null;
+            /** @description The nodes that must have a copy. */
+            replica_placement?: components["schemas"]["ReplicaPlacement"] | null;
+            /** @description One section per copy. */
+            replica_reports?: components["schemas"]["ReplicaReport"][];
+            /** @description The current copies. */
+            replica_set?: components["schemas"]["ReplicaSet"] | null;
+            /** @description Derived: the copies of a volume in a replicated pool, with the primary first. */
+            replicas?: components["schemas"]["Replica"][];
             /** @description The progress of a restore. */
             restored?: components["schemas"]["RestoreProgress"] | null;
             /** @description The backup that the volume is being restored from. */
@@ -15601,6 +15844,8 @@ export interface components {
             search_result?: components["schemas"]["SearchResult"] | null;
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["VolumeState"];
+            /** @description Derived: the last comparison of those copies. */
+            verification?: components["schemas"]["ReplicaVerification"] | null;
         };
         /** @enum {string} */
         WorkloadClass: "idle" | "steady" | "periodic" | "bursty";
@@ -28507,6 +28752,84 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    move_replica_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReplicaRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    promote_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReplicaRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     recall_volume: {
         parameters: {
             query?: never;
@@ -28578,6 +28901,39 @@ export interface operations {
             409: components["responses"]["Conflict"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    verify_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];

@@ -4,6 +4,7 @@
 
 pub(crate) mod data_path;
 mod desired;
+mod replication;
 mod status;
 
 pub(crate) mod balancer;

@@ -28,6 +28,7 @@ use crate::network::data_path::DataPath;
 use crate::progress::ProgressTracker;
 use crate::progress::remote::RemoteProgress;
 use crate::storage::pool::{Pool, opening};
+use crate::storage::replica::Replicas;
 use crate::storage::upload::Uploads;
 use crate::storage::volume_lock::VolumeLocks;
 
@@ -57,6 +58,7 @@ pub(crate) struct Node {
     pub data_path: DataPath,
     pub metrics: MetricsCollector,
     pub volume_locks: VolumeLocks,
+    pub replicas: Replicas,
     pub baseline: BaselineCache,
     pub leases: LeaseStates,
     pub transfers: Arc<Transfers>,
@@ -93,6 +95,7 @@ impl Node {
             data_path: DataPath::default(),
             metrics: MetricsCollector::default(),
             volume_locks: VolumeLocks::default(),
+            replicas: Replicas::default(),
             baseline: BaselineCache::default(),
             leases,
             remote_progress: RemoteProgress::default(),

@@ -4,6 +4,7 @@ pub(crate) mod export;
 pub(crate) mod file_reader;
 pub(crate) mod image;
 pub mod pool;
+pub(crate) mod replica;
 pub(crate) mod upload;
 pub(crate) mod volume;
 pub(crate) mod volume_clone;

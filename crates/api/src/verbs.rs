@@ -8,8 +8,10 @@ use novacron_control::compute::import::bulk;
 use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
 use novacron_control::storage::archive;
+use novacron_control::storage::replication::verbs as replicas;
 use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::AlertRoute;
+use novacron_model::Volume;
 use novacron_model::autoscaling::template::LaunchRequest;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
@@ -20,6 +22,7 @@ use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseReque
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, RestoreRequest, StopRequest};
 use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
+use novacron_model::storage::replication::ReplicaRequest;
 use novacron_model::tenancy::project;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, BulkImport, DrPlan, Error, Kind, KindId, Member, Name, Node,
@@ -166,6 +169,9 @@ enum VerbCommand {
     PreviewPrune,
     ArchiveVolume(ArchiveRequest),
     RecallVolume(RecallRequest),
+    MoveReplica(ReplicaRequest),
+    PromoteReplica(ReplicaRequest),
+    VerifyReplicas,
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
     TrainModel,
@@ -255,13 +261,14 @@ impl VerbCommand {
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (AlertRoute::KIND, "test") => Ok(Self::TestAlertRoute),
             (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
-            (novacron_model::Volume::KIND, "move") => Ok(Self::MoveVolume(body::strict(body)?)),
+            (Volume::KIND, "move") => Ok(Self::MoveVolume(body::strict(body)?)),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
-            (novacron_model::Volume::KIND, "archive") => {
-                Ok(Self::ArchiveVolume(body::strict(body)?))
-            }
-            (novacron_model::Volume::KIND, "recall") => Ok(Self::RecallVolume(body::strict(body)?)),
+            (Volume::KIND, "archive") => Ok(Self::ArchiveVolume(body::strict(body)?)),
+            (Volume::KIND, "recall") => Ok(Self::RecallVolume(body::strict(body)?)),
+            (Volume::KIND, "move-replica") => Ok(Self::MoveReplica(body::strict(body)?)),
+            (Volume::KIND, "promote") => Ok(Self::PromoteReplica(body::strict(body)?)),
+            (Volume::KIND, "verify") => Ok(Self::VerifyReplicas),
             (Backup::KIND, "pin" | "unpin") => Ok(Self::PinBackup(verb == "pin")),
             (BackupPolicy::KIND, "prune") => Ok(Self::PruneBackupPolicy),
             (BackupPolicy::KIND, "preview-prune") => Ok(Self::PreviewPrune),
@@ -342,6 +349,13 @@ impl VerbCommand {
             Self::RecallVolume(body) => {
                 Ok(archive::recall(request, &expect(state, scope, name)?, *body)?)
             }
+            Self::MoveReplica(body) => {
+                Ok(replicas::move_replica(request, &expect(state, scope, name)?, body)?)
+            }
+            Self::PromoteReplica(body) => {
+                Ok(replicas::promote(request, &expect(state, scope, name)?, body)?)
+            }
+            Self::VerifyReplicas => Ok(replicas::verify(request, &expect(state, scope, name)?)?),
             Self::PinBackup(pinned) => {
                 Ok(pin::set(request, &expect(state, scope, name)?, *pinned)?)
             }

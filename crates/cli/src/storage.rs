@@ -2,6 +2,7 @@
 
 pub mod image;
 pub mod pool;
+mod replica;
 pub mod snapshot;
 pub mod tiering;
 pub mod volume;

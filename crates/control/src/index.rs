@@ -13,6 +13,8 @@
 //! | [`IMAGE`] = image uid | spec of VMs, volumes | objects that block image deletion |
 //! | [`COPIES`] = uid of a source | `volume#copying`, spec of images | copies in progress from it |
 //! | [`COPY`] = node name | `image#copies/NODE` | images that a node has fetched from others |
+//! | [`REPLICA`] = node name | `volume#replica_placement` | replicated volumes of which a node has a copy |
+//! | [`FAILOVER`] = node name | `vm#failover_reservation` | VMs that hold room on a node to restart there |
 //! | [`VM`] = VM uid | spec of snapshots | a VM's snapshots, also for its schedule |
 //! | [`LEAVING`] = VM uid | `volume#attachment` | volumes being detached from a VM |
 //! | [`PORT`] = see [`crate::compute::vm`] | spec of VMs | the VM that uses a host port |
@@ -50,6 +52,8 @@ pub const GROUP: &str = "group";
 pub const IMAGE: &str = novacron_model::key::IMAGE_INDEX;
 pub const COPIES: &str = novacron_model::key::COPIES_INDEX;
 pub const COPY: &str = novacron_model::key::COPY_INDEX;
+pub const REPLICA: &str = novacron_model::storage::replication::INDEX;
+pub const FAILOVER: &str = "failover";
 pub const VM: &str = "vm";
 pub const LEAVING: &str = "leaving";
 pub const PORT: &str = "port";

@@ -6,6 +6,7 @@ pub mod image;
 pub(crate) mod image_prefetch;
 pub mod pending_image;
 pub mod pool;
+pub mod replication;
 pub mod snapshot;
 pub(crate) mod storage_placement;
 pub mod tiering;

@@ -6,6 +6,7 @@ pub mod checksum;
 pub mod disk_source;
 pub mod image;
 pub mod pool;
+pub mod replication;
 pub mod snapshot;
 pub mod tiering;
 pub mod volume;

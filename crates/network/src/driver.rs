@@ -116,6 +116,7 @@ pub struct NodeNetworks {
     pub members: BTreeSet<Ipv4Addr>,
     /// Those of `members` from which no VXLAN packet is accepted.
     pub excluded: BTreeSet<Ipv4Addr>,
+    pub replication: ReplicationPorts,
     /// The cluster has a managed network.
     pub has_managed_networks: bool,
     /// The underlay addresses of the other members, if a managed network exists.
@@ -132,6 +133,15 @@ pub struct NodeNetworks {
     pub held: BTreeMap<Ipv4Addr, Vec<u16>>,
     /// The VMs whose guests must not connect to the node's loopback addresses.
     pub confined: BTreeSet<Uuid>,
+}
+
+/// The TCP connections of the node's replicated volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReplicationPorts {
+    /// The ports on which this node listens, each with the only peer that may connect to it.
+    pub inbound: BTreeSet<(Ipv4Addr, u16)>,
+    /// Where the peers listen.
+    pub outbound: BTreeSet<(Ipv4Addr, u16)>,
 }
 
 /// A destination NAT to the host address of a port.

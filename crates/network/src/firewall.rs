@@ -10,6 +10,7 @@ mod ufw;
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -42,6 +43,16 @@ impl Firewall {
 
     /// The shell command that opens a TCP port of the host.
     pub fn open_port_command(self, port: u16) -> String {
+        self.open_command(&port.to_string())
+    }
+
+    /// The shell command that opens a range of TCP ports.
+    pub fn open_ports_command(self, ports: &RangeInclusive<u16>) -> String {
+        let separator = if self == Self::Ufw { ':' } else { '-' };
+        self.open_command(&format!("{}{separator}{}", ports.start(), ports.end()))
+    }
+
+    fn open_command(self, port: &str) -> String {
         match self {
             Self::Ufw => format!("sudo ufw allow {port}/tcp"),
             Self::Firewalld => format!(

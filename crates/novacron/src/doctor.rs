@@ -1,5 +1,7 @@
 //! `novacron doctor`: prints the results of the `host` checks and the commands that fix problems.
 
+mod replication;
+
 use std::io::{IsTerminal, stdout};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -45,6 +47,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     })
     .await;
     findings.extend(crate::network::findings(&config, &data_dir));
+    findings.extend(replication::findings(&data_dir).await);
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {

@@ -8,7 +8,7 @@
 mod files;
 mod lvm;
 mod rbd;
-mod tool;
+pub(crate) mod tool;
 
 use std::path::PathBuf;
 
@@ -106,9 +106,7 @@ impl BlockPool {
         state_dir: PathBuf,
         qemu_img: QemuImg,
     ) -> Result<Self> {
-        // The last digits of a uid are random.
-        let prefix = format!("nc_{:012x}", uid.as_u128() & 0xffff_ffff_ffff);
-        let pool = Self { backend, prefix, state_dir, qemu_img };
+        let pool = Self { backend, prefix: volume_prefix(uid), state_dir, qemu_img };
         pool.clear_staging().await?;
         Ok(pool)
     }
@@ -316,6 +314,11 @@ impl BlockPool {
         let Some(sharing) = self.sharing_of(uid).await? else { return Ok(false) };
         Ok(sharing.read_metadata(&self.name(uid), INCOMING).await? == Some(task.to_string()))
     }
+}
+
+/// The start of the names of a pool's volumes. The last digits of a uid are random.
+pub(crate) fn volume_prefix(pool: Uuid) -> String {
+    format!("nc_{:012x}", pool.as_u128() & 0xffff_ffff_ffff)
 }
 
 async fn read_claim(sharing: &dyn Sharing, name: &str) -> Result<Option<Claim>> {

@@ -1,6 +1,7 @@
 //! Builds `--image-opts` for QEMU's tools, with an explicit format for each layer so that nothing
 //! is probed. [`super::qcow2::check_names`] checks the other files that a header may name.
 
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use novacron_model::storage::disk_source::DiskSource;
@@ -33,9 +34,11 @@ pub fn range_options(path: &Path, range: &std::ops::Range<u64>, driver: &str) ->
     )
 }
 
-/// The options for one file in the format that QEMU calls `driver`.
+/// The options for one file or block device in the format that QEMU calls `driver`.
 pub fn file_options(path: &Path, driver: &str) -> String {
-    format!("driver={driver},file.driver=file,file.filename={}", doubled_commas(path))
+    let is_device = path.metadata().is_ok_and(|metadata| metadata.file_type().is_block_device());
+    let protocol = if is_device { "host_device" } else { "file" };
+    format!("driver={driver},file.driver={protocol},file.filename={}", doubled_commas(path))
 }
 
 /// The options of QEMU's protocol node for a source.

@@ -1,5 +1,5 @@
 //! Storage on one node: pools of volumes and images ([`dir`]), pools of block volumes ([`block`]),
-//! image import ([`image`], [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats
+//! replicated pools ([`drbd`], [`replica`]), image import ([`image`], [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats
 //! ([`qcow2`], [`qemu_img`]).
 //!
 //! A pool has few methods, each an idempotent `ensure` or delete of an object named by its uid.
@@ -12,6 +12,7 @@ pub mod cloud_init;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod dir;
+pub mod drbd;
 pub mod export;
 mod guest_agent;
 pub mod image;
@@ -19,6 +20,7 @@ pub mod io_error;
 pub mod layers;
 pub mod qcow2;
 pub mod qemu_img;
+pub mod replica;
 
 use std::path::PathBuf;
 

@@ -1,11 +1,12 @@
 //! The qcow2 format, as defined in QEMU's `docs/interop/qcow2.txt`: parsing an untrusted header
 //! ([`Header`]), creating empty disks ([`create()`], twenty times as fast as running `qemu-img`),
 //! measuring a snapshot ([`snapshot_size()`]), and discarding everything but snapshots
-//! ([`discard_active()`]).
+//! ([`discard_active()`]). [`device`] handles an image on a block device.
 //!
 //! This module never touches data clusters; QEMU and qemu-img do.
 
 mod create;
+pub mod device;
 mod discard_active;
 mod header;
 mod snapshot_size;

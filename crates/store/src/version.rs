@@ -96,6 +96,8 @@ pub const VM_ADMINISTRATION: u32 = 5;
 pub const POLICY_VMS: u32 = 5;
 /// Added import plans, the source of an imported VM, and the PCI slots of NICs.
 pub const BULK_IMPORTS: u32 = 5;
+/// Added replicated pools, and the reservations of VMs on the nodes of their other copies.
+pub const REPLICATED_POOLS: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

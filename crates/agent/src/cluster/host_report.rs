@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_driver::Hypervisor;
+use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
-use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
+use novacron_model::{
+    Error, Kind, Member, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key,
+};
 use novacron_store::version::{HOST_PORT_POLICY, OVERLAY_EXCLUSION, REPORTED_BRIDGES};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
@@ -163,7 +166,10 @@ async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()
     let state = node.store.snapshot();
     let pools = object::list::<PoolKind>(&state, None);
     node.close_pools(&pools).await;
-    for pool in &pools {
+    let member = object::get::<Member>(&state, None, node.name())?;
+    let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);
+    // A witness needs no thin pool, and its error would hide those of the hosts.
+    for pool in pools.iter().filter(|pool| !is_witness || pool.spec.replication.is_none()) {
         report_pool(node, &state, pool, queries).await?;
     }
     Ok(())

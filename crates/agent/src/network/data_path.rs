@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::desired::{self, Resolved};
+use super::replication::{self, ReplicaLink};
 use crate::node::Node;
 
 /// How long a start waits for the control plane to bind the VM's ports to this node.
@@ -45,8 +46,10 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     if !repair && applied.revision == Some(state.revision()) && applied.failures.is_empty() {
         return Failures::default();
     }
-    resolve_members(&state, &mut applied.resolved, repair).await;
+    let links = replication::links(&state, &node.config.node);
+    resolve_members(&state, &links, &mut applied.resolved, repair).await;
     let mut wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
+    wanted.replication = replication::ports(&links, &applied.resolved);
     wanted.has_user_mode_guests = wanted.has_managed_networks
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);
@@ -65,10 +68,16 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
 }
 
 /// Looks up the members' addresses. A name that fails to resolve keeps its last address.
-async fn resolve_members(state: &Snapshot, resolved: &mut Resolved, again: bool) {
+async fn resolve_members(
+    state: &Snapshot,
+    links: &[ReplicaLink],
+    resolved: &mut Resolved,
+    again: bool,
+) {
     let networks = super::object_keys(state);
     let members = networks.iter().flat_map(|network| desired::underlay(state, network));
-    let advertised: BTreeSet<String> = members.map(|member| member.address).collect();
+    let peers = links.iter().map(|link| link.peer_address.clone());
+    let advertised: BTreeSet<String> = members.map(|member| member.address).chain(peers).collect();
     for address in advertised {
         if address.is_empty() || (!again && resolved.contains_key(&address)) {
             continue;
@@ -80,6 +89,11 @@ async fn resolve_members(state: &Snapshot, resolved: &mut Resolved, again: bool)
         });
         resolved.extend(first.map(|first| (address, first)));
     }
+}
+
+/// Returns once only their peers can reach the ports of this node's replicated volumes.
+pub(crate) async fn protect_replication(node: &Node) -> Result<()> {
+    apply(node, false).await.host.map_or(Ok(()), Err)
 }
 
 /// Returns once the networks and rules of a machine's NICs are in effect on this node. Call it

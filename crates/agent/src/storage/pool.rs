@@ -1,5 +1,5 @@
 //! The agent's interface to a node's storage pools. [`HostPools`] implements it with directories,
-//! LVM and Ceph, and the simulation implements it in memory.
+//! LVM, Ceph and DRBD, and the simulation implements it in memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,11 +22,14 @@ mod block;
 mod host;
 mod image_store;
 pub(crate) mod opening;
+mod replica_store;
+mod replicated;
 mod volume_store;
 
 pub use host::HostPools;
 pub use image_store::ImageStore;
 pub use novacron_storage::image::Part;
+pub use replica_store::ReplicaStore;
 pub use volume_store::{
     VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
 };
@@ -77,6 +80,15 @@ pub trait Pool: Send + Sync + 'static {
 
     fn require_images(&self) -> Result<&dyn ImageStore> {
         self.images().ok_or_else(|| Error::unsupported("the pool cannot store images"))
+    }
+
+    /// Present if the pool's volumes have a copy on another node.
+    fn replicas(&self) -> Option<&dyn ReplicaStore> {
+        None
+    }
+
+    fn require_replicas(&self) -> Result<&dyn ReplicaStore> {
+        self.replicas().ok_or_else(|| Error::unsupported("the pool is not replicated"))
     }
 
     /// Releases the directory of a deleted pool for reuse, unless it still contains files.

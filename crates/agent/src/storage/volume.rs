@@ -22,6 +22,7 @@ use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::image::replicate;
 use crate::storage::pool::PoolVolumeRequest;
+use crate::storage::replica::readiness;
 use crate::storage::volume_clone::{self, Copied};
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -104,6 +105,17 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     }
     if volume.meta.deleting.is_some() {
         return delete(node, slot, &state, &volume).await;
+    }
+    let is_unplaced = volume.status.replica_placement.is_none()
+        && object::expect::<Pool>(&state, None, volume.spec.pool.as_str())?
+            .spec
+            .replication
+            .is_some();
+    if is_unplaced || readiness::blocker(node, &volume).is_some() {
+        return Ok(Next::Idle);
+    }
+    if readiness::is_awaiting_peer(node, &volume) {
+        return Ok(Next::Retry);
     }
     // A repository that is down must not hold up the other work on a usable volume.
     let is_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
@@ -318,7 +330,9 @@ pub(super) async fn grow(
                 .hint("stop the VM; the disk is resized then"));
         };
         let source = pool.volumes().source(uid, format).await?;
-        if matches!(source, DiskSource::Block(_)) {
+        if let Some(replicas) = pool.replicas() {
+            replicas.wait_for_capacity(uid, size).await?;
+        } else if matches!(source, DiskSource::Block(_)) {
             // The hypervisor cannot enlarge a device; it only announces the new size.
             size = pool.volumes().grow_volume(uid, format, size).await?;
         }
@@ -350,8 +364,8 @@ async fn limit(
 }
 
 /// The backing image of an existing volume. A full copy of its image has none. Raw volumes are full
-/// copies, and so are volumes in a shared pool whose image is in another pool, which other nodes
-/// may not reach.
+/// copies, and so are volumes in a shared or replicated pool whose image is in another pool, which
+/// other nodes may not reach.
 pub(crate) async fn backing(
     node: &Node,
     state: &Snapshot,
@@ -372,7 +386,7 @@ pub(crate) fn is_backed_by(state: &Snapshot, key: &Key, spec: &VolumeSpec) -> Re
     };
     let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
     let pool = object::expect::<Pool>(state, None, spec.pool.as_str())?;
-    Ok(!pool.spec.shared || image.spec.pool == spec.pool)
+    Ok(pool.spec.can_back_with(pool.name(), &image.spec.pool))
 }
 
 /// The image disk that a volume is created from, if any.

@@ -116,10 +116,13 @@ async fn trace(
     name: Name,
 ) -> Result<Trace> {
     let (pool, uid) = (node.pool(state, name.as_str()).await?, volume.meta.uid);
-    let is_block = object::expect::<PoolKind>(state, None, name.as_str())?.spec.kind.is_block();
+    let required =
+        object::expect::<PoolKind>(state, None, name.as_str())?.spec.kind.required_format();
     let formats = [volume.spec.format, DiskFormat::Qcow2, DiskFormat::Raw];
     let mut format = None;
-    for candidate in formats.into_iter().filter(|each| !is_block || *each == DiskFormat::Raw) {
+    for candidate in
+        formats.into_iter().filter(|each| required.is_none_or(|required| *each == required))
+    {
         if format.is_none() && pool.volumes().exists(uid, candidate).await? {
             format = Some(candidate);
         }

@@ -20,7 +20,16 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("Runtime", &["begun", "done", "epoch", "handle", "leased", "plugging"]),
     (
         "VolumeStatus",
-        &["archive_progress", "moved", "restored", "search_requested_at", "search_result"],
+        &[
+            "archive_progress",
+            "moved",
+            "replica_placement",
+            "replica_reports",
+            "replica_set",
+            "restored",
+            "search_requested_at",
+            "search_result",
+        ],
     ),
 ];
 

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use novacron_model::storage::pool::PoolCost;
-use novacron_model::{Object, Pool};
+use novacron_model::{Bytes, Object, Pool, Seconds};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::args::put;
+use crate::args::{bandwidth, put, typed};
 use crate::failure::{Failure, Result};
 use crate::prompt;
-use crate::table::{Column, lines, size, text};
+use crate::table::{Column, duration, lines, size, text};
 use crate::verbs::{Help, Resource};
 
 const KEY_FILE_MAX: u64 = 64 << 10;
@@ -21,9 +21,9 @@ const KEY_FILE_MAX: u64 = 64 << 10;
 impl Resource for Pool {
     const HELP: Help = Help {
         placeholder: "POOL",
-        create: "Create a storage pool in a directory, an LVM thin pool or a Ceph pool",
+        create: "Create a storage pool in a directory, an LVM thin pool or a Ceph pool, or a replicated one",
         list: "List pools",
-        set: "Change a pool's labels, tier, cost or Ceph credentials",
+        set: "Change a pool's labels, tier, cost, replication settings or Ceph credentials",
         delete: "Delete empty pools",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
@@ -36,6 +36,7 @@ impl Resource for Pool {
             text(&pool.spec.cost.map(|it| it.per_gib_month().to_string()))
         }),
         Column::detail("Monitors", |pool| text(&pool.spec.rbd.as_ref().map(|rbd| &rbd.monitors))),
+        Column::detail("Replication", replication),
         Column::number("Size", |pool| size(pool.status.usage.as_ref().map(|usage| usage.total))),
         Column::number("Provisioned", |pool| size(pool.status.provisioned)),
         Column::number("Free", |pool| size(pool.status.usage.as_ref().map(|usage| usage.free))),
@@ -55,7 +56,7 @@ impl Resource for Pool {
         put(&mut spec, "path", flags.path.as_deref());
         spec["shared"] = flags.shared.into();
         if let Some((volume_group, thin_pool)) = &flags.lvm {
-            spec["kind"] = "lvm".into();
+            spec["kind"] = if flags.replicated { "drbd" } else { "lvm" }.into();
             spec["lvm"] = json!({"volume_group": volume_group, "thin_pool": thin_pool});
         }
         match &flags.rbd {
@@ -88,6 +89,9 @@ pub struct CreateFlags {
     #[arg(long, value_name = "VG/THIN", value_parser = thin_pool,
         conflicts_with_all = ["path", "rbd"])]
     lvm: Option<(String, String)>,
+    /// Keep a copy of each volume in that thin pool on two nodes, with DRBD
+    #[arg(long, requires = "lvm")]
+    replicated: bool,
     /// Use an existing pool of a Ceph cluster
     #[arg(long, value_name = "CEPH_POOL", conflicts_with = "path")]
     rbd: Option<String>,
@@ -106,6 +110,15 @@ pub struct SetFlags {
     /// File with the user's cephx key or keyring, or - to read the key from stdin
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// Limit of each replicated volume's resync in bytes per second [default: 100MiB]
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    resync_rate: Option<Bytes>,
+    /// How long a copy may be stale before it is rebuilt on another node [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    rebuild_delay: Option<Seconds>,
+    /// Time between comparisons of a replicated volume's copies; 0 for none [default: 30d]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    verify_interval: Option<Seconds>,
     /// Speed class, for tiering
     #[arg(long, value_parser = ["hot", "warm", "cold", "none"])]
     tier: Option<String>,
@@ -122,6 +135,11 @@ impl SetFlags {
         put(&mut rbd, "user", self.ceph_user.as_deref());
         put(&mut rbd, "key", self.key_file.as_deref().map(read_key).transpose()?);
         put(&mut spec, "rbd", (rbd != json!({})).then_some(rbd));
+        let mut replication = json!({});
+        put(&mut replication, "resync_rate", self.resync_rate.map(|rate| rate.0));
+        put(&mut replication, "rebuild_delay", self.rebuild_delay.map(|delay| delay.0));
+        put(&mut replication, "verify_interval", self.verify_interval.map(|interval| interval.0));
+        put(&mut spec, "replication", (replication != json!({})).then_some(replication));
         let tier = |name: &str| if name == "none" { Value::Null } else { json!(name) };
         put(&mut spec, "tier", self.tier.as_deref().map(tier));
         put(&mut spec, "cost", self.cost.clone());
@@ -164,6 +182,16 @@ fn only_key(text: &str) -> Option<&str> {
         [] if text.lines().count() == 1 => Some(text),
         _ => None,
     }
+}
+
+fn replication(pool: &Object<Pool>) -> String {
+    let Some(settings) = pool.spec.replication else { return String::new() };
+    let delay = duration(settings.rebuild_delay.0.saturating_mul(1000));
+    let verification = match settings.verify_interval.0 {
+        0 => "never verified".to_owned(),
+        interval => format!("verified every {}", duration(interval.saturating_mul(1000))),
+    };
+    format!("resync at up to {}/s, rebuilt after {delay}, {verification}", settings.resync_rate)
 }
 
 /// The directory that the nodes report, or else the one in the spec.

@@ -8,6 +8,7 @@ use novacron_model::storage::volume::VolumeStatus;
 use novacron_model::{Bytes, Meta, Object, Volume};
 use serde_json::{Value, json};
 
+use super::replica;
 use super::volume_move::{MoveArgs, move_to_pool};
 use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size};
 use crate::client::ApiRequest;
@@ -48,6 +49,8 @@ pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
     Column::detail("Node", |volume| {
         text(&volume.status.location.as_ref().map(|location| &location.node))
     }),
+    Column::detail("Copies", replica::describe_copies),
+    Column::detail("Verified", replica::describe_verification),
     Column::LABELS,
     Column::OWNER,
     Column::UID,
@@ -81,6 +84,12 @@ pub enum VolumeCommand {
     Resize(ResizeArgs),
     /// Move a volume to another pool, even while its VM runs
     Move(MoveArgs),
+    /// Move the second copy of a replicated volume to another node
+    MoveReplica(replica::MoveArgs),
+    /// Use a stale copy of a replicated volume, and lose the writes that it lacks
+    Promote(replica::PromoteArgs),
+    /// Compare the two copies of a replicated volume
+    Verify(replica::VerifyArgs),
     /// Export a volume as a disk image file
     Export(ExportArgs),
     /// Show a volume's past and predicted I/O
@@ -172,7 +181,7 @@ pub struct CreateArgs {
     /// Storage pool for the volume
     #[arg(long)]
     pool: Option<String>,
-    /// Disk format; always raw in LVM and RBD pools [default: qcow2]
+    /// Disk format; always raw in LVM and RBD pools, and qcow2 in replicated ones [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
     #[command(flatten)]
@@ -273,6 +282,9 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         }
         VolumeCommand::Resize(args) => resize(session, &args).await,
         VolumeCommand::Move(args) => move_to_pool(session, &args).await,
+        VolumeCommand::MoveReplica(args) => replica::move_replica(session, &args).await,
+        VolumeCommand::Promote(args) => replica::promote(session, &args).await,
+        VolumeCommand::Verify(args) => replica::verify(session, &args).await,
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         VolumeCommand::Heat(args) => super::tiering::volume::heat(session, args).await,

@@ -197,7 +197,9 @@ impl RestoreSource<'_> {
         };
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
-        if self.mode != RestoreMode::Copy && spec.format != DiskFormat::Qcow2 {
+        if self.mode != RestoreMode::Copy
+            && crate::storage::storage_placement::is_block(request.state, &spec.pool)?
+        {
             let message =
                 format!("pool \"{}\" cannot hold a disk that is read from a backup", spec.pool);
             return Err(Error::invalid("pool", message)

@@ -22,6 +22,7 @@ use crate::compute::capacity::{self, Capacity};
 use crate::compute::scheduler;
 use crate::compute::vm::node as node_of;
 use crate::index;
+use crate::storage::replication::ReplicatedVolume;
 use crate::storage::storage_placement;
 
 pub mod automatic;
@@ -178,7 +179,10 @@ impl BalanceContext {
             let Ok((_, next)) = requests::dry_run_move(&self.state, vm, Some(&target), now) else {
                 continue;
             };
-            if !keeps_preferences(&self.state, vm, &target)? {
+            // Balance is not worth the time in which a moving copy leaves only one current.
+            let volumes = ReplicatedVolume::of_vm(&self.state, vm)?;
+            let has_copies = volumes.iter().all(|volume| volume.set.contains(&target));
+            if !has_copies || !keeps_preferences(&self.state, vm, &target)? {
                 continue;
             }
             self.loads[*from].remove(*size);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use novacron_model::cluster::node::Allocation;
 use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::compute::vm::{CellShare, Migration, Placement};
+use novacron_model::storage::replication::FailoverReservation;
 use novacron_model::{Bytes, Code, Error, MilliCpu, Node, Object, Vm};
 use novacron_store::{CounterAdd, Snapshot, object};
 
@@ -97,6 +98,10 @@ impl VmAllocation {
             huge_pages: *huge_pages,
             devices: devices.clone(),
         }
+    }
+
+    fn for_failover(reservation: &FailoverReservation) -> Self {
+        Self { cpu: reservation.cpu, memory: reservation.memory, ..Self::default() }
     }
 
     /// Records the allocation in a placement.
@@ -229,6 +234,21 @@ pub(crate) fn release(placement: &Placement) -> Vec<CounterAdd> {
     allocated.into_iter().map(negate).filter(|add| add.delta != 0).collect()
 }
 
+/// Reserves CPUs and memory for a failover. The commit fails if it exceeds the node's capacity.
+pub(crate) fn allocate_for_failover(
+    node: &Object<Node>,
+    reservation: &FailoverReservation,
+) -> Vec<CounterAdd> {
+    counter_changes(node, &VmAllocation::default(), &VmAllocation::for_failover(reservation))
+}
+
+pub(crate) fn release_for_failover(reservation: &FailoverReservation) -> Vec<CounterAdd> {
+    let reserved = amounts(reservation.node.as_str(), &VmAllocation::for_failover(reservation));
+    let negate =
+        |(name, amount): (String, i64)| CounterAdd { name, delta: -amount, min: None, max: None };
+    reserved.into_iter().map(negate).collect()
+}
+
 fn counter_changes(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) -> Vec<CounterAdd> {
     let (previous, limits) = (amounts(node.name(), from), limits(node));
     let mut adds = amounts(node.name(), to);
@@ -316,6 +336,12 @@ pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
     for share in placed.iter().filter_map(|vm| allocation_on(vm, node)) {
         *sums.entry(counter(VMS, node)).or_default() += 1;
         for (name, amount) in amounts(node, &share) {
+            *sums.entry(name).or_default() += amount;
+        }
+    }
+    let standing_by = object::indexed::<Vm>(state, index::FAILOVER, node);
+    for reservation in standing_by.iter().flat_map(|vm| &vm.status.failover_reservation) {
+        for (name, amount) in amounts(node, &VmAllocation::for_failover(reservation)) {
             *sums.entry(name).or_default() += amount;
         }
     }

@@ -154,6 +154,11 @@ pub(crate) fn before_switch(migration: &Migration) -> bool {
     migration.step != MigrationStep::Resume
 }
 
+/// Whether the nodes are getting ready, which includes copies of replicated volumes on the target.
+pub(crate) fn is_preparing(migration: &Migration) -> bool {
+    migration.step == MigrationStep::Prepare
+}
+
 /// Whether the node has been removed from the cluster.
 fn is_removed(state: &Snapshot, node: &Name) -> bool {
     state.get(&key::object::<Node>(None, node.as_str())).is_none()

@@ -17,7 +17,7 @@
 //! fail the others.
 //!
 //! [`place`] also moves a VM that already has a node: it increments the epoch, releases the
-//! allocation on the old node, and reassigns volumes in shared pools.
+//! allocation on the old node, and reassigns volumes in shared and replicated pools.
 
 mod candidate;
 mod constraints;
@@ -25,6 +25,7 @@ mod dry_run;
 mod explain;
 mod filter;
 mod node_cache;
+mod peer;
 mod place;
 mod ranking;
 mod rejection;
@@ -33,6 +34,7 @@ mod score;
 mod simulation;
 mod tournament;
 
+use novacron_model::compute::vm::Ha;
 use novacron_model::{Name, Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, version};
 
@@ -101,9 +103,38 @@ pub(crate) fn assign(
     else {
         return Ok(Err(pending_reason(state, cache, &request)));
     };
-    let txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
+    let mut txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
+    if peer::is_needed(&constraints) && !txn.is_empty() {
+        let is_reserved = vm.spec.ha == Ha::Restart && !constraints.released;
+        match peer::choose(cache, &request, vm, &assignment.node) {
+            Some(peer) => {
+                let nodes = [&Name::new(assignment.node.name())?, &peer.name.clone()];
+                peer::place_copies(&mut txn, state, &constraints, nodes, now)?;
+                if is_reserved {
+                    peer::reserve(&mut txn, state, vm_key, peer, &request)?;
+                    cache.reserve_for_failover(nodes[1].as_str(), &request);
+                }
+            }
+            None if vm.spec.ha == Ha::Restart => {
+                return Ok(Err(peer::missing_reason(&constraints, assignment.node.name())));
+            }
+            // The volumes' planner adds their second copies when a node can take them.
+            None => {}
+        }
+    }
     cache.reserve(assignment.node.name(), vm, &request);
     Ok(Ok(txn))
+}
+
+/// The nodes on which the VM could restart if they had copies of its replicated volumes.
+pub(crate) fn possible_hosts(state: &Snapshot, vm: &Object<Vm>) -> Result<Vec<Name>> {
+    let mut constraints = placement_constraints(state, &ProjectRef::of(state, vm)?, vm)?;
+    constraints.replicated.clear();
+    let cache = NodeCache::of(state);
+    let request = PlacementRequest::of(&cache, vm, &constraints);
+    let fits =
+        cache.candidate_nodes().iter().filter(|node| filter::check_for_failover(node, &request));
+    Ok(fits.map(|candidate| candidate.name.clone()).collect())
 }
 
 /// Why no node fits. A node can be full although nothing runs on it, which needs an explanation.

@@ -45,6 +45,7 @@ mod migrate;
 pub(crate) mod ports;
 mod power;
 pub mod remote;
+pub(crate) mod replicas;
 pub(crate) mod reservation;
 mod restore;
 mod schedule;
@@ -112,6 +113,8 @@ impl Resource for Vm {
         if let Some(warning) = import::exclusive::warning(state, vm) {
             vm.status.warning = Some(warning);
         }
+        vm.status.warning =
+            vm.status.warning.take().or_else(|| replicas::failover_warning(state, vm));
     }
 
     fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
@@ -160,8 +163,13 @@ pub(crate) fn plan(
         return Ok(Plan::commit(txn));
     }
     if node(&vm).is_some() {
+        let copies = replicas::plan(state, vm_key, &vm, now)?;
+        if copies.txn.is_some() {
+            return Ok(copies);
+        }
         let plan = schedule::plan(state, vm_key, &vm, now)?;
-        return Ok(Plan { wake: plan.wake.into_iter().chain(reserved.wake).min(), ..plan });
+        let wake = [plan.wake, reserved.wake, copies.wake].into_iter().flatten().min();
+        return Ok(Plan { wake, ..plan });
     }
     if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
         return Ok(Plan::commit(txn));

@@ -88,7 +88,9 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     related.extend(crate::compute::hypervisor::all(state));
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
-    related.extend(state.indexed(index::NODE, name, ""));
+    for index in [index::NODE, index::REPLICA, index::FAILOVER] {
+        related.extend(state.indexed(index, name, ""));
+    }
     related.extend(crate::network::routing::networks_of_node(state, name));
     related.extend(crate::task::deletion::tasks_waiting_for(state, name));
     if state.get(key).is_some() {

@@ -66,6 +66,7 @@ fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     let exists = state.get(key).is_some();
     if exists {
         related.extend(waiting_peers(state, key));
+        related.extend(super::storage::replicated_volumes(state, key));
     }
     let placement = object::section::<Placement>(state, key, vm::PLACEMENT).ok().flatten();
     if !exists || placement.is_some_and(|placement| placement.released) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use novacron_model::storage::image::COPIES;
-use novacron_model::storage::pool;
+use novacron_model::storage::{pool, replication};
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{
     Bytes, Image, KindId, Member, Name, Node, Pool, Snapshot as VmSnapshot, Vm, Volume, key,
@@ -18,6 +18,7 @@ use crate::admission::ProjectRef;
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
 use crate::compute::vm::PLACEMENT;
 use crate::index::{self, OPEN, row};
+use crate::storage::replication::ReplicatedVolume;
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::{image, snapshot, volume};
 use crate::task::goal;
@@ -68,6 +69,8 @@ impl Controlled for Volume {
                 (novacron_model::backup::restore::LOST, Write::Assigned),
                 (novacron_model::storage::volume_search::RESULT, Write::Assigned),
                 (novacron_model::storage::volume_move::MOVED, Write::Assigned),
+                (replication::SET, Write::Assigned),
+                (replication::REPORTS, Write::OwnReplica),
                 (key::CLEANED, Write::Assigned),
             ],
         }),
@@ -153,6 +156,13 @@ fn related_to_image(state: &Snapshot, key: &str) -> Vec<Key> {
     related
 }
 
+/// The replicated volumes of a VM, whose copies follow its migration.
+pub(crate) fn replicated_volumes(state: &Snapshot, vm_key: &str) -> Vec<Key> {
+    let vm = object::get_spec::<Vm>(state, vm_key).ok().flatten();
+    let volumes = vm.and_then(|vm| ReplicatedVolume::of_vm(state, &vm).ok());
+    volumes.into_iter().flatten().map(|replicated| Key::from(replicated.key)).collect()
+}
+
 /// The tasks and VMs of the volume copies in `waiting`, whose source became ready or failed.
 pub(crate) fn dependents_of_copies(state: &Snapshot, waiting: &[Key]) -> Vec<Key> {
     let mut dependents = Vec::new();
@@ -165,10 +175,12 @@ pub(crate) fn dependents_of_copies(state: &Snapshot, waiting: &[Key]) -> Vec<Key
     dependents
 }
 
-/// The VM that waits for a volume which has no node.
+/// The VM that waits for a volume which has no node, or whose node depends on the volume's copies.
 fn waiting_vm(state: &Snapshot, object_key: &str) -> Option<Key> {
     let volume = object::by_key::<Volume>(state, object_key).ok()??;
-    let attachment = volume.status.attachment.as_ref().filter(|_| volume.status.location.is_none());
+    let status = &volume.status;
+    let is_awaited = status.location.is_none() || status.replica_placement.is_some();
+    let attachment = status.attachment.as_ref().filter(|_| is_awaited);
     let project = ProjectRef::of(state, &volume).ok()?;
     Some(Key::from(key::object::<Vm>(Some(project.uid), attachment?.vm.as_str())))
 }
@@ -207,6 +219,9 @@ fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
     }
     if let Some(attachment) = &volume.status.attachment {
         references.add::<Vm>(attachment.vm.as_str());
+    }
+    for node in volume.status.replica_placement.iter().flat_map(|placement| &placement.nodes) {
+        references.add::<Member>(node.as_str());
     }
 }
 

@@ -42,6 +42,7 @@ pub const ALL: &[BuiltIn] = &[
     checks::QUORUM_AT_RISK,
     super::quorum_loss::RULE,
     checks::POOL_FILLING,
+    crate::storage::replication::monitoring::DEGRADED,
     predictions::CAPACITY_RUNNING_OUT,
     checks::CERTIFICATE_EXPIRY,
     crate::backup::alerts::FAILED,

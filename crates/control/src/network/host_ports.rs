@@ -5,10 +5,12 @@
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 
+use novacron_model::Pool;
 use novacron_model::compute::vm::{PortForward, Protocol};
 use novacron_model::network::Cidr;
 use novacron_model::network::balancer::target::FORWARD_PORTS;
 use novacron_model::network::host_ports::{DEFAULT_TENANT_PORTS, HostPortPolicy};
+use novacron_model::storage::replication;
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{Error, Member, Node, Object, Result};
 use novacron_store::{Snapshot, object};
@@ -25,7 +27,11 @@ pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) ->
         Protocol::Tcp => policy.reserved_tcp.contains(&port.host),
         Protocol::Udp => policy.reserved_udp.contains(&port.host),
     };
-    if policies.iter().any(is_reserved) || FORWARD_PORTS.contains(&port.host) {
+    let is_for_replication = port.protocol == Protocol::Tcp
+        && replication::PORTS.contains(&port.host)
+        && object::list::<Pool>(state, None).iter().any(|pool| pool.spec.replication.is_some());
+    if policies.iter().any(is_reserved) || is_for_replication || FORWARD_PORTS.contains(&port.host)
+    {
         let message = format!("host port {} is reserved for NovaCron", port.host);
         return Err(Error::conflict(message).at("").hint("choose another host port"));
     }

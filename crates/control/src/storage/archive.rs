@@ -100,6 +100,12 @@ impl<'a> Subject<'a> {
         version::require(self.state, TIERING, "archiving a volume")?;
         volume_search::check_found(self.volume)?;
         check_present(self.volume)?;
+        if self.volume.status.replica_placement.is_some() {
+            let message = format!("volume \"{}\" is replicated", self.volume.name());
+            return Err(
+                Error::conflict(message).hint("move it to another pool, and archive it there")
+            );
+        }
         let mut txn = Txn::new();
         self.require_unused(&mut txn)?;
         if let Some(earlier) = &self.volume.status.archive {

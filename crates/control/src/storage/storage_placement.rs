@@ -45,7 +45,7 @@ pub(crate) fn shared(state: &Snapshot, pool: &Name) -> Result<Option<Object<Pool
     if is_shared { object::by_key(state, &pool_key) } else { Ok(None) }
 }
 
-/// Whether the pool is an LVM or RBD pool.
+/// Whether the pool holds block volumes.
 pub(crate) fn is_block(state: &Snapshot, pool: &Name) -> Result<bool> {
     let found = object::get_spec::<Pool>(state, &key::object::<Pool>(None, pool.as_str()))?;
     Ok(found.is_some_and(|pool| pool.spec.kind.is_block()))

@@ -24,14 +24,17 @@ pub(crate) const UNUSED: &str = "unused";
 /// Status section in which the volume's node reports the file.
 const DATA: &str = "data";
 
-/// Marks a new volume as unused, unless it is a copy.
+/// Marks a new volume as unused, unless it is a copy or replicated.
 pub(crate) fn mark(
     txn: &mut Txn,
     state: &Snapshot,
     project: Uuid,
     volume: &Object<Volume>,
 ) -> Result<()> {
-    if volume.spec.source.is_some() || version::require(state, MOVABLE_VOLUMES, "").is_err() {
+    if volume.spec.source.is_some()
+        || super::replication::is_replicated(state, &volume.spec.pool)?
+        || version::require(state, MOVABLE_VOLUMES, "").is_err()
+    {
         return Ok(());
     }
     let volume_key = key::object::<Volume>(Some(project), volume.name());

@@ -3,7 +3,7 @@
 use novacron_model::request::Draft;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::storage::volume::{
-    Attachment, DiskFormat, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
+    Attachment, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
 };
 use novacron_model::task::Action;
 use novacron_model::units::Measure;
@@ -19,8 +19,10 @@ use crate::compute::migration;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
+use crate::storage::replication::ReplicatedVolume;
 use crate::storage::{
-    catalogue, storage_placement, unused_volume, volume_copy, volume_move, volume_search,
+    catalogue, replication, storage_placement, unused_volume, volume_copy, volume_move,
+    volume_search,
 };
 use crate::{reference, task};
 
@@ -151,9 +153,8 @@ pub(crate) fn resolve_spec(
     spec.size = whole_sectors(spec.size, path)?;
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
     reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
-    if storage_placement::is_block(request.state, &spec.pool)? {
-        spec.format = DiskFormat::Raw;
-    }
+    let pool = object::get::<Pool>(request.state, None, spec.pool.as_str())?;
+    spec.format = pool.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(spec.format);
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     if let Some(name) = &spec.image {
         let image = reference::ready_or_pending_image(
@@ -355,8 +356,8 @@ pub(crate) fn assign_to_vm_node(
     state: &Snapshot,
     volume_key: &str,
     volume: &Object<Volume>,
-    vm: &str,
-    node: &Name,
+    (vm, node): (&str, &Name),
+    now: Time,
 ) -> Result<()> {
     let location = volume.status.location.as_ref();
     let Some(Location { node: current }) = location.filter(|location| location.node != *node)
@@ -367,6 +368,16 @@ pub(crate) fn assign_to_vm_node(
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
     let hint = if !can_use_pool(&pool, node) {
         format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
+    } else if let Some(replicated) =
+        ReplicatedVolume::read(state, volume)?.filter(|_| pool.spec.replication.is_some())
+    {
+        if replicated.set.contains(node) && volume.status.state == VolumeState::Ready {
+            return replicated.relocate(txn, state, node, now);
+        }
+        let name = volume.name();
+        format!(
+            "it needs a current copy there; see `novacron volume move-replica {name} --to {node}`"
+        )
     } else if volume.status.is_released() {
         return super::archive::relocate(txn, state, volume_key, node);
     } else if pool.spec.shared && super::archive::is_being_released(state, volume) {
@@ -389,54 +400,70 @@ pub(crate) fn assign_to_vm_node(
     Err(Error::conflict(message).at("volume").hint(hint))
 }
 
-/// Assigns a new volume to a node; removes a deleted volume once its file is gone.
+/// The volume planner.
 pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan> {
     let Some(volume) = object::by_key::<Volume>(state, volume_key)? else {
         return Ok(Plan::default());
     };
+    let copies = replication::plan(state, volume_key, &volume, now)?;
+    let is_deleting = volume.meta.deleting.is_some() && volume.status.search_requested_at.is_none();
+    if copies.txn.is_some() || is_deleting && volume.status.replica_placement.is_some() {
+        return Ok(copies);
+    }
+    let plan = plan_lifecycle(state, volume_key, &volume, now)?;
+    Ok(Plan { wake: plan.wake.into_iter().chain(copies.wake).min(), ..plan })
+}
+
+/// Assigns a new volume to a node; removes a deleted volume once its file is gone.
+fn plan_lifecycle(
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<Plan> {
     if volume.status.search_requested_at.is_some() {
-        let plan = volume_search::plan(state, volume_key, &volume, now)?;
+        let plan = volume_search::plan(state, volume_key, volume, now)?;
         let Some(location) = volume.status.location.as_ref().filter(|_| plan.txn.is_none()) else {
             return Ok(plan);
         };
-        return Ok(reassign(state, &volume, volume_key, location)?.map_or(plan, Plan::commit));
+        return Ok(reassign(state, volume, volume_key, location)?.map_or(plan, Plan::commit));
     }
     if let Some(moving) = &volume.status.moving {
-        let txn = volume_move::plan(state, volume_key, &volume, moving, now)?;
+        let txn = volume_move::plan(state, volume_key, volume, moving, now)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
     let location = volume.status.location.as_ref();
     if volume.meta.deleting.is_some() {
         let txn =
-            storage_placement::finalise(state, &volume, volume_key, &volume.spec.pool, location)?;
+            storage_placement::finalise(state, volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    if let Some(txn) = super::archive::plan(state, &volume, now)? {
+    if let Some(txn) = super::archive::plan(state, volume, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = crate::backup::restore::finish(state, volume_key, &volume) {
+    if let Some(txn) = crate::backup::restore::finish(state, volume_key, volume) {
         return Ok(Plan::commit(txn));
     }
     if let Some(location) = location {
-        let txn = match volume_copy::finish(volume_key, &volume) {
+        let txn = match volume_copy::finish(volume_key, volume) {
             Some(txn) => Some(txn),
-            None => reassign(state, &volume, volume_key, location)?,
+            None => reassign(state, volume, volume_key, location)?,
         };
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let project = ProjectRef::of(state, &volume)?;
-    if pending_image::of_volume(state, &project, &volume)? != SourceState::Ready {
+    let project = ProjectRef::of(state, volume)?;
+    if pending_image::of_volume(state, &project, volume)? != SourceState::Ready {
         return Ok(Plan::default());
     }
-    let Some(node) = node_for(state, &volume)? else { return Ok(Plan::default()) };
+    let Some(node) = node_for(state, volume)? else { return Ok(Plan::default()) };
     if volume.spec.size == Bytes(0) {
-        let sized = pending_image::fill_size(state, &project, &volume, Bytes(0))?;
+        let sized = pending_image::fill_size(state, &project, volume, Bytes(0))?;
         return Ok(sized.map(Plan::commit).unwrap_or_default());
     }
     let mut txn = Txn::new();
     // The volume must be on its VM's node, also if it is attached concurrently.
     require_unchanged_record(&mut txn, state, &key::section(volume_key, ATTACHMENT));
-    storage_placement::assign_node(&mut txn, state, &volume, volume_key, &node)?;
+    storage_placement::assign_node(&mut txn, state, volume, volume_key, &node)?;
     Ok(Plan::commit(txn))
 }
 

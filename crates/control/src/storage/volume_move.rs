@@ -3,9 +3,10 @@
 
 mod admit;
 
+use novacron_model::storage::replication;
 use novacron_model::storage::volume_move::{MOVED, MOVING, MoveRequest, MoveState, VolumeMove};
 use novacron_model::task::{Action, Outcome, TaskState};
-use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, Volume, key};
+use novacron_model::{Error, Level, Name, Node, Object, Pool, Result, Task, Time, Vm, Volume, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -36,7 +37,7 @@ pub fn start(
     let mut txn = Txn::new();
     reference::pool(state, &mut txn, &wanted.pool, "pool")?;
     volume_copy::require_no_copies(state, &mut txn, volume)?;
-    for section in [MOVING, ATTACHMENT, LOCATION, "restoring"] {
+    for section in [MOVING, ATTACHMENT, LOCATION, "restoring", replication::PLACEMENT] {
         require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
     }
     // Rewriting both objects invalidates concurrent requests that saw no move.
@@ -164,7 +165,7 @@ fn switch_pool(
     let mut txn = Txn::new();
     rewrite(&mut txn, state, Some(project.uid), volume, &moved, Some(index))?;
     object::put_section(&mut txn, state, &volume_key, MOVING, moving, rows(moving, &moving.from))?;
-    if storage_placement::shared(state, &moving.to)?.is_none() {
+    if !object::expect::<Pool>(state, None, moving.to.as_str())?.spec.survives_node_loss() {
         // The source may be shared, and may have followed its VM to another node.
         storage_placement::relocate(&mut txn, state, &volume_key, &moving.node)?;
     }

@@ -30,6 +30,7 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
         }
         let project = ProjectRef::of(state, &volume)?;
         let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+        super::replication::distrust(txn, state, &volume, now)?;
         object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
         delete_section(txn, state, &volume_key, RESULT);
     }

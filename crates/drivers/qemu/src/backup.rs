@@ -54,7 +54,7 @@ impl Backups for QemuHypervisor {
         if disk.format == DiskFormat::Raw {
             return Ok(Vec::new());
         }
-        let stored = self.image_tool().bitmaps(disk.source.file()?).await?.into_iter();
+        let stored = self.image_tool().bitmaps(disk.source.require_path()?).await?.into_iter();
         Ok(stored.map(|it| DirtyBitmap { name: it.name, consistent: it.consistent }).collect())
     }
 
@@ -66,7 +66,7 @@ impl Backups for QemuHypervisor {
     ) -> Result<()> {
         match self.open_node(handle, disk).await? {
             Some((guest, node)) => guest.remove_bitmap(&node, name).await,
-            None => self.image_tool().remove_bitmap(disk.source.file()?, name).await,
+            None => self.image_tool().remove_bitmap(disk.source.require_path()?, name).await,
         }
     }
 
@@ -80,7 +80,7 @@ impl Backups for QemuHypervisor {
                 Some((guest, node)) => guest.prepare_capture(&node, disk, capture, scratch).await?,
                 None if disk.layers.format == DiskFormat::Qcow2 => {
                     self.image_tool()
-                        .add_bitmap(disk.layers.source.file()?, &capture.new_bitmap)
+                        .add_bitmap(disk.layers.source.require_path()?, &capture.new_bitmap)
                         .await?;
                 }
                 None => {}

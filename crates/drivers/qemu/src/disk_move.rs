@@ -129,7 +129,7 @@ impl DiskMoves for QemuHypervisor {
         let (DiskMove { from, to, size, bandwidth, .. }, tool) = (plan, self.image_tool());
         let bitmaps = from.format == DiskFormat::Qcow2
             && to.format == DiskFormat::Qcow2
-            && !tool.bitmaps(from.source.file()?).await?.is_empty();
+            && !tool.bitmaps(from.source.require_path()?).await?.is_empty();
         let copy = DiskCopy { from, to, size: *size, bandwidth: *bandwidth, bitmaps };
         tool.write_disk(copy, progress).await
     }

@@ -1,8 +1,6 @@
 //! The `snapshots` capability: internal qcow2 snapshots, taken by QEMU for a live guest and by
 //! `qemu-img` for a stopped one. A snapshot's name is its tag.
 
-use std::fs::File;
-
 use async_trait::async_trait;
 use novacron_base::tool::{self, Kill};
 use novacron_model::storage::volume::DiskFormat;
@@ -57,7 +55,7 @@ impl Snapshots for QemuHypervisor {
         }
         // A rollback changes blocks without marking them dirty.
         for drive in drives {
-            self.image_tool().remove_bitmaps(drive.source.file()?, |_| true).await?;
+            self.image_tool().remove_bitmaps(drive.source.require_path()?, |_| true).await?;
         }
         for (restored, drive) in drives.iter().enumerate() {
             let done = self.snapshot_command("-a", drive, tag).await;
@@ -98,7 +96,7 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
 }
 
 fn snapshot_size(drive: &Drive, tag: Uuid) -> Result<Bytes> {
-    let size = File::open(drive.source.file()?)
+    let size = qcow2::device::open(drive.source.require_path()?)
         .and_then(|file| qcow2::snapshot_size(&file, &tag.to_string()));
     let size = size.map_err(|error| {
         Error::unavailable(format!("disk \"{}\" cannot be read: {error}", drive.serial))
@@ -203,7 +201,11 @@ impl QemuHypervisor {
         let args = ["info", "--output=json", "--image-opts"].map(str::to_owned);
         // `info` leaves backing files closed and refuses options for them.
         let output = self
-            .qemu_img(&args, drive, layers::own_options((drive.source.file()?, DiskFormat::Qcow2)))
+            .qemu_img(
+                &args,
+                drive,
+                layers::own_options((drive.source.require_path()?, DiskFormat::Qcow2)),
+            )
             .await?;
         let image: Value = serde_json::from_slice(&output).unwrap_or_default();
         Ok(names(&image).any(|name| name == tag.to_string()))
@@ -217,7 +219,7 @@ impl QemuHypervisor {
     }
 
     async fn qemu_img(&self, args: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
-        let path = drive.source.file()?;
+        let path = drive.source.require_path()?;
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
         command.args(args).arg(options);

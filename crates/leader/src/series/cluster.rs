@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_control::compute::capacity;
+use novacron_control::storage::replication;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::{Member, Node, Vm};
@@ -18,8 +19,8 @@ pub struct ClusterSeries {
     store: Arc<RaftStore>,
     is_leader: LeaderFlag,
     node: String,
-    /// The VM counts of a revision. Decoding all VMs at every scrape would be expensive.
-    vm_counts: Mutex<Option<(u64, Scrape)>>,
+    /// The series of one revision's VMs and volumes, which are expensive to decode at every scrape.
+    object_series: Mutex<Option<(u64, Scrape)>>,
 }
 
 fn flag(holds: bool) -> f64 {
@@ -53,10 +54,15 @@ impl MetricSource for ClusterSeries {
         }
         if is_leader {
             self.write_nodes(&state, out).await;
-            let mut cached = self.vm_counts.lock().await;
+            let mut cached = self.object_series.lock().await;
             let revision = state.revision();
             if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
-                let counts = tokio::task::spawn_blocking(move || count_vms(&state)).await;
+                let counts = tokio::task::spawn_blocking(move || {
+                    let mut series = count_vms(&state);
+                    replication::monitoring::collect(&state, &mut series);
+                    series
+                })
+                .await;
                 *cached = counts.ok().map(|counts| (revision, counts));
             }
             if let Some((_, counts)) = &*cached {
@@ -69,7 +75,7 @@ impl MetricSource for ClusterSeries {
 impl ClusterSeries {
     /// `node` is the name of this node in the labels of its series.
     pub fn new(store: Arc<RaftStore>, node: String) -> Self {
-        Self { is_leader: leader_flag(&store), store, node, vm_counts: Mutex::default() }
+        Self { is_leader: leader_flag(&store), store, node, object_series: Mutex::default() }
     }
 
     async fn write_nodes(&self, state: &Snapshot, out: &mut Scrape) {

@@ -498,6 +498,9 @@ pub struct VmStatus {
     /// Nodes that still have to clean up after a migration of this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<MigrationCleanup>,
+    /// What it holds on the node of its replicated volumes' other copies. Writer: its planner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_reservation: Option<crate::storage::replication::FailoverReservation>,
     /// The VM was moved or stopped for maintenance of its node. Writer: the maintenance controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<DrainRecord>,

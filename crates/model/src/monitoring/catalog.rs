@@ -69,6 +69,7 @@ const fn histogram(name: &'static str, labels: LabelNames, help: &'static str) -
 
 const VM: LabelNames = &["project", "vm"];
 const VOLUME: LabelNames = &["project", "vm", "volume", "pool"];
+const REPLICATED: LabelNames = &["project", "volume", "pool"];
 const NIC: LabelNames = &["project", "vm", "nic", "network"];
 const NODE: LabelNames = &["node"];
 const POOL: LabelNames = &["pool", "node"];
@@ -85,6 +86,7 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Volumes and NICs", DEVICES),
     ("Nodes", NODES),
     ("Pools and tiering", POOLS),
+    ("Replicated volumes", REPLICATION),
     ("Cluster and scheduler", CLUSTER),
     ("Load balancers", BALANCERS),
     ("Scaling groups", SCALING_GROUPS),
@@ -185,6 +187,12 @@ const POOLS: &[Metric] = &[
         "Bytes that count against the daily budget.",
     ),
     gauge("novacron_tiering_failed_moves", &["policy"], "Moves that failed in the last 24 hours."),
+];
+
+const REPLICATION: &[Metric] = &[
+    gauge("novacron_volume_current_replicas", REPLICATED, "Copies that have every write."),
+    gauge("novacron_volume_resync_ratio", REPLICATED, "Progress of a running resync, from 0 to 1."),
+    gauge("novacron_volume_mismatched_bytes", REPLICATED, "Differences at the last verification."),
 ];
 
 const CLUSTER: &[Metric] = &[

@@ -39,12 +39,11 @@ impl DiskSource {
         }
     }
 
-    /// The path of a regular file, for operations that support no other source.
-    pub fn file(&self) -> Result<&Path> {
-        match self {
-            Self::File(path) => Ok(path),
-            other => Err(Error::unsupported(format!("disk {other} is not stored in a file"))),
-        }
+    /// Like [`Self::path`], for operations that support no other source.
+    pub fn require_path(&self) -> Result<&Path> {
+        let unsupported =
+            || Error::unsupported(format!("disk {self} is not a file or a block device"));
+        self.path().ok_or_else(unsupported)
     }
 }
 

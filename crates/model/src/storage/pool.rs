@@ -9,6 +9,8 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::storage::replication::ReplicationSettings;
+use crate::storage::volume::DiskFormat;
 use crate::units::Bytes;
 
 mod backend;
@@ -55,6 +57,7 @@ impl Kind for Pool {
             FieldRule::immutable("shared").server_default().hint("create another pool"),
             FieldRule::immutable("lvm"),
             FieldRule::immutable("rbd.pool"),
+            FieldRule::mutable("replication").server_default(),
         ],
         references: &[],
         agent: AgentWork::None,
@@ -93,12 +96,15 @@ pub struct PoolSpec {
     /// can run on any node that has access to them. An RBD pool is always shared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// The LVM thin pool to use. Required for the kind `lvm`.
+    /// The LVM thin pool to use. Required for the kinds `lvm` and `drbd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lvm: Option<LvmPool>,
     /// The Ceph pool to use, and the access to it. Required for the kind `rbd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rbd: Option<RbdPool>,
+    /// The settings of the kind `drbd`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<ReplicationSettings>,
     /// The speed class. Tiering moves volumes only between pools that have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<PoolTier>,
@@ -118,12 +124,23 @@ pub enum PoolKind {
     Lvm,
     /// Images in a Ceph cluster.
     Rbd,
+    /// Thin logical volumes, each replicated synchronously between two nodes.
+    Drbd,
 }
 
 impl PoolKind {
-    /// Whether the pool holds raw block volumes with its own snapshots, instead of files.
+    /// Whether the pool holds block volumes instead of files.
     pub fn is_block(self) -> bool {
         self != Self::Dir
+    }
+
+    /// The format of all volumes in such a pool, if they have no choice.
+    pub fn required_format(self) -> Option<DiskFormat> {
+        match self {
+            Self::Dir => None,
+            Self::Lvm | Self::Rbd => Some(DiskFormat::Raw),
+            Self::Drbd => Some(DiskFormat::Qcow2),
+        }
     }
 }
 
@@ -160,6 +177,19 @@ pub struct PoolInitializer {
     /// The marker has been written.
     #[serde(default)]
     pub done: bool,
+}
+
+impl PoolSpec {
+    /// Whether a volume is available on another node when its own is lost.
+    pub fn survives_node_loss(&self) -> bool {
+        self.shared || self.kind == PoolKind::Drbd
+    }
+
+    /// Whether a qcow2 volume in this pool, which is named `name`, can be backed by an image in
+    /// `image_pool`. Otherwise it gets a copy of the image.
+    pub fn can_back_with(&self, name: &str, image_pool: &Name) -> bool {
+        !self.survives_node_loss() || image_pool.as_str() == name
+    }
 }
 
 impl PoolStatus {

@@ -16,6 +16,9 @@ use crate::storage::archive::{
     ARCHIVE_VERB, ArchiveProgress, ArchiveVerification, RECALL_VERB, VolumeArchive,
 };
 use crate::storage::catalogue::ImageName;
+use crate::storage::replication::{
+    self, Replica, ReplicaPlacement, ReplicaReport, ReplicaSet, ReplicaVerification,
+};
 use crate::storage::volume_move::{MoveReport, MoveRequest, VolumeMove};
 use crate::storage::volume_search::SearchResult;
 use crate::units::{Bytes, Time};
@@ -41,8 +44,20 @@ impl Kind for Volume {
         id: KindId::Volume,
         display_name: "volume",
         allows: Allows::ALL,
-        verbs: &[Verb::RENAME, MOVE, ARCHIVE_VERB, RECALL_VERB],
-        rbac: Rbac { extra: &["export"], ..Rbac::of(Area::Workloads) },
+        verbs: &[
+            Verb::RENAME,
+            MOVE,
+            ARCHIVE_VERB,
+            RECALL_VERB,
+            replication::MOVE_VERB,
+            replication::PROMOTE_VERB,
+            replication::VERIFY_VERB,
+        ],
+        rbac: Rbac {
+            extra: &["export"],
+            system_only: &["move-replica"],
+            ..Rbac::of(Area::Workloads)
+        },
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,
         write_check: WriteCheck::None,
@@ -70,6 +85,8 @@ impl Kind for Volume {
     type Status = VolumeStatus;
 
     fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
+        status.replicas = status.summarize_replicas();
+        status.verification = status.replica_set.as_ref().and_then(|set| set.verification);
         (status.state, status.reason) = match &status.data {
             _ if meta.deleting.is_some() => (VolumeState::Deleting, None),
             _ if status.search_error().is_some() => {
@@ -90,7 +107,8 @@ impl Kind for Volume {
                     error.map(|error| error.message.clone()).or_else(|| status.archive_reason());
                 let moving =
                     status.moving.as_ref().map(|it| format!("moving to pool \"{}\"", it.to));
-                (VolumeState::Ready, reason.or_else(|| status.restore_reason()).or(moving))
+                let reason = reason.or_else(|| status.restore_reason()).or(moving);
+                (VolumeState::Ready, reason.or_else(|| status.degradation()))
             }
         };
     }
@@ -106,7 +124,7 @@ pub struct VolumeSpec {
     #[serde(default = "default_pool")]
     pub pool: Name,
     /// The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always
-    /// `raw`.
+    /// `raw`, and those in replicated pools always `qcow2`.
     #[serde(default)]
     pub format: DiskFormat,
     /// The source image. A qcow2 volume is an overlay backed by the image.
@@ -229,6 +247,22 @@ pub struct VolumeStatus {
     /// The progress of that move. Writer: the agent of `location.node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<MoveReport>,
+    /// Derived: the copies of a volume in a replicated pool, with the primary first.
+    #[serde(default)]
+    pub replicas: Vec<Replica>,
+    /// Derived: the last comparison of those copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<ReplicaVerification>,
+    /// The nodes that must have a copy. Writer: the volume controller, and the scheduler at first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_placement: Option<ReplicaPlacement>,
+    /// The current copies. Writer: the agent of `location.node`, and the controllers that change
+    /// the location or the placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_set: Option<ReplicaSet>,
+    /// One section per copy. Writer: the agent of its node; the volume controller removes it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replica_reports: Vec<ReplicaReport>,
     /// Which node holds it. Writer: the volume controller, once.
     #[serde(default)]
     pub location: Option<Location>,

@@ -9,7 +9,7 @@ use novacron_model::network::addressing::HOST_BLOCK;
 use super::nftables::{Definition, base_chain, set};
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
 use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, lines, probe};
-use crate::driver::{NetworkConfig, NodeNetworks, Translation};
+use crate::driver::{NetworkConfig, NodeNetworks, ReplicationPorts, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
 const FORWARDED: &str = "0x10000000";
@@ -27,7 +27,7 @@ pub(super) fn chains(
 ) -> Vec<Definition> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
-    let (mut input, mut output) = (Vec::new(), Vec::new());
+    let (mut input, mut output) = replication(&desired.replication);
     if !ids.is_empty() {
         let trusted: Vec<_> = desired.members.difference(&desired.excluded).collect();
         if !trusted.is_empty() {
@@ -88,6 +88,22 @@ pub(super) fn chains(
         chains.push(base_chain("outgoing", "filter hook output priority -1", &output));
     }
     chains
+}
+
+/// The input and output rules that keep all but DRBD on a peer from the replication ports. The
+/// kernel's own sockets have no owner, unlike those of user-mode networks.
+fn replication(ports: &ReplicationPorts) -> (Vec<String>, Vec<String>) {
+    if ports.inbound.is_empty() {
+        return (Vec::new(), Vec::new());
+    }
+    let pairs = |pairs: &BTreeSet<(std::net::Ipv4Addr, u16)>| {
+        set(pairs.iter().map(|(address, port)| format!("{address} . {port}")))
+    };
+    let own = set(ports.inbound.iter().map(|(_, port)| port));
+    let input = format!("tcp dport {own} ip saddr . tcp dport != {} drop", pairs(&ports.inbound));
+    let output =
+        format!("ip daddr . tcp dport {} meta skuid 0-4294967294 reject", pairs(&ports.outbound));
+    (vec![input], vec![output])
 }
 
 /// The floating IPs that this node has.

@@ -4,7 +4,7 @@
 //! Every volume has the flag "skip activation". A host that activated them at boot could take a
 //! guest's file system for one of its own, if the guest gave it the same label.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use serde::Deserialize;
 use tokio::process::Command;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{Backend, tool};
@@ -22,16 +23,9 @@ use crate::Usage;
 /// Longer than the 60 s for which a full thin pool queues I/O.
 const TIMEOUT: Duration = Duration::from_mins(3);
 const FIELDS: &str = "lv_size,lv_attr,data_percent,metadata_percent";
-/// With the command log, errors would be part of the JSON output.
-const REPORT: [&str; 7] = [
-    "--reportformat",
-    "json",
-    "--config",
-    "log/report_command_log=0",
-    "--units",
-    "b",
-    "--nosuffix",
-];
+const REPORT: [&str; 5] = ["--reportformat", "json", "--units", "b", "--nosuffix"];
+/// Rejects the devices of replicated pools, whose minors are those of `replication::PORTS`.
+const DRBD_FILTER: &str = r#""r!^/dev/(drbd|block/147:)24[0-9][0-9][0-9]$!""#;
 /// Creates a volume that is active now, and that the host does not activate by itself.
 const CREATE: [&str; 4] = ["lvcreate", "--setactivationskip", "y", "--ignoreactivationskip"];
 
@@ -121,9 +115,36 @@ fn lvm() -> Command {
     command
 }
 
+/// The settings of each command. With the command log, errors would be part of the JSON output. And
+/// LVM reads every device, so a DRBD device that holds its I/O would hold the command too.
+async fn config() -> Result<String> {
+    const NO_LOG: &str = "log/report_command_log=0";
+    static WITH_FILTER: OnceCell<String> = OnceCell::const_new();
+    if !Path::new("/proc/drbd").exists() {
+        return Ok(NO_LOG.to_owned());
+    }
+    let read = || async {
+        let mut command = lvm();
+        command.args(["lvmconfig", "--typeconfig", "full", "devices/global_filter"]);
+        let setting = tool::run(command, "lvmconfig", "lvm2", TIMEOUT).await?.text()?;
+        Ok(format!("{NO_LOG} devices/global_filter={}", without_drbd(&setting)))
+    };
+    WITH_FILTER.get_or_try_init(read).await.cloned()
+}
+
+/// The operator's filter, with ours in front.
+fn without_drbd(setting: &str) -> String {
+    let value = setting.split_once('=').map_or("", |(_, value)| value.trim());
+    match value.strip_prefix('[').and_then(|list| list.strip_suffix(']')).unwrap_or(value) {
+        // The default would accept a device under another of its names.
+        "" | r#""a|.*|""# => format!("[{DRBD_FILTER}]"),
+        patterns => format!("[{DRBD_FILTER},{patterns}]"),
+    }
+}
+
 async fn lvs(args: &[&str]) -> Result<tool::ToolOutput> {
     let mut command = lvm();
-    command.arg("lvs").args(args);
+    command.arg("lvs").args(args).arg("--config").arg(config().await?);
     tool::run(command, "lvs", "lvm2", TIMEOUT).await
 }
 
@@ -131,7 +152,7 @@ async fn lvs(args: &[&str]) -> Result<tool::ToolOutput> {
 /// hanging. Its lock on the volume group makes the commands of the next daemon wait for it.
 async fn change(args: &[&str]) -> Result<()> {
     let mut command = lvm();
-    command.args(args);
+    command.args(args).arg("--config").arg(config().await?);
     let operation = args.first().unwrap_or(&"lvm");
     tool::run_to_completion(command, operation, "lvm2", TIMEOUT).await?.text().map(drop)
 }
@@ -139,13 +160,26 @@ async fn change(args: &[&str]) -> Result<()> {
 impl LvmThin {
     /// Checks that this host has the thin pool, and activates it if the host has not.
     pub async fn open(spec: &LvmPool) -> Result<Self> {
-        let (group, pool) = (spec.volume_group.clone(), spec.thin_pool.clone());
-        let thin = Self { group, pool, rollback: tokio::sync::Mutex::default() };
-        if thin.find(&thin.pool).await?.is_some_and(|pool| pool.is_inactive_pool()) {
-            change(&["lvchange", "--activate", "y", &thin.location()]).await?;
-        }
-        thin.usage().await?;
+        let thin = Self::new(spec);
+        thin.activate_pool().await?;
         Ok(thin)
+    }
+
+    pub(crate) fn new(spec: &LvmPool) -> Self {
+        let (group, pool) = (spec.volume_group.clone(), spec.thin_pool.clone());
+        Self { group, pool, rollback: tokio::sync::Mutex::default() }
+    }
+
+    /// Activates the thin pool unless it is active, and returns its usage.
+    pub(crate) async fn activate_pool(&self) -> Result<Usage> {
+        match self.find(&self.pool).await? {
+            Some(pool) if pool.is_inactive_pool() => {
+                change(&["lvchange", "--activate", "y", &self.location()]).await?;
+            }
+            Some(pool) => return pool.pool_usage(&self.location()),
+            None => {}
+        }
+        self.usage().await
     }
 
     fn qualified(&self, name: &str) -> String {
@@ -297,6 +331,14 @@ mod tests {
             "metadata_percent": "10.00",
         });
         serde_json::from_value::<LogicalVolume>(row).unwrap().pool_usage("vg/thin")
+    }
+
+    #[test]
+    fn the_operators_device_filter_is_kept() {
+        assert_eq!(without_drbd("global_filter=[\"a|.*|\"]\n"), format!("[{DRBD_FILTER}]"));
+        for setting in [r#"global_filter="r|sd[bc]|""#, r#"global_filter=["r|sd[bc]|"]"#] {
+            assert_eq!(without_drbd(setting), format!(r#"[{DRBD_FILTER},"r|sd[bc]|"]"#));
+        }
     }
 
     #[test]

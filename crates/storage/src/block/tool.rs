@@ -1,4 +1,4 @@
-//! Runs the command-line tools of LVM and Ceph, with a time limit.
+//! Runs the command-line tools of LVM, Ceph and DRBD, with a time limit.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::process::Command;
 use crate::io_error;
 
 /// The result of a tool that has exited.
-pub(super) struct ToolOutput {
+pub(crate) struct ToolOutput {
     /// The program and its subcommand.
     operation: String,
     pub code: Option<i32>,
@@ -19,7 +19,7 @@ pub(super) struct ToolOutput {
 }
 
 /// Runs a command. It is killed after `limit`, and when its caller is dropped or the daemon exits.
-pub(super) async fn run(
+pub(crate) async fn run(
     command: Command,
     operation: &str,
     package: &str,
@@ -29,7 +29,7 @@ pub(super) async fn run(
 }
 
 /// Like [`run`], for a command that must not be killed. Only the wait for it ends after `limit`.
-pub(super) async fn run_to_completion(
+pub(crate) async fn run_to_completion(
     command: Command,
     operation: &str,
     package: &str,

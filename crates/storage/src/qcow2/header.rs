@@ -57,7 +57,7 @@ pub enum Extension {
 impl Header {
     /// Reads the header. Rejects one that QEMU would not accept or that points outside the file.
     pub fn read(file: &File) -> Result<Self> {
-        let length = file.metadata().map_err(|error| io_error::unreadable(&error))?.len();
+        let length = super::device::length(file).map_err(|error| io_error::unreadable(&error))?;
         let mut bytes = [0; VERSION_3 as usize];
         let read = read_up_to(file, &mut bytes, 0).map_err(|error| io_error::unreadable(&error))?;
         if read < COMMON || bytes[..4] != MAGIC {

@@ -54,7 +54,7 @@ fn find(file: &File, header: &[u8], name: &str) -> io::Result<Option<(u64, u32)>
 }
 
 fn numbers(file: &File, at: u64, length: u64) -> io::Result<Vec<u64>> {
-    let end = file.metadata()?.len();
+    let end = super::device::length(file)?;
     if at.checked_add(length).is_none_or(|behind| behind > end) {
         return Err(ErrorKind::InvalidData.into());
     }

@@ -1,6 +1,5 @@
 //! The persistent dirty bitmaps of a qcow2 disk that is not in use.
 
-use std::fs::File;
 use std::path::Path;
 
 use novacron_base::tool::{self, Kill};
@@ -10,7 +9,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use super::QemuImg;
-use crate::qcow2::{Extension, Header, check_names};
+use crate::qcow2::{Extension, Header, check_names, device};
 use crate::{io_error, layers};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +21,7 @@ pub struct StoredBitmap {
 
 impl QemuImg {
     pub async fn bitmaps(&self, path: &Path) -> Result<Vec<StoredBitmap>> {
-        let header = Header::read(&File::open(path).map_err(io_error::at(path, "open"))?)?;
+        let header = Header::read(&device::open(path).map_err(io_error::at(path, "open"))?)?;
         if !header.extensions.contains(&Extension::Bitmaps) {
             return Ok(Vec::new());
         }

@@ -6,6 +6,7 @@
 //! can be killed and another started on the same node.
 
 mod cluster;
+mod drbd;
 mod fixtures;
 mod network;
 mod planners;
@@ -14,6 +15,7 @@ mod user;
 mod watchdog;
 
 pub use cluster::{Options, SimCluster, SimNode, SystemClock, start};
+pub use drbd::SimDrbd;
 pub use fixtures::fixtures;
 pub use network::SimPeerNetwork;
 pub use planners::run_planners;

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::storage::pool::{
     ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
-    PoolExportRequest, PoolVolumeRequest, Progress, Source, VolumeClones, VolumeExports,
-    VolumeStore, VolumeTransfers,
+    PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source, VolumeClones,
+    VolumeExports, VolumeStore, VolumeTransfers,
 };
 use novacron_agent::{Pool, Pools};
 use novacron_driver::Boot;
@@ -21,10 +21,12 @@ use novacron_model::storage::image::{ImageContent, ImageFormat, ImageKind, Uploa
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step as steps};
-use novacron_model::{Bytes, Code, Error, Result};
+use novacron_model::{Bytes, Code, Error, Name, Result};
 use novacron_storage::image::machine_in;
 use novacron_storage::{BackingImage, ReceiveMode};
 use uuid::Uuid;
+
+use crate::drbd::{SimDrbd, SimReplicas};
 
 const TOTAL: Bytes = Bytes::gib(1024);
 const FETCHED: Bytes = Bytes::mib(320);
@@ -46,7 +48,10 @@ pub struct SimPools {
 
 /// The content of the pools that all nodes share.
 #[derive(Debug, Clone, Default)]
-pub struct SharedPools(Arc<Mutex<State>>);
+pub struct SharedPools {
+    state: Arc<Mutex<State>>,
+    pub drbd: SimDrbd,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -89,7 +94,7 @@ impl SimPools {
     /// A view of the pools that all nodes share.
     #[must_use]
     pub fn on_shared(&self) -> Self {
-        Self { state: self.shared.0.clone(), shared: self.shared.clone(), world: None }
+        Self { state: self.shared.state.clone(), shared: self.shared.clone(), world: None }
     }
 
     /// Unmounts or remounts this node's shared pools.
@@ -213,15 +218,20 @@ impl Pools for SimPools {
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
         self.lock().open.insert(pool.name.to_owned());
         let path = PathBuf::from("/sim/pools").join(pool.name);
+        if let Some(world) = self.world.clone().filter(|_| pool.spec.replication.is_some()) {
+            let replicas = Some(self.shared.drbd.on(Name::new(pool.node)?, world));
+            let node = Some(self.clone());
+            return Ok(Arc::new(SimPool { path, all: self.on_shared(), node, replicas }));
+        }
         if !pool.spec.shared {
-            return Ok(Arc::new(SimPool { path, all: self.clone(), node: None }));
+            return Ok(Arc::new(SimPool { path, all: self.clone(), node: None, replicas: None }));
         }
         self.check_mounted()?;
         let (all, node) = (self.on_shared(), Some(self.clone()));
         if !pool.spec.kind.is_block() && !all.lock().marked.contains(&pool.uid) {
             return Err(Error::unavailable("the pool has no marker here"));
         }
-        Ok(Arc::new(SimPool { path, all, node }))
+        Ok(Arc::new(SimPool { path, all, node, replicas: None }))
     }
 
     async fn check_vacant(&self, _pool: &Opening<'_>) -> Result<()> {
@@ -262,6 +272,7 @@ struct SimPool {
     all: SimPools,
     /// The pools of the node that opened this shared pool.
     node: Option<SimPools>,
+    replicas: Option<SimReplicas>,
 }
 
 /// A volume in transfer: its size and content.
@@ -306,6 +317,10 @@ impl Pool for SimPool {
         Some(self)
     }
 
+    fn replicas(&self) -> Option<&dyn ReplicaStore> {
+        self.replicas.as_ref().map(|replicas| replicas as &dyn ReplicaStore)
+    }
+
     async fn release_pool(&self) -> Result<()> {
         Ok(())
     }
@@ -326,6 +341,9 @@ impl VolumeStore for SimPool {
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource> {
         if !self.has(uid) {
             return Err(Error::unavailable(format!("the file of volume {uid} is gone")));
+        }
+        if self.replicas.as_ref().is_some_and(|replicas| !replicas.is_primary(uid)) {
+            return Err(Error::unavailable("this node is not the volume's primary yet"));
         }
         Ok(DiskSource::File(self.path_of(uid, format)))
     }

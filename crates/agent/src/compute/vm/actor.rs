@@ -259,11 +259,14 @@ impl Actor {
     ) -> Result<Vec<Unready>> {
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();
+        let is_incoming = migration::is_incoming(&self.node.config.node, vm);
         let mut unready = Vec::new();
         if is_local {
             unready = machine::unready(&self.node, state, key, vm);
+        } else if is_incoming {
+            unready = machine::unready_copies(&self.node, state, key, vm);
         }
-        let wanted = is_local || migration::is_incoming(&self.node.config.node, vm);
+        let wanted = is_local || is_incoming;
         let missing = if wanted { replicate::missing(&self.node, state, key, vm)? } else { vec![] };
         for missing in missing {
             // The image's actor wakes this one when the image arrives.

@@ -24,8 +24,8 @@ use crate::config::CidataRequest;
 use crate::node::{Node, project_of};
 use crate::storage::image::replicate;
 use crate::storage::volume::backing;
-use crate::storage::volume_clone;
 use crate::storage::volume_move::check_settled;
+use crate::storage::{replica, volume_clone};
 
 /// Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do not
 /// use it, so a directly booted kernel is configured to reserve 4 MiB.
@@ -39,6 +39,25 @@ pub(crate) fn unready(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>)
             Ok(volume) => readiness(node, state, key, vm, &volume),
         };
         (disk_state != Disks::Ready).then(|| Unready { disk: disk.name.clone(), state: disk_state })
+    };
+    vm.spec.disks.iter().filter_map(unready).collect()
+}
+
+/// The replicated disks that the target of a migration does not have yet. For a running guest the
+/// node must be a second primary.
+pub(crate) fn unready_copies(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Vec<Unready> {
+    let is_live = vm.status.migration.as_ref().is_some_and(|migration| !migration.still);
+    let unready = |disk: &Disk| {
+        let volume = volume_of(state, key, disk).ok()?;
+        let is_current = volume.status.replication()?.1.contains(&node.config.node);
+        let reason =
+            replica::readiness::blocker(node, &volume).filter(|_| is_live || !is_current)?;
+        Some(Unready { disk: disk.name.clone(), state: Disks::Waiting(reason) })
     };
     vm.spec.disks.iter().filter_map(unready).collect()
 }
@@ -60,6 +79,9 @@ fn readiness(
     let status = &volume.status;
     if status.attachment.as_ref().is_none_or(|attachment| attachment.vm_uid != vm.meta.uid) {
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
+    }
+    if let Some(reason) = replica::readiness::blocker(node, volume) {
+        return Disks::Waiting(reason);
     }
     if let Some(error) = status.search_error() {
         return Disks::Failed(format!("volume \"{name}\": {error}"));

@@ -4,7 +4,7 @@ use novacron_driver::{Handle, while_frozen};
 use novacron_model::compute::vm::{Disk, Exit, ExitCause, Hardware, Runtime};
 use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData};
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, key};
+use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, Volume, key};
 use novacron_store::version::SNAPSHOT_MEMORY;
 use novacron_store::{Key, object};
 use uuid::Uuid;
@@ -54,6 +54,11 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         Error::unavailable(error.to_string())
     })?;
     node.progress.clear(work.uid);
+    // A replicated device must grow ahead of the image, which the snapshot lets grow.
+    for name in disks(context).iter().filter_map(|disk| disk.volume.as_ref()) {
+        node.replicas
+            .wake(&Key::from(key::object::<Volume>(Some(project_of(key)?), name.as_str())));
+    }
     Ok(())
 }
 

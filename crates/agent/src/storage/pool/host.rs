@@ -8,12 +8,13 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::{ImageContent, Uploaded};
-use novacron_model::storage::pool::PoolUsage;
+use novacron_model::storage::pool::{PoolKind, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
 use novacron_storage::dir::marker;
+use novacron_storage::drbd::DrbdPool;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_storage::{DirPool, Exported, QemuImg, ReceiveMode, SharedPoolMember, io_error};
 use tokio_util::io::ReaderStream;
@@ -63,6 +64,11 @@ impl Pools for HostPools {
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
         if pool.spec.kind.is_block() {
             let state_dir = self.data.join("block-pools").join(pool.uid.to_string());
+            if let Some(lvm) = pool.spec.lvm.as_ref().filter(|_| pool.spec.kind == PoolKind::Drbd) {
+                let directories = [self.data.join(novacron_storage::drbd::DIRECTORY), state_dir];
+                let opened = DrbdPool::open(lvm, pool.uid, directories, self.qemu_img.clone());
+                return Ok(Arc::new(super::replicated::Replicated(opened.await?)));
+            }
             let opened = super::block::Block::open(pool, state_dir, self.qemu_img.clone()).await?;
             return Ok(Arc::new(opened));
         }

@@ -97,7 +97,9 @@ pub(crate) fn dry_run_move(
         placed.and_then(|placement| Some((placement.node.as_ref()?, VmAllocation::of(placement))));
     let (to, share) = reserved.or(placed).ok_or_else(no_target)?;
     let assignment = Assignment { node: object::expect::<Node>(state, None, to.as_str())?, share };
-    let constraints = scheduler::migration_constraints(state, &project, vm, None)?;
+    let mut constraints = scheduler::migration_constraints(state, &project, vm, None)?;
+    // The target may not have its copies yet.
+    constraints.replicated.clear();
     let txn = scheduler::place(state, &vm_key, &project, vm, &assignment, &constraints, now)?;
     Ok((to.clone(), after(&txn)?))
 }

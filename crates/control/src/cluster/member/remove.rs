@@ -38,10 +38,14 @@ pub(super) fn remove(
 
 /// Requires that the node has no objects, now or at commit.
 pub(super) fn check_empty(state: &Snapshot, txn: &mut Txn, node: &str) -> Result<()> {
-    let objects = state.indexed(index::NODE, node, "");
+    let indexes = [index::NODE, index::REPLICA];
+    let mut objects = indexes.map(|index| state.indexed(index, node, "")).concat();
+    objects.sort();
+    objects.dedup();
     if objects.is_empty() {
-        let (key, value) = row(index::NODE, node);
-        txn.preconditions.push(Precondition::NoIndex(key, value));
+        for (key, value) in indexes.map(|index| row(index, node)) {
+            txn.preconditions.push(Precondition::NoIndex(key, value));
+        }
         return Ok(());
     }
     let message = match vms_on(state, node).len() {

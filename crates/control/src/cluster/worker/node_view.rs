@@ -46,7 +46,7 @@ impl ViewBuilder for NodeViewBuilder {
         view.add_object(state, &key::object::<Member>(None, node));
         self.add_global_objects(state, &mut view);
         let mut pending = Vec::new();
-        for name in [index::NODE, index::COPY] {
+        for name in [index::NODE, index::COPY, index::REPLICA] {
             view.watch_index(name, node);
             pending.extend(state.indexed(name, node, ""));
         }

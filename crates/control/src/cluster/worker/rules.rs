@@ -57,6 +57,8 @@ pub(crate) enum Write {
     DeleteFromOwnObject,
     /// The section is `LIST/NODE`. It may have a row for the node in this index.
     PerNode { index: Option<&'static str> },
+    /// The section is `LIST/NODE`, and the node has a copy of the replicated volume.
+    OwnReplica,
     /// As `PerNode`, but deletion only.
     DeletePerNode,
     /// The node names itself as the founder of a pool that has no other.

@@ -6,6 +6,7 @@
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | deleting `vm#left/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
+//! | `volume#replica_set`; `volume#replica_reports/NODE` | volumes on it; its own copies |
 //! | `vm#firmware`, `snapshot#firmware` | objects on it |
 //! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
 //! | `task#log` | tasks that wait for objects on it |
@@ -20,6 +21,7 @@ use novacron_model::compute::vm::Migration;
 use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::monitoring::event::{self, Event};
 use novacron_model::storage::pool::PoolInitializer;
+use novacron_model::storage::replication::{self, ReplicaReport};
 use novacron_model::{Node, ObjectRef, Project, Scope, key};
 use novacron_store::txn::Append;
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
@@ -111,6 +113,15 @@ impl Writer<'_> {
                 let allowed = index.map(|index| row(index, self.node));
                 let rows_allowed = rows.iter().all(|row| Some(row) == allowed.as_ref());
                 (is_own_section && rows_allowed).then_some(WritePermission::Unconditional)
+            }
+            Write::OwnReplica => {
+                let placement = key::section(object_key, replication::PLACEMENT);
+                let has_copy =
+                    self.state.get(&placement)?.index.contains(&row(index::REPLICA, self.node));
+                let names_itself = serde_json::from_str::<ReplicaReport>(put?.value.get())
+                    .is_ok_and(|report| report.node.as_str() == self.node);
+                (is_own_section && has_copy && names_itself && rows.is_empty())
+                    .then_some(WritePermission::WhileUnchanged(placement))
             }
             Write::DeletePerNode => {
                 (is_own_section && put.is_none()).then_some(WritePermission::Unconditional)

@@ -8,6 +8,7 @@ use novacron_store::{Snapshot, object};
 use super::is_removed;
 use crate::admission::ProjectRef;
 use crate::cluster::fence;
+use crate::storage::replication::ReplicatedVolume;
 
 /// The observed state that determines the next step.
 pub(super) struct MigrationState<'a> {
@@ -22,6 +23,8 @@ pub(super) struct MigrationState<'a> {
     target_fenced: bool,
     /// The source or target, if it is shutting down all its guests.
     stopping_guests: Option<&'a Name>,
+    /// Why the target's copy of a replicated volume is no longer usable.
+    replica_error: Option<Error>,
     pub cancelled: bool,
     pub now: Time,
 }
@@ -61,6 +64,7 @@ impl<'a> MigrationState<'a> {
             stopping_guests: [&migration.from, &migration.to]
                 .into_iter()
                 .find(|node| is_stopping_guests(state, node)),
+            replica_error: replica_error(state, vm, migration)?,
             cancelled: task.is_none_or(|task| task.spec.cancel),
             now,
         })
@@ -162,7 +166,8 @@ fn abort_reason(observed: &MigrationState<'_>) -> Option<Error> {
     if let Some(node) = observed.stopping_guests {
         return Some(Error::conflict(format!("node \"{node}\" is shutting its guests down")));
     }
-    error(observed.source).or_else(|| error(observed.target)).or_else(|| {
+    let reported = error(observed.source).or_else(|| error(observed.target));
+    reported.or_else(|| observed.replica_error.clone()).or_else(|| {
         let message = format!("the guest did not arrive on node \"{to}\" within {} s", deadline.0);
         let hint = "increase --deadline or --max-downtime";
         observed.is_past_deadline().then(|| Error::new(Code::Timeout, message).hint(hint))
@@ -173,6 +178,7 @@ fn abort_reason(observed: &MigrationState<'_>) -> Option<Error> {
 /// halted permanently, only the target's errors count, because it may already have all memory.
 fn post_copy_abort_reason(observed: &MigrationState<'_>) -> Option<Error> {
     let target_error = error(observed.target)
+        .or_else(|| observed.replica_error.clone())
         .or_else(|| observed.target_lost.then(|| node_lost_error(&observed.migration.to)));
     let source_error = error(observed.source)
         .or_else(|| observed.source_lost.then(|| node_lost_error(&observed.migration.from)));
@@ -216,6 +222,20 @@ fn has_state(side: Option<&MigrationSide>, state: SideState) -> bool {
 
 fn error(side: Option<&MigrationSide>) -> Option<Error> {
     side?.error.clone()
+}
+
+fn replica_error(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    migration: &Migration,
+) -> Result<Option<Error>> {
+    let to = &migration.to;
+    let volumes = ReplicatedVolume::of_vm(state, vm)?;
+    let behind = volumes.iter().find(|replicated| !replicated.set.contains(to));
+    Ok(behind.filter(|_| !super::is_preparing(migration)).map(|behind| {
+        let name = behind.volume.name();
+        Error::unavailable(format!("the copy of volume \"{name}\" on node \"{to}\" became stale"))
+    }))
 }
 
 fn node_lost_error(node: &Name) -> Error {

@@ -128,8 +128,10 @@ impl CandidateNode {
         if self.grants_huge_pages(request) {
             self.allocated.huge_pages.0 += size.memory.0;
         }
-        self.allocated.cpu.0 += size.cpu.0;
-        self.allocated.memory.0 += size.memory.0;
+        let held = self.held_for_failover(request);
+        self.allocated.cpu.0 = (self.allocated.cpu.0 + size.cpu.0).saturating_sub(held.cpu.0);
+        self.allocated.memory.0 =
+            (self.allocated.memory.0 + size.memory.0).saturating_sub(held.memory.0);
         self.allocated.vms += 1;
         let devices = devices::assigned(self, request).unwrap_or_default();
         if let Ok(shares) = numa::shares(self, request) {
@@ -183,14 +185,19 @@ impl CandidateNode {
         placement.map_or(self.allocated, |placement| huge_pages::without(self.allocated, placement))
     }
 
+    /// What the VM has reserved here in order to restart here.
+    fn held_for_failover(&self, request: &PlacementRequest<'_>) -> Capacity {
+        let held = request.failover.filter(|reservation| reservation.node == self.name);
+        held.map(|held| Capacity { cpu: held.cpu, memory: held.memory }).unwrap_or_default()
+    }
+
     /// The capacity allocated to other VMs.
     fn allocated_to_others(&self, request: &PlacementRequest<'_>) -> Capacity {
         let current = request.current.as_ref().filter(|(name, _)| **name == self.name);
-        let (cpu, memory) =
-            current.map_or((0, 0), |(_, current)| (current.cpu.0, current.memory.0));
+        let own = current.map_or_else(|| self.held_for_failover(request), |(_, current)| *current);
         Capacity {
-            cpu: MilliCpu(self.allocated.cpu.0.saturating_sub(cpu)),
-            memory: Bytes(self.allocated.memory.0.saturating_sub(memory)),
+            cpu: MilliCpu(self.allocated.cpu.0.saturating_sub(own.cpu.0)),
+            memory: Bytes(self.allocated.memory.0.saturating_sub(own.memory.0)),
         }
     }
 

@@ -17,6 +17,7 @@ use crate::compute::migration;
 use crate::compute::vm::reservation;
 use crate::events::display_ref;
 use crate::index;
+use crate::storage::replication::{ReplicatedVolume, peer};
 use crate::storage::{storage_placement, unused_volume, volume_copy};
 
 #[derive(Debug, Default)]
@@ -32,6 +33,10 @@ pub(crate) struct PlacementConstraints {
     pub(super) unplaced_volumes: Vec<(String, Object<Volume>)>,
     /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
     pub(super) shared_volumes: Vec<String>,
+    /// The volumes that have copies in a replicated pool.
+    pub replicated: Vec<ReplicatedVolume>,
+    /// The nodes that may be given copies of those, before the VM moves there.
+    pub possible_peers: Vec<Name>,
     /// The pools of the VM's volumes and images that some nodes may lack.
     pub(super) pools: Vec<Object<Pool>>,
     /// For each image in a local pool, the nodes that have a copy.
@@ -85,6 +90,30 @@ pub(crate) fn migration_constraints(
         constraints.incoming_disks.extend(incoming_disks(state, vm, pool)?);
     }
     Ok(constraints)
+}
+
+impl PlacementConstraints {
+    /// Also allows the nodes that can be given copies of the replicated volumes.
+    pub fn allow_new_copies(&mut self, state: &Snapshot) -> Result<()> {
+        if self.replicated.is_empty() {
+            return Ok(());
+        }
+        for node in storage_placement::ready_nodes(state) {
+            let name = Name::new(node.name())?;
+            if peer::obstacle(state, &self.replicated, &name)?.is_none() {
+                self.possible_peers.push(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// The replicated volumes of which the node has no current copy.
+    pub fn copies_missing_on(&self, node: &str) -> impl Iterator<Item = &ReplicatedVolume> {
+        let is_current = move |volume: &ReplicatedVolume| {
+            volume.set.current.iter().any(|other| other.as_str() == node)
+        };
+        self.replicated.iter().filter(move |volume| !is_current(volume))
+    }
 }
 
 /// The used bytes of other VMs' disks that are migrating into a pool, with their target nodes.
@@ -188,7 +217,15 @@ fn constrain_by_volume(
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     let shared = storage_placement::shared(state, &volume.spec.pool)?;
     if let Some(location) = &volume.status.location {
-        if let Some(pool) = shared {
+        let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
+            // A volume that is moving into the pool still depends on its source.
+            let is_movable = shared.is_some() || replicated.placement.pool == volume.spec.pool;
+            is_movable && !replicated.placement.nodes.is_empty()
+        });
+        if let Some(replicated) = replicated {
+            constraints.pools.extend(shared.into_iter().chain([replicated.pool(state)?]));
+            constraints.replicated.push(replicated);
+        } else if let Some(pool) = shared {
             constraints.shared_volumes.push(volume_key);
             constraints.pools.push(pool);
         } else if unused_volume::is_movable(state, &volume_key, &volume) {

@@ -21,7 +21,8 @@ pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<Pla
 /// Like [`dry_run_node_failure`], but the node is still up, so its local disks can be copied.
 pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Result<PlacementDryRun> {
     dry_run_without(state, node, &|vm| {
-        migration_constraints(state, &ProjectRef::of(state, vm)?, vm, None)
+        let mut constraints = migration_constraints(state, &ProjectRef::of(state, vm)?, vm, None)?;
+        constraints.allow_new_copies(state).map(|()| constraints)
     })
 }
 

@@ -16,10 +16,11 @@ use super::request::PlacementRequest;
 type Filter = for<'a> fn(&'a CandidateNode, &'a PlacementRequest<'a>) -> Result<(), Rejection<'a>>;
 
 /// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
-static FILTERS: [Filter; 13] = [
+static FILTERS: [Filter; 14] = [
     not_excluded,
     storage::local_disks,
     schedulable,
+    storage::replicas,
     machine::check,
     storage::shared_pools,
     storage::destination_pools,
@@ -38,6 +39,18 @@ pub(super) fn check<'a>(
     request: &'a PlacementRequest<'_>,
 ) -> Result<(), Rejection<'a>> {
     FILTERS.iter().try_for_each(|filter| filter(candidate, request))
+}
+
+/// Whether the VM could restart on the node. Its first node and the source of its disks matter only
+/// for its creation.
+pub(super) fn check_for_failover(
+    candidate: &CandidateNode,
+    request: &PlacementRequest<'_>,
+) -> bool {
+    let concerns_creation = |rejection: Rejection<'_>| {
+        matches!(rejection, Rejection::Elsewhere(..) | Rejection::NotChosen(_))
+    };
+    all(candidate, request).all(concerns_creation)
 }
 
 /// All reasons against a node.

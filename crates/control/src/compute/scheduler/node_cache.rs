@@ -147,6 +147,16 @@ impl NodeCache {
         self.new_members.extend(groups.map(|group| (group, vm.name().to_owned(), position)));
     }
 
+    /// Tentatively reserves the CPUs and memory with which a VM would restart on a node.
+    pub fn reserve_for_failover(&mut self, node: &str, request: &PlacementRequest<'_>) {
+        let Some(position) = self.position_of(node) else { return };
+        let candidate = &mut self.nodes[position];
+        let size = candidate.size(request);
+        candidate.allocated.cpu.0 += size.cpu.0;
+        candidate.allocated.memory.0 += size.memory.0;
+        self.rankings.touch(position);
+    }
+
     /// Undoes a reservation made by [`Self::reserve`].
     pub fn release(&mut self, node: &str, request: &PlacementRequest<'_>) {
         if let Some(position) = self.position_of(node) {

@@ -9,7 +9,7 @@ use novacron_store::{Snapshot, Txn, object};
 use super::constraints::{LocalVolume, PlacementConstraints};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::compute::capacity::VmAllocation;
-use crate::compute::vm::PLACEMENT;
+use crate::compute::vm::{PLACEMENT, replicas};
 use crate::compute::{capacity, group};
 use crate::events::{self, EventDraft, SCHEDULER, display_ref};
 use crate::index::{self, OPEN, Row, row};
@@ -47,6 +47,7 @@ pub(crate) fn place(
     require_unchanged_record(&mut txn, state, &key::section(&node_key, "report"));
     let before = vm.status.placement.clone().unwrap_or_default();
     txn.counters.extend(capacity::release(&before));
+    replicas::release_reservation(&mut txn, state, vm_key, vm);
     txn.counters.extend(capacity::allocate(node, share));
     let (node_name, epoch) = (Some(name.clone()), before.epoch + 1);
     let mut placement = Placement { node: node_name, epoch, ..Placement::default() };
@@ -62,6 +63,9 @@ pub(crate) fn place(
     }
     for volume_key in &constraints.shared_volumes {
         storage_placement::relocate(&mut txn, state, volume_key, &name)?;
+    }
+    for replicated in &constraints.replicated {
+        replicated.relocate(&mut txn, state, &name, now)?;
     }
     unused_volume::bind_to_node(&mut txn, state, project.uid, vm, &name)?;
     for local in &constraints.local {

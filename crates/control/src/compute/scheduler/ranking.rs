@@ -127,6 +127,7 @@ impl Ranking {
             groups: Vec::new(),
             current: None,
             placement: None,
+            failover: None,
             current_cells: &[],
             cells: self.cells,
         };

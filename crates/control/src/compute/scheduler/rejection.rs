@@ -4,7 +4,7 @@
 use std::fmt;
 
 use novacron_model::compute::driver::Driver;
-use novacron_model::{Bytes, Name};
+use novacron_model::{Bytes, Name, Time};
 
 use crate::compute::capacity::cells::NumaMisfit;
 
@@ -28,6 +28,10 @@ pub(crate) enum Rejection<'a> {
     Pool(&'a str),
     /// This pool has no space for the disks to copy.
     PoolFull(&'a str),
+    /// The node has no current copy of this replicated volume.
+    NoReplica(&'a str),
+    /// (replicated volume, the node, since when its copy lacks writes)
+    StaleReplica(&'a str, &'a Name, Time),
     /// A free-form reason, from the node or the caller.
     Other(&'a str),
     /// The VM asks for this other node.
@@ -68,6 +72,12 @@ impl fmt::Display for Rejection<'_> {
             Self::PoolFull(pool) => {
                 write!(f, "its pool \"{pool}\" has no space for the VM's disks")
             }
+            Self::NoReplica(volume) => write!(f, "it has no current copy of volume \"{volume}\""),
+            Self::StaleReplica(volume, node, since) => write!(
+                f,
+                "its copy of volume \"{volume}\" lacks the writes since {since}; to use it and lose \
+                 those writes, run `novacron volume promote {volume} --node {node}`"
+            ),
             Self::Other(reason) => f.write_str(reason),
             Self::NotChosen(node) => write!(f, "the VM asks for node \"{node}\""),
             Self::Zone(zone) => write!(f, "it is not in zone \"{zone}\""),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_model::compute::group::GroupPolicy;
 use novacron_model::compute::vm::{CellShare, Placement};
+use novacron_model::storage::replication::FailoverReservation;
 use novacron_model::{Group, Name, Object, Vm};
 
 use super::constraints::PlacementConstraints;
@@ -22,6 +23,8 @@ pub(crate) struct PlacementRequest<'a> {
     pub groups: Vec<GroupConstraint<'a>>,
     /// The VM's current node and its allocation there.
     pub current: Option<(&'a Name, Capacity)>,
+    /// What the VM holds on another node for a failover.
+    pub failover: Option<&'a FailoverReservation>,
     pub placement: Option<&'a Placement>,
     /// The VM's allocation in the NUMA cells of its current node.
     pub current_cells: &'a [CellShare],
@@ -68,6 +71,7 @@ impl<'a> PlacementRequest<'a> {
         Self {
             size: ResourceRequest::of(&vm.spec),
             features: features.collect(),
+            failover: vm.status.failover_reservation.as_ref(),
             groups: constraints
                 .groups
                 .iter()

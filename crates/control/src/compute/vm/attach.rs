@@ -62,7 +62,14 @@ pub fn attach(
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     volume::attach(&mut txn, request.state, &volume_key, vm)?;
     if let Some(node) = node(vm) {
-        volume::assign_to_vm_node(&mut txn, request.state, &volume_key, &volume, vm.name(), node)?;
+        volume::assign_to_vm_node(
+            &mut txn,
+            request.state,
+            &volume_key,
+            &volume,
+            (vm.name(), node),
+            request.now,
+        )?;
         unused_volume::bind_to_node(&mut txn, request.state, project.uid, &new, node)?;
     }
     // Neither may be placed concurrently, or they could end up on different nodes.

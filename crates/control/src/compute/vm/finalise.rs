@@ -83,12 +83,14 @@ fn attached_volumes(
     Ok(attached)
 }
 
-/// Whether the volume is in a local pool of a fenced node.
+/// Whether the volume is in a local pool of a fenced node, or has a copy on a lost one.
 fn is_on_fenced_node(state: &StateSnapshot, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
     let shared =
         storage_placement::shared(state, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
+    let mut copies = volume.status.replicas.iter();
     !shared && location.is_some_and(|location| fence::is_fenced(state, &location.node))
+        || copies.any(|copy| crate::storage::replication::is_lost(state, &copy.node))
 }
 
 fn delete_owned_volumes(
@@ -138,6 +140,7 @@ fn remove_vm(
     if let Some(placement) = &vm.status.placement {
         txn.counters.extend(capacity::release(placement));
     }
+    super::replicas::release_reservation(&mut txn, state, vm_key, vm);
     let reference = vm.reference();
     let note = events::EventDraft {
         actor: events::CONTROL,

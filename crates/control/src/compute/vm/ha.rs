@@ -27,6 +27,7 @@ pub(super) fn check(
     if spec.start_delay.is_some_and(|delay| delay > START_DELAY_MAX) {
         return Err(Error::invalid("spec.start_delay", "the start delay must be at most an hour"));
     }
+    super::replicas::check_driver(state, project, spec, created)?;
     if spec.ha == Ha::None {
         return Ok(());
     }
@@ -34,9 +35,9 @@ pub(super) fn check(
         let Some(volume) = &disk.volume else { continue };
         let Some(pool) = pool_of(state, project, volume, created)? else { continue };
         let found = object::get::<Pool>(state, None, pool.as_str())?;
-        if found.as_ref().is_some_and(|pool| !pool.spec.shared) {
+        if found.as_ref().is_some_and(|pool| !pool.spec.survives_node_loss()) {
             let message = format!(
-                "disk \"{}\" is on local pool \"{pool}\"; move it to a shared pool",
+                "disk \"{}\" is on local pool \"{pool}\"; move it to a shared or replicated pool",
                 disk.name
             );
             return Err(Error::conflict(message).at("spec.ha"));
@@ -66,8 +67,9 @@ fn pool_of(
     let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
     let Some(volume) = stored else { return Ok(None) };
     // A volume that is moving must be safe in both pools.
-    let is_shared = crate::storage::storage_placement::shared(state, &volume.spec.pool)?.is_some();
-    let target = volume.status.moving.map(|moving| moving.to).filter(|_| is_shared);
+    let pool = object::get::<Pool>(state, None, volume.spec.pool.as_str())?;
+    let is_safe = pool.is_some_and(|pool| pool.spec.survives_node_loss());
+    let target = volume.status.moving.map(|moving| moving.to).filter(|_| is_safe);
     Ok(Some(target.unwrap_or(volume.spec.pool)))
 }
 

@@ -67,8 +67,16 @@ pub fn migrate(
     let needs = hardware::required_resources(vm, &vm.spec);
     let mut sized = vm.clone();
     (sized.spec.cpus, sized.spec.memory) = (needs.cpus, needs.memory);
-    let to = choose_target(request.state, &sized, &constraints, body)?;
-    let mut admitted = if !live && constraints.local.is_empty() {
+    let to = match choose_target(request.state, &sized, &constraints, body) {
+        // Prefer the node that has the copies, because moving them leaves one current for a while.
+        Err(_) if !constraints.replicated.is_empty() => {
+            constraints.allow_new_copies(request.state)?;
+            choose_target(request.state, &sized, &constraints, body)?
+        }
+        chosen => chosen?,
+    };
+    let has_copies = constraints.copies_missing_on(to.node.name()).next().is_none();
+    let mut admitted = if !live && constraints.local.is_empty() && has_copies {
         move_stopped(request, &project, vm, &to, &constraints)?
     } else {
         let limits = MigrationLimits { body, constraints: &constraints, live };
@@ -283,9 +291,13 @@ impl MigrationLimits<'_> {
     }
 
     /// The requested deadline, or a default that grows with the amount of disk data.
-    fn deadline(&self) -> Seconds {
-        let longer = storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
-        self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer))
+    fn deadline(&self, state: &StateSnapshot, to: &Object<Node>) -> Result<Seconds> {
+        let mut longer = storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
+        for replicated in self.constraints.copies_missing_on(to.name()) {
+            let rate = replicated.pool(state)?.spec.replication.unwrap_or_default().resync_rate;
+            longer += replicated.set.device_size.0 / rate.min(DISKS_PER_SECOND).0.max(1);
+        }
+        Ok(self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer)))
     }
 }
 
@@ -314,6 +326,7 @@ fn start_migration(
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
     require_unchanged(&mut txn, None, to);
+    super::replicas::release_reservation(&mut txn, state, &vm_key, vm);
     txn.counters.extend(capacity::allocate(to, share));
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, *live)?;
     migration::clear(&mut txn, state, &vm_key);
@@ -328,7 +341,7 @@ fn start_migration(
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
-        deadline: limits.deadline(),
+        deadline: limits.deadline(state, to)?,
         mode,
         bandwidth: body.bandwidth.filter(|_| *live),
         split: false,

@@ -27,8 +27,9 @@ pub(super) fn check_pool(
         let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
         return Err(error.hint("see `novacron pool list`"));
     };
-    if pool.spec.shared {
-        return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));
+    if pool.spec.survives_node_loss() {
+        let kind = if pool.spec.shared { "shared" } else { "replicated" };
+        return bad(format!("pool \"{name}\" is {kind}; disks migrate only into local pools"));
     }
     let qcow2 = constraints.local.iter().find(|it| it.volume.spec.format == DiskFormat::Qcow2);
     if let Some(local) = qcow2.filter(|_| pool.spec.kind.is_block()) {

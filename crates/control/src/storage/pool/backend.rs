@@ -1,12 +1,13 @@
-//! Validates the settings of LVM and RBD pools. Nodes put them into command lines and
+//! Validates the settings of LVM, RBD and replicated pools. Nodes put them into command lines and
 //! configuration files, so only plain names are accepted.
 
 use std::net::{IpAddr, SocketAddr};
 
 use novacron_model::storage::pool::{LvmPool, PoolKind, PoolSpec, RbdPool};
-use novacron_model::{Error, Pool, Result, Secret};
+use novacron_model::storage::replication::ReplicationSettings;
+use novacron_model::{Bytes, Error, Pool, Result, Seconds, Secret};
 use novacron_store::object;
-use novacron_store::version::POOL_BACKENDS;
+use novacron_store::version::{POOL_BACKENDS, REPLICATED_POOLS};
 
 use crate::admission::Request;
 use crate::cluster::member::version;
@@ -17,6 +18,9 @@ const NAME_MAX: usize = 64;
 const HOST_MAX: usize = 253;
 const MONITORS_MAX: usize = 16;
 const KEY_LENGTHS: std::ops::RangeInclusive<usize> = 40..=128;
+/// The upper limit is DRBD's.
+const RESYNC_RATES: std::ops::RangeInclusive<Bytes> = Bytes::mib(1)..=Bytes::gib(4);
+const PERIODS: std::ops::RangeInclusive<Seconds> = Seconds(60)..=Seconds(366 * 24 * 3600);
 
 /// Validates a new or changed spec, fills in what its kind implies, and encrypts the key.
 pub(super) fn resolve(
@@ -27,8 +31,20 @@ pub(super) fn resolve(
     if spec.kind.is_block() || spec.tier.is_some() || spec.cost.is_some() {
         version::require(request.state, POOL_BACKENDS, "a pool with LVM, RBD, a tier or a cost")?;
     }
+    if spec.kind == PoolKind::Drbd {
+        version::require(request.state, REPLICATED_POOLS, "a replicated pool")?;
+        check_replication(spec.replication.get_or_insert_default())?;
+        if spec.lvm.is_none() {
+            return Err(Error::invalid("spec.lvm", "a replicated pool requires an LVM thin pool"));
+        }
+    } else if spec.replication.is_some() {
+        return Err(Error::invalid(
+            "spec.replication",
+            "only a replicated pool has these settings",
+        ));
+    }
     let sections = [
-        ("lvm", spec.kind == PoolKind::Lvm, spec.lvm.is_some()),
+        ("lvm", matches!(spec.kind, PoolKind::Lvm | PoolKind::Drbd), spec.lvm.is_some()),
         ("rbd", spec.kind == PoolKind::Rbd, spec.rbd.is_some()),
     ];
     if let Some((name, ..)) = sections.iter().find(|(_, wanted, given)| wanted != given) {
@@ -50,10 +66,27 @@ pub(super) fn resolve(
     Ok(())
 }
 
+fn check_replication(settings: &ReplicationSettings) -> Result<()> {
+    if !RESYNC_RATES.contains(&settings.resync_rate) {
+        let (min, max) = (RESYNC_RATES.start(), RESYNC_RATES.end());
+        let message = format!("the resync rate must be {min} to {max} per second");
+        return Err(Error::invalid("spec.replication.resync_rate", message));
+    }
+    if !PERIODS.contains(&settings.rebuild_delay) {
+        let message = "the rebuild delay must be between a minute and a year";
+        return Err(Error::invalid("spec.replication.rebuild_delay", message));
+    }
+    if settings.verify_interval != Seconds(0) && !PERIODS.contains(&settings.verify_interval) {
+        let message = "the interval must be between a minute and a year, or 0 for no verification";
+        return Err(Error::invalid("spec.replication.verify_interval", message));
+    }
+    Ok(())
+}
+
 fn check_lvm(request: &Request<'_>, lvm: &LvmPool, shared: bool) -> Result<()> {
     if shared {
         return Err(Error::invalid("spec.shared", "an LVM thin pool cannot be shared")
-            .hint("use an RBD pool or a shared directory"));
+            .hint("use a replicated pool, an RBD pool or a shared directory"));
     }
     check_name("spec.lvm.volume_group", &lvm.volume_group, VOLUME_GROUP_MAX)?;
     check_name("spec.lvm.thin_pool", &lvm.thin_pool, NAME_MAX)?;

@@ -91,12 +91,12 @@ fn running_guest(vm: &Object<Vm>) -> Result<(&Name, Bytes)> {
     Ok((node, hardware.memory.max(vm.spec.memory)))
 }
 
-/// The pool of the VM's first disk, unless the node cannot open its volumes as files or devices.
+/// The pool of the VM's first disk, unless its volumes cannot be raw files or devices.
 fn pool_for(state: &StateSnapshot, project: &ProjectRef, vm: &Object<Vm>) -> Result<Name> {
     if let Some(name) = vm.spec.disks.first().and_then(|disk| disk.volume.as_ref()) {
         let first = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
-        if object::expect::<Pool>(state, None, first.spec.pool.as_str())?.spec.kind != PoolKind::Rbd
-        {
+        let kind = object::expect::<Pool>(state, None, first.spec.pool.as_str())?.spec.kind;
+        if matches!(kind, PoolKind::Dir | PoolKind::Lvm) {
             return Ok(first.spec.pool);
         }
     }
@@ -130,9 +130,9 @@ pub(crate) fn require_readable(
         return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
     }
     let pool = object::expect::<Pool>(state, None, found.spec.pool.as_str())?.spec;
-    if pool.kind == PoolKind::Rbd {
+    if matches!(pool.kind, PoolKind::Rbd | PoolKind::Drbd) {
         let hint = format!("move volume \"{}\" to another pool", found.name());
-        return Err(refused("is in a Ceph pool").hint(hint));
+        return Err(refused("is in a Ceph pool or a replicated pool").hint(hint));
     }
     let node = found.status.location.as_ref().map(|location| &location.node);
     if let Some(node) =

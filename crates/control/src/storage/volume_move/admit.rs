@@ -38,6 +38,12 @@ pub(super) fn resolve(
     let node = check_volume(state, volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    if to.spec.kind == PoolKind::Drbd && volume.status.replica_placement.is_some() {
+        let message = format!("volume \"{}\" still has copies in a replicated pool", volume.name());
+        return Err(Error::conflict(message).at("pool").hint(
+            "move it to a pool of another kind first, and wait until its copies are deleted",
+        ));
+    }
     let owner = volume_copy::attached_vm(state, &project, volume)?;
     let snapshot = match &owner {
         Some(owner) => {
@@ -52,14 +58,16 @@ pub(super) fn resolve(
     };
     let image_pool = image_pool.map(|image| image.spec.pool);
     let is_backed = |pool: &Object<Pool>, format: DiskFormat| {
-        let is_reachable = |it: &Name| !pool.spec.shared || it.as_str() == pool.name();
+        let is_reachable = |image_pool: &Name| pool.spec.can_back_with(pool.name(), image_pool);
         format == DiskFormat::Qcow2 && image_pool.as_ref().is_some_and(is_reachable)
     };
     let (from_format, to_format) = (volume.spec.format, target_format(&from, &to, volume, wanted)?);
     let backed = is_backed(&from, from_format) && is_backed(&to, to_format);
     let is_flattened = is_backed(&from, from_format) && !backed;
     if let Some(snapshot) = &snapshot {
-        let is_file_copied = from_format == DiskFormat::Qcow2 && to_format == DiskFormat::Qcow2;
+        let is_file_copied = [(&from, from_format), (&to, to_format)]
+            .iter()
+            .all(|(pool, format)| !pool.spec.kind.is_block() && *format == DiskFormat::Qcow2);
         check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
     }
     // A mirror writes the holes of such a source as zeros, which a thin pool stores.
@@ -122,14 +130,16 @@ fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> R
     if owner.spec.ha == Ha::None {
         return Ok(());
     }
-    let local = (!to.spec.shared).then(|| "it is local to each node".to_owned());
+    let local = (!to.spec.survives_node_loss()).then(|| "it is local to each node".to_owned());
     let Some(problem) = local.or_else(|| to.status.ha_problem()) else { return Ok(()) };
     let message = format!(
         "volume \"{}\" belongs to VM \"{name}\", which could not fail over from pool \"{pool}\": \
          {problem}",
         volume.name()
     );
-    Err(Error::conflict(message).at("pool").hint("choose a shared pool, or set `ha: none`"))
+    Err(Error::conflict(message)
+        .at("pool")
+        .hint("choose a shared or replicated pool, or set `ha: none`"))
 }
 
 /// The name of a snapshot that covers the volume.
@@ -177,14 +187,14 @@ fn target_format(
     volume: &Object<Volume>,
     wanted: &MoveRequest,
 ) -> Result<DiskFormat> {
-    match wanted.format {
-        Some(DiskFormat::Qcow2) if to.spec.kind.is_block() => {
-            Err(Error::invalid("format", format!("volumes in pool \"{}\" are raw", to.name())))
+    match (wanted.format, to.spec.kind.required_format()) {
+        (Some(format), Some(required)) if format != required => {
+            let message = format!("volumes in pool \"{}\" are {}", to.name(), required.as_str());
+            Err(Error::invalid("format", message))
         }
-        Some(format) => Ok(format),
-        None if to.spec.kind.is_block() => Ok(DiskFormat::Raw),
-        None if from.spec.kind.is_block() => Ok(DiskFormat::Qcow2),
-        None => Ok(volume.spec.format),
+        (Some(format), _) | (None, Some(format)) => Ok(format),
+        (None, None) if from.spec.kind.is_block() => Ok(DiskFormat::Qcow2),
+        (None, None) => Ok(volume.spec.format),
     }
 }
 

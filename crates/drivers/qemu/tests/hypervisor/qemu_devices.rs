@@ -86,7 +86,10 @@ async fn running_guest_attaches_and_detaches_disks() {
         guest.hotplug().detach(&guest.handle, disk).await.unwrap();
     }
     guest.wait_for_disks("first").await;
-    assert!(starts_with(data.source.file().unwrap(), b"kept").await, "the write reached the file");
+    assert!(
+        starts_with(data.source.require_path().unwrap(), b"kept").await,
+        "the write reached the file"
+    );
     let fixed = guest.hotplug().detach(&guest.handle, &guest.machine.drives[0].source).await;
     assert_eq!(fixed.unwrap_err().code, Code::Unsupported);
     // The hot-plug slot is free again.
@@ -198,7 +201,7 @@ fn has_open(handle: &Handle, path: &Path) -> bool {
 async fn unreadable_medium_leaves_old_medium_inserted() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
-    let medium = drive(&qemu, "medium").source.file().unwrap().to_owned();
+    let medium = drive(&qemu, "medium").source.require_path().unwrap().to_owned();
     let cdrom_with = |medium: &Path| CdromDrive {
         name: "cd0".to_owned(),
         medium: Some(medium.to_owned()),
@@ -212,7 +215,7 @@ async fn unreadable_medium_leaves_old_medium_inserted() {
         assert!(hotplug.change_medium(&handle, &cdrom_with(&absent)).await.is_err());
         assert!(has_open(&handle, &medium), "the old medium is still open");
     }
-    let other = drive(&qemu, "other").source.file().unwrap().to_owned();
+    let other = drive(&qemu, "other").source.require_path().unwrap().to_owned();
     hotplug.change_medium(&handle, &cdrom_with(&other)).await.unwrap();
     assert!(has_open(&handle, &other) && !has_open(&handle, &medium));
     contract::cleanup(&*driver, &handle).await;

@@ -190,7 +190,7 @@ async fn full_disk_pauses_guest_until_space_is_freed() {
     contract::cleanup(&*driver, &handle).await;
     run(Command::new("qemu-img")
         .args(["check", "-q"])
-        .arg(machine.drives[0].source.file().unwrap()));
+        .arg(machine.drives[0].source.require_path().unwrap()));
 }
 
 #[tokio::test]
@@ -295,7 +295,7 @@ async fn start_errors_explain_missing_memory_or_disk() {
 async fn disk_with_external_data_file_is_rejected() {
     let qemu = Qemu::new();
     let machine = qemu.machine();
-    let disk = machine.drives[0].source.file().unwrap();
+    let disk = machine.drives[0].source.require_path().unwrap();
     let option = format!("data_file={}", disk.with_extension("key").display());
     let create = ["create", "-q", "-f", "qcow2", "-o", &option];
     crate::qemu::run(Command::new("qemu-img").args(create).arg(disk).arg("1M"));
@@ -394,7 +394,7 @@ async fn restored_snapshot_has_original_content() {
     contract::wait_for_serial(&*driver, machine.uid, "done", 1).await;
     snapshots.take(Some(&handle), &machine.drives, after).await.unwrap();
     contract::cleanup(&*driver, &handle).await;
-    let disk = machine.drives[0].source.file().unwrap();
+    let disk = machine.drives[0].source.require_path().unwrap();
     snapshots.restore(&machine.drives, before).await.unwrap();
     assert!(is_filled_with(disk, 0x00) && !is_filled_with(disk, 0x55));
     snapshots.restore(&machine.drives, after).await.unwrap();

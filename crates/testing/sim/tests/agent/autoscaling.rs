@@ -12,7 +12,7 @@ use novacron_model::monitoring::query::{
 };
 use novacron_model::{Result, ScalingGroup, Template, Time, Vm};
 use novacron_sim::SimUser;
-use novacron_store::{Key, Put, Store, Txn, object, version};
+use novacron_store::{Store, object};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -60,20 +60,13 @@ fn status(user: &SimUser) -> ScalingGroupStatus {
     user.get::<ScalingGroup>("web").unwrap().unwrap().status
 }
 
-fn is_activated(cluster: &TestCluster) -> bool {
-    version::active(cluster.user.store.snapshot().state()) == version::KNOWN
-}
-
 /// Two autoscalers run at once, as they do while a deposed leader has not noticed yet.
 #[test]
 fn a_leader_change_during_a_scale_out_creates_no_extra_member() {
     for (seed, delay_ms) in [(1, 0), (2, 10), (3, 25), (4, 50), (5, 120)] {
         run_simulated(async move {
             let mut cluster = TestCluster::seeded(3, seed, None).await;
-            let mut activation = Txn::new();
-            activation.puts.push(Put::json(Key::new(version::ACTIVE), &version::KNOWN).unwrap());
-            cluster.store.commit(activation).await.unwrap();
-            cluster.wait_until("the activation", is_activated).await;
+            cluster.activate_version().await;
             create_group(&cluster.user, json!({"max": 10})).await;
             cluster.wait_until("a member", |cluster| status(&cluster.user).serving == 1).await;
             start_autoscaler(&cluster.user, |_| 60.0);

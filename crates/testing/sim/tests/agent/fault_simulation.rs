@@ -16,6 +16,7 @@ mod convergence;
 mod faults;
 mod history;
 mod oracle;
+mod replication;
 mod users;
 mod watches;
 
@@ -61,6 +62,7 @@ async fn run_workload(cluster: &mut TestCluster, oracle: &Arc<Oracle>, mut rng: 
     let mut workload = JoinSet::new();
     users::spawn(cluster, &mut rng, &mut workload);
     clients::spawn(cluster, oracle, &mut rng, &mut workload);
+    let _writers = replication::spawn(cluster, oracle);
     let watches = watches::spawn(cluster, oracle, &mut rng);
     if rng.below(2) == 0 {
         cluster.network.lose_silently();
@@ -99,7 +101,9 @@ fn random_faults_violate_no_property() {
     println!("{counts:?}");
     // Runs that make no progress would prove nothing.
     if seeds.len() >= 50 && seeds[0] != seeds[1] {
-        for (what, minimum) in [("writes", 2500), ("vm.migrated", 200), ("vm.rescued", 20)] {
+        for (what, minimum) in
+            [("writes", 2500), ("vm.migrated", 200), ("vm.rescued", 20), ("volume.synced", 100)]
+        {
             assert!(counts[what] >= minimum, "too few of {what}");
         }
     }
@@ -142,6 +146,11 @@ fn an_ignored_lease_is_caught() {
 #[test]
 fn a_leader_that_does_not_wait_for_a_lease_is_caught() {
     assert!(is_caught(InjectedBug::EarlyLeaseExpiry, Property::RunsOnce));
+}
+
+#[test]
+fn a_write_without_fencing_is_caught() {
+    assert!(is_caught(InjectedBug::UnfencedWrites, Property::Replicated));
 }
 
 #[test]

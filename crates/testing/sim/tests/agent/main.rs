@@ -22,6 +22,7 @@ mod metrics;
 mod migrations;
 mod partial_view;
 mod recording_driver;
+mod replication;
 mod resize;
 mod restarts;
 mod scale;

@@ -111,7 +111,7 @@ impl RecordingDriver {
         if self.world.guests().contains(&machine.uid) {
             seen.violations.push(format!("{} was started while it runs", machine.name));
         }
-        if machine.drives.iter().any(|drive| self.is_read(drive.source.file().unwrap())) {
+        if machine.drives.iter().any(|drive| self.is_read(drive.source.require_path().unwrap())) {
             seen.violations.push(format!("{} was started while a disk is copied", machine.name));
         }
         let epoch = seen.epochs.entry(machine.uid).or_default();

@@ -14,8 +14,8 @@ mod guest_monitor;
 mod injected_bugs;
 mod overview;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use novacron_control::cluster::member::was_assigned;
@@ -25,8 +25,8 @@ use novacron_model::cluster::node::NodeSpec;
 use novacron_model::storage::pool::{PoolKind, PoolSpec};
 use novacron_model::{Bytes, Member, Name, Object, Pool, Vm};
 use novacron_raft_sim::{Cluster, Faults, Rng, SimNetwork, fast_options};
-use novacron_sim::{Options, SimNode, SimUser, SimWatchdog};
-use novacron_store::{Store, Txn, object};
+use novacron_sim::{Options, SimDrbd, SimNode, SimUser, SimWatchdog};
+use novacron_store::{Key, Put, Store, Txn, object, version};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -42,6 +42,7 @@ pub use overview::ClusterStore;
 
 /// The pool that all nodes reach.
 pub const SHARED: &str = "nfs";
+pub const REPLICATED: &str = "mirror";
 const TIMEOUT: Duration = Duration::from_mins(3);
 /// The maximum latency of a healthy link.
 const LATENCY_MS: u64 = 3;
@@ -59,6 +60,7 @@ pub struct TestCluster {
     pub guest_monitor: GuestMonitor,
     pub injected_bug: Option<InjectedBug>,
     raft: Cluster,
+    replication_cuts: Arc<Mutex<BTreeSet<Name>>>,
     lease_services: LeaseServices,
     options: Options,
     rng: Rng,
@@ -112,6 +114,7 @@ impl TestCluster {
             hosts,
             injected_bug,
             raft,
+            replication_cuts: Arc::default(),
             lease_services: LeaseServices::default(),
             options: Options::default(),
             rng: Rng::new(!seed),
@@ -119,6 +122,48 @@ impl TestCluster {
         cluster.form().await;
         injected_bugs::inject(&cluster);
         cluster
+    }
+
+    pub fn drbd(&self) -> SimDrbd {
+        self.options.shared.drbd.clone()
+    }
+
+    /// Creates the pool [`REPLICATED`], whose links are cut with the cluster's, and waits for it.
+    pub async fn add_replicated_pool(&self) {
+        self.activate_version().await;
+        let (network, is_apart) = (self.network.clone(), self.replication_cuts.clone());
+        self.drbd().cut_links(move |first, second| {
+            let isolated = is_apart.lock().unwrap();
+            network.is_cut(number(first), number(second))
+                || isolated.contains(first)
+                || isolated.contains(second)
+        });
+        let spec = json!({
+            "kind": "drbd", "lvm": {"volume_group": "vg0", "thin_pool": "thin"},
+            "replication": {"rebuild_delay": 60, "verify_interval": 60},
+        });
+        self.user.create::<Pool>(REPLICATED, serde_json::from_value(spec).unwrap()).await.unwrap();
+        self.wait_until("the replicated pool", |cluster| {
+            let pool = cluster.user.get::<Pool>(REPLICATED).unwrap().unwrap();
+            pool.status.nodes.len() as u64 == cluster.hosts
+        })
+        .await;
+    }
+
+    /// Activates the newest cluster version.
+    pub async fn activate_version(&self) {
+        let mut activation = Txn::new();
+        activation.puts.push(Put::json(Key::new(version::ACTIVE), &version::KNOWN).unwrap());
+        self.store.commit(activation).await.unwrap();
+        self.wait_until("the activation", |cluster| {
+            version::active(cluster.user.store.snapshot().state()) == version::KNOWN
+        })
+        .await;
+    }
+
+    /// Cuts only the replication links of a node, until the network is healed.
+    pub fn cut_replication(&self, member_id: u64) {
+        self.replication_cuts.lock().unwrap().insert(name(member_id));
     }
 
     /// Forms the cluster and waits until every node has the shared pool.
@@ -173,11 +218,13 @@ impl TestCluster {
         for member_id in self.store.members() {
             self.start(member_id).await;
             self.set_disk(member_id, Faults::default());
+            self.drbd().break_disk(&name(member_id), false);
         }
     }
 
     pub fn heal_network(&self) {
         self.network.heal();
+        self.replication_cuts.lock().unwrap().clear();
         self.network.delay(LATENCY_MS);
     }
 

@@ -1,6 +1,7 @@
 //! Storage filters: a VM needs a node that has its local disks or free space to copy them, and that
-//! can access its shared pools.
+//! can access its shared pools and its replicated volumes.
 
+use novacron_model::storage::replication::ReplicaDisk;
 use novacron_model::{Bytes, Object, Pool};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
@@ -20,6 +21,25 @@ pub(super) fn local_disks<'a>(
         |local: &&LocalVolume| local.into.is_none() && local.node != candidate.name;
     let elsewhere = request.constraints.local.iter().find(pins_elsewhere);
     elsewhere.map_or(Ok(()), |local| Err(Rejection::Elsewhere(&local.display_name, &local.node)))
+}
+
+/// Checks that the node has a current copy of each replicated volume, or may be given one.
+pub(super) fn replicas<'a>(
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
+    let (constraints, node) = (request.constraints, &candidate.name);
+    let lacking = constraints.replicated.iter().find(|replicated| !replicated.set.contains(node));
+    let Some(lacking) = lacking.filter(|_| !constraints.possible_peers.contains(node)) else {
+        return Ok(());
+    };
+    let name = lacking.volume.name();
+    let report = lacking.volume.status.replica_report(node);
+    let is_complete = report.is_some_and(|report| report.disk == ReplicaDisk::Consistent);
+    Err(match lacking.set.outdated_at(node).filter(|_| is_complete) {
+        Some(since) => Rejection::StaleReplica(name, node, since),
+        None => Rejection::NoReplica(name),
+    })
 }
 
 pub(super) fn shared_pools<'a>(

@@ -52,6 +52,7 @@ async fn check(cluster: &TestCluster) -> Result<(), String> {
     }
     let state = cluster.store.snapshot();
     object::list::<Vm>(&state, None).iter().try_for_each(|vm| check_vm(cluster, vm))?;
+    super::replication::check_converged(cluster)?;
     let open = object::list::<Task>(&state, None)
         .into_iter()
         .find(|task| task.status.state == TaskState::Running);

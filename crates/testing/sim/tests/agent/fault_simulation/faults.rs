@@ -33,6 +33,10 @@ enum Fault {
     SlowNetwork,
     SlowDisk,
     FailingDisk,
+    /// The disk under a node's replicated volumes fails.
+    FailingVolumeDisk,
+    /// Only the replication links of a node are cut.
+    CutReplication,
     ClockJump,
     Promote,
     Demote,
@@ -41,7 +45,7 @@ enum Fault {
     Fence,
 }
 
-const FAULTS: [Fault; 20] = [
+const FAULTS: [Fault; 22] = [
     Fault::Kill,
     Fault::Stop,
     Fault::PowerCut,
@@ -56,6 +60,8 @@ const FAULTS: [Fault; 20] = [
     Fault::SlowNetwork,
     Fault::SlowDisk,
     Fault::FailingDisk,
+    Fault::FailingVolumeDisk,
+    Fault::CutReplication,
     Fault::ClockJump,
     Fault::Promote,
     Fault::Demote,
@@ -91,6 +97,8 @@ pub async fn inject(cluster: &mut TestCluster, oracle: &Oracle, rng: &mut Rng) {
             member_id,
             Faults { fail_sync_after: Some(rng.below(5)), ..Faults::default() },
         ),
+        Fault::FailingVolumeDisk => cluster.drbd().break_disk(&name(member_id), true),
+        Fault::CutReplication => cluster.cut_replication(member_id),
         Fault::ClockJump => {
             cluster.machines[&member_id]
                 .clock

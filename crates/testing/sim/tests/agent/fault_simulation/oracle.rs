@@ -31,6 +31,8 @@ pub enum Property {
     Streams,
     /// No VM runs twice.
     RunsOnce,
+    /// No guest runs on, or may start on, a copy that lacks an acknowledged write.
+    Replicated,
     /// No counter is beyond its limit, or differs from what it counts.
     Counters,
     /// The cluster converges once the faults stop.

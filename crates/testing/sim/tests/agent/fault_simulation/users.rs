@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use novacron_control::compute::vm;
 use novacron_control::task;
-use novacron_model::compute::vm::{Ha, MigrationMode, VmSpec};
+use novacron_model::compute::vm::{Disk, Ha, MigrationMode, VmSpec};
 use novacron_model::request::{MigrateRequest, StopRequest};
-use novacron_model::{Name, Result, Task, Vm};
+use novacron_model::{Bytes, Name, Result, Task, Vm};
 use novacron_raft_sim::Rng;
 use novacron_sim::SimUser;
 use tokio::task::JoinSet;
@@ -15,26 +15,35 @@ use uuid::Uuid;
 
 use crate::failover::{self, launch_as};
 use crate::fixture;
-use crate::test_cluster::{SHARED, TestCluster, name};
+use crate::test_cluster::{REPLICATED, SHARED, TestCluster, name};
 
 /// Each VM's name, HA policy and disk pool.
-const VMS: [(&str, Ha, Option<&str>); 6] = [
+const VMS: [(&str, Ha, Option<&str>); 8] = [
     ("a", Ha::Restart, Some(SHARED)),
     ("b", Ha::Restart, Some(SHARED)),
     ("c", Ha::Restart, None),
     ("d", Ha::Restart, None),
     ("local", Ha::None, Some("default")),
     ("plain", Ha::None, Some(SHARED)),
+    ("mirrored", Ha::Restart, Some(REPLICATED)),
+    ("mirrored-plain", Ha::None, Some(REPLICATED)),
 ];
 /// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn launch(cluster: &TestCluster) {
+    cluster.add_replicated_pool().await;
     for (name, ha, pool) in VMS {
         let mut disks = fixture::spec().disks;
         disks[0].pool = pool.map(|pool| Name::new(pool).unwrap());
         disks.retain(|disk| disk.pool.is_some());
-        launch_as(cluster, name, VmSpec { disks, ..failover::spec(ha) }).await;
+        let mut spec = VmSpec { disks, ..failover::spec(ha) };
+        if pool == Some(REPLICATED) {
+            spec.memory = Bytes::mib(256);
+            let second = Disk { name: Name::new("data").unwrap(), ..spec.disks[0].clone() };
+            spec.disks.push(second);
+        }
+        launch_as(cluster, name, spec).await;
     }
 }
 

@@ -32,6 +32,8 @@ pub enum InjectedBug {
     EarlyLeaseExpiry,
     /// A guest that resumes on the target also resumes on the source.
     BothResume,
+    /// A primary that loses its peer does not hold its writes.
+    UnfencedWrites,
 }
 
 /// Injects the bugs that outlive a daemon.
@@ -39,6 +41,7 @@ pub fn inject(cluster: &TestCluster) {
     let worlds: Vec<SimWorld> = cluster.machines.values().map(|it| it.node.world.clone()).collect();
     match cluster.injected_bug {
         Some(InjectedBug::DoubleVotes) => cluster.network.grant_all_votes(),
+        Some(InjectedBug::UnfencedWrites) => cluster.drbd().ignore_fencing(),
         Some(InjectedBug::BothResume) => {
             for target in &worlds {
                 tokio::spawn(resume_sources(target.clone(), worlds.clone()));

@@ -1,0 +1,38 @@
+//! The ports of this node's replicated volumes, which only their peers may reach.
+
+use novacron_model::storage::replication::{INDEX, PORTS};
+use novacron_model::{Member, Name, Volume};
+use novacron_network::driver::ReplicationPorts;
+use novacron_store::{Snapshot, object};
+
+use super::desired::Resolved;
+
+/// The two ends of one volume's connection.
+pub(super) struct ReplicaLink {
+    port: u16,
+    /// The peer's cluster address.
+    pub peer_address: String,
+    peer_port: u16,
+}
+
+pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
+    let link = |volume: &novacron_model::Object<Volume>| {
+        let port =
+            |node| volume.status.replica_report(node)?.port.filter(|port| PORTS.contains(port));
+        let peer = volume.status.replication()?.0.peer_of(node)?;
+        let peer_address = object::get::<Member>(state, None, peer.as_str()).ok()??.spec.address;
+        Some(ReplicaLink { port: port(node)?, peer_address, peer_port: port(peer)? })
+    };
+    object::indexed::<Volume>(state, INDEX, node.as_str()).iter().filter_map(link).collect()
+}
+
+pub(super) fn ports(links: &[ReplicaLink], resolved: &Resolved) -> ReplicationPorts {
+    let mut ports = ReplicationPorts::default();
+    for link in links {
+        if let Some(&peer) = resolved.get(&link.peer_address) {
+            ports.inbound.insert((peer, link.port));
+            ports.outbound.insert((peer, link.peer_port));
+        }
+    }
+    ports
+}

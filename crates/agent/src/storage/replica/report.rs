@@ -1,0 +1,45 @@
+//! Builds a node's report on its copy.
+
+use novacron_model::storage::replication::{ReplicaDisk, ReplicaReport};
+use novacron_storage::replica::{DiskState, LocalCopy, Resource};
+
+use super::decide::View;
+
+pub(super) fn build(
+    view: &View<'_>,
+    boot_id: &str,
+    resync_percent: Option<u8>,
+    error: Option<String>,
+) -> ReplicaReport {
+    let (copy, resource) = (view.copy, view.copy.resource.as_ref());
+    let connection = resource.and_then(Resource::connection);
+    ReplicaReport {
+        node: view.node.clone(),
+        boot_id: boot_id.to_owned(),
+        set_generation: view.set.generation,
+        disk: disk(copy),
+        was_created: view.was_created || copy.size.is_some(),
+        size: copy.size.unwrap_or_default(),
+        is_primary: resource.is_some_and(|resource| resource.is_primary),
+        allows_two_primaries: resource
+            .is_some_and(|resource| resource.settings.allows_two_primaries),
+        has_peer_failed: connection.is_some_and(|connection| connection.peer_disk.is_behind()),
+        port: copy.endpoint.as_ref().map(|endpoint| endpoint.port),
+        public_key: copy.endpoint.as_ref().map(|endpoint| endpoint.public_key.clone()),
+        resync_percent,
+        error,
+    }
+}
+
+fn disk(copy: &LocalCopy) -> ReplicaDisk {
+    match copy.resource.as_ref().map(|resource| resource.disk) {
+        _ if copy.size.is_none() => ReplicaDisk::Absent,
+        _ if copy.has_failed => ReplicaDisk::Failed,
+        Some(DiskState::Diskless) => ReplicaDisk::Failed,
+        None | Some(DiskState::Changing) => ReplicaDisk::Detached,
+        Some(DiskState::Inconsistent) => ReplicaDisk::Inconsistent,
+        Some(DiskState::Outdated | DiskState::Consistent | DiskState::UpToDate) => {
+            ReplicaDisk::Consistent
+        }
+    }
+}

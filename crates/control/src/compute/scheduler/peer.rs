@@ -1,0 +1,96 @@
+//! Places the second copies of a new VM's replicated volumes, together with the VM.
+
+use novacron_model::compute::vm::Ha;
+use novacron_model::storage::replication::FailoverReservation;
+use novacron_model::{Name, Object, Pool, Result, Time, Vm};
+use novacron_store::{Snapshot, Txn};
+
+use super::candidate::CandidateNode;
+use super::constraints::PlacementConstraints;
+use super::filter;
+use super::node_cache::NodeCache;
+use super::request::PlacementRequest;
+use crate::compute::capacity::Capacity;
+use crate::compute::vm::replicas;
+use crate::storage::replication::ReplicatedVolume;
+use crate::storage::replication::peer::free_space;
+
+/// The replicated pools in which the VM's volumes have yet to be created.
+fn new_pools(constraints: &PlacementConstraints) -> impl Iterator<Item = &Object<Pool>> {
+    constraints.pools.iter().filter(|pool| {
+        let mut volumes = constraints.unplaced_volumes.iter();
+        pool.spec.replication.is_some()
+            && volumes.any(|(_, volume)| volume.spec.pool.as_str() == pool.name())
+    })
+}
+
+/// Whether the scheduler chooses the peer. Otherwise new volumes follow those that have one.
+pub(super) fn is_needed(constraints: &PlacementConstraints) -> bool {
+    constraints.replicated.is_empty() && new_pools(constraints).next().is_some()
+}
+
+/// The node for the second copies: preferably one where the VM could run, which `ha: restart`
+/// requires, then one in another zone, then the one with the most free space.
+pub(super) fn choose<'a>(
+    cache: &'a NodeCache,
+    request: &PlacementRequest<'_>,
+    vm: &Object<Vm>,
+    primary: &Object<novacron_model::Node>,
+) -> Option<&'a CandidateNode> {
+    let least_free = |candidate: &CandidateNode| {
+        let pools = new_pools(request.constraints);
+        pools.map(|pool| free_space(pool, candidate.name.as_str())).min().flatten()
+    };
+    let candidates = cache.candidate_nodes().iter().rev().filter(|candidate| {
+        candidate.name.as_str() != primary.name()
+            && candidate.unschedulable.is_none()
+            && least_free(candidate).is_some_and(|free| free.0 > 0)
+    });
+    let fits = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
+    let best = candidates.max_by_key(|candidate| {
+        let is_in_other_zone = candidate.node.spec.zone != primary.spec.zone;
+        (fits(candidate), is_in_other_zone, least_free(candidate))
+    });
+    best.filter(|best| vm.spec.ha == Ha::None || fits(best))
+}
+
+/// Why a VM with `ha: restart` stays pending although it fits on `primary`.
+pub(super) fn missing_reason(constraints: &PlacementConstraints, primary: &str) -> String {
+    let pool = new_pools(constraints).next().map(Object::name).unwrap_or_default();
+    format!(
+        "no node besides \"{primary}\" has space in pool \"{pool}\" and could restart the VM, \
+         which `ha: restart` requires"
+    )
+}
+
+/// Places the copies of the VM's new replicated volumes.
+pub(super) fn place_copies(
+    txn: &mut Txn,
+    state: &Snapshot,
+    constraints: &PlacementConstraints,
+    [primary, peer]: [&Name; 2],
+    now: Time,
+) -> Result<()> {
+    for (volume_key, volume) in &constraints.unplaced_volumes {
+        let pool = &volume.spec.pool;
+        if new_pools(constraints).any(|replicated| replicated.name() == pool.as_str()) {
+            let mut replicated = ReplicatedVolume::new(volume_key, volume, pool, primary, now);
+            replicated.placement.nodes.push(peer.clone());
+            replicated.put(txn, state)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reserves the VM's CPUs and memory on the peer.
+pub(super) fn reserve(
+    txn: &mut Txn,
+    state: &Snapshot,
+    vm_key: &str,
+    peer: &CandidateNode,
+    request: &PlacementRequest<'_>,
+) -> Result<()> {
+    let Capacity { cpu, memory } = peer.size(request);
+    let reservation = FailoverReservation { node: peer.name.clone(), cpu, memory };
+    replicas::reserve(txn, state, vm_key, &peer.node, &reservation)
+}

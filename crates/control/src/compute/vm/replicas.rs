@@ -1,0 +1,142 @@
+//! What a VM with replicated volumes needs: a node with current copies, and room on the node of the
+//! other copies.
+
+use novacron_model::compute::vm::{Ha, Run, VmSpec};
+use novacron_model::storage::replication::FailoverReservation;
+use novacron_model::{Error, Name, Node, Object, Result, Time, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::disks::NewVolume;
+use super::{PLACEMENT, hardware, is_live, migrate, node, reservation};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
+use crate::compute::capacity::{self, Capacity};
+use crate::compute::scheduler;
+use crate::index::{self, row};
+use crate::plan::Plan;
+use crate::storage::replication::{self, ReplicatedVolume};
+use crate::storage::storage_placement::can_access;
+
+/// Status section with the [`FailoverReservation`].
+const RESERVATION: &str = "failover_reservation";
+
+/// Refuses replicated volumes for drivers that cannot open qcow2 on a block device.
+pub(super) fn check_driver(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &VmSpec,
+    created: &[NewVolume],
+) -> Result<()> {
+    let names = spec.disks.iter().filter_map(|disk| disk.volume.as_ref());
+    for name in names.filter(|_| !spec.driver.is_qemu()) {
+        let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
+        let mut new = created.iter().map(|(volume, _)| volume);
+        let volume = new.find(|volume| volume.name() == name.as_str()).or(stored.as_ref());
+        if let Some(volume) = volume
+            && replication::is_replicated(state, &volume.spec.pool)?
+        {
+            let driver = spec.driver;
+            let message = format!("driver {driver} cannot use the replicated volume \"{name}\"");
+            return Err(Error::unsupported(message).at("spec.disks"));
+        }
+    }
+    Ok(())
+}
+
+/// Moves a VM that cannot start on its node to the other copies, and keeps its reservation there.
+pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -> Result<Plan> {
+    let volumes = ReplicatedVolume::of_vm(state, vm)?;
+    let Some(host) = node(vm) else { return Ok(Plan::default()) };
+    let mut wake = None;
+    if vm.spec.run != Run::Stopped && !is_live(vm) && is_stranded(state, &volumes, host)? {
+        match migrate::place_on_other_node(state, &ProjectRef::of(state, vm)?, vm, now)? {
+            Ok(txn) => return Ok(Plan::commit(txn)),
+            Err(_no_node) => wake = Some(scheduler::next_retry(now)),
+        }
+    }
+    let wanted = wanted_reservation(state, vm, &volumes)?;
+    if wanted.as_ref().map(|(_, reservation)| reservation)
+        == vm.status.failover_reservation.as_ref()
+    {
+        return Ok(Plan { txn: None, wake });
+    }
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    let mut released = txn.clone().freeing();
+    release_reservation(&mut released, state, vm_key, vm);
+    let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(released)) };
+    txn.counters.clone_from(&released.counters);
+    reserve(&mut txn, state, vm_key, &peer, &reservation)?;
+    if state.after(&txn).is_ok() {
+        return Ok(Plan::commit(txn));
+    }
+    // A smaller reservation on the right node is better than none.
+    let is_useless = vm.status.failover_reservation.iter().any(|old| old.node != reservation.node);
+    Ok(if is_useless { Plan::commit(released) } else { Plan::wake(scheduler::next_retry(now)) })
+}
+
+/// Whether the node is up, but cannot provide one of the volumes. Failover handles lost nodes.
+fn is_stranded(state: &Snapshot, volumes: &[ReplicatedVolume], host: &Name) -> Result<bool> {
+    for replicated in volumes {
+        if !replicated.set.contains(host) || !can_access(&replicated.pool(state)?, host.as_str()) {
+            return Ok(!replication::is_lost(state, host));
+        }
+    }
+    Ok(false)
+}
+
+fn wanted_reservation(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    volumes: &[ReplicatedVolume],
+) -> Result<Option<(Object<Node>, FailoverReservation)>> {
+    let is_needed = vm.spec.ha == Ha::Restart && !reservation::is_released(vm);
+    let peer = volumes.iter().find_map(ReplicatedVolume::secondary).filter(|_| is_needed);
+    let Some(name) = peer else { return Ok(None) };
+    let Some(peer) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
+    let resources = hardware::required_resources(vm, &vm.spec);
+    let Capacity { cpu, memory } = capacity::charged_size(&peer, &resources);
+    Ok(Some((peer, FailoverReservation { node: name.clone(), cpu, memory })))
+}
+
+/// Takes CPUs and memory on the peer. The commit fails if the peer lacks them.
+pub(crate) fn reserve(
+    txn: &mut Txn,
+    state: &Snapshot,
+    vm_key: &str,
+    peer: &Object<Node>,
+    reservation: &FailoverReservation,
+) -> Result<()> {
+    require_unchanged_record(txn, state, &key::section(vm_key, RESERVATION));
+    txn.counters.extend(capacity::allocate_for_failover(peer, reservation));
+    let rows = vec![row(index::FAILOVER, &reservation.node)];
+    object::put_section(txn, state, vm_key, RESERVATION, reservation, rows)
+}
+
+/// Releases the VM's reservation on its peer. Call it before the VM is allocated anything there.
+pub(crate) fn release_reservation(txn: &mut Txn, state: &Snapshot, vm_key: &str, vm: &Object<Vm>) {
+    let section = key::section(vm_key, RESERVATION);
+    require_unchanged_record(txn, state, &section);
+    let Some(reservation) = &vm.status.failover_reservation else { return };
+    txn.counters.extend(capacity::release_for_failover(reservation));
+    let section = Key::from(section);
+    if !txn.deletes.contains(&section) {
+        txn.deletes.push(section);
+    }
+}
+
+/// Why a running VM with `ha: restart` could not restart on its peer now, if it could not.
+pub(super) fn failover_warning(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
+    if vm.spec.ha != Ha::Restart || !is_live(vm) || vm.status.migration.is_some() {
+        return None;
+    }
+    let volumes = ReplicatedVolume::of_vm(state, vm).ok()?;
+    if let Some(degraded) = volumes.iter().find(|replicated| replicated.set.current.len() < 2) {
+        let name = degraded.volume.name();
+        return Some(format!("it cannot fail over until volume \"{name}\" has two current copies"));
+    }
+    let (_, wanted) = wanted_reservation(state, vm, &volumes).ok()??;
+    (vm.status.failover_reservation.as_ref() != Some(&wanted)).then(|| {
+        format!("node \"{}\" has too little free CPU or memory to restart it", wanted.node)
+    })
+}

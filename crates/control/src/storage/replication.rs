@@ -1,0 +1,356 @@
+//! The planner of replicated volumes: which nodes have a copy, and which of them is the primary.
+//! The primary's agent removes a lost peer from the set, and adds it again after a resync.
+
+pub mod monitoring;
+pub(crate) mod peer;
+pub mod verbs;
+
+use novacron_model::compute::vm::Migration;
+use novacron_model::storage::pool::PoolKind;
+use novacron_model::storage::replication::{
+    self, PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaSet, SET,
+};
+use novacron_model::{
+    Bytes, Error, Level, Name, Node, Object, Pool, Result, Time, Vm, Volume, key,
+};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::storage_placement::{self, LOCATION};
+use super::volume::ATTACHMENT;
+use super::volume_copy;
+use crate::admission::{ProjectRef, require_unchanged_record};
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::{self, row};
+use crate::plan::Plan;
+
+/// A volume that has, or is about to get, copies in a replicated pool.
+#[derive(Debug, Clone)]
+pub(crate) struct ReplicatedVolume {
+    pub key: String,
+    pub volume: Object<Volume>,
+    pub placement: ReplicaPlacement,
+    pub set: ReplicaSet,
+}
+
+impl ReplicatedVolume {
+    /// `None` if the volume has no copies.
+    pub fn read(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Self>> {
+        let status = &volume.status;
+        let Some((placement, set)) =
+            status.replica_placement.clone().zip(status.replica_set.clone())
+        else {
+            return Ok(None);
+        };
+        let key = key::object::<Volume>(Some(ProjectRef::of(state, volume)?.uid), volume.name());
+        Ok(Some(Self { key, volume: volume.clone(), placement, set }))
+    }
+
+    /// The volumes of a VM that have copies, in the order of its disks.
+    pub fn of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Vec<Self>> {
+        let project = ProjectRef::of(state, vm)?.uid;
+        let mut found = Vec::new();
+        for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+            let volume_key = key::object::<Volume>(Some(project), name.as_str());
+            if state.get(&key::section(&volume_key, PLACEMENT)).is_some()
+                && let Some(volume) = object::by_key::<Volume>(state, &volume_key)?
+            {
+                found.extend(Self::read(state, &volume)?);
+            }
+        }
+        found.retain(|replicated| !replicated.placement.nodes.is_empty());
+        Ok(found)
+    }
+
+    /// A volume whose only current copy is the empty one that `primary` is about to create.
+    pub fn new(key: &str, volume: &Object<Volume>, pool: &Name, primary: &Name, now: Time) -> Self {
+        let has_data = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        let placement = ReplicaPlacement {
+            pool: pool.clone(),
+            nodes: vec![primary.clone()],
+            removing: Vec::new(),
+            // A search after a state restore may have found a copy that is in use.
+            skips_initial_sync: !has_data || volume.spec.pool != *pool,
+            migration_target: None,
+            created_at: now,
+            verify_requested_at: None,
+        };
+        let size = replication::grown_device_size(Bytes(0), volume.spec.size, Bytes(0));
+        let set = ReplicaSet { device_size: size.unwrap_or_default(), ..ReplicaSet::default() };
+        let set = set.with_current(&[primary], now);
+        Self { key: key.to_owned(), volume: volume.clone(), placement, set }
+    }
+
+    pub fn primary(&self) -> Option<&Name> {
+        self.volume.status.location.as_ref().map(|location| &location.node)
+    }
+
+    pub fn secondary(&self) -> Option<&Name> {
+        self.placement.peer_of(self.primary()?)
+    }
+
+    pub fn pool(&self, state: &Snapshot) -> Result<Object<Pool>> {
+        object::expect::<Pool>(state, None, self.placement.pool.as_str())
+    }
+
+    /// Stores both sections, provided that nothing they depend on has changed.
+    pub fn put(&self, txn: &mut Txn, state: &Snapshot) -> Result<()> {
+        let Self { key, placement, set, volume } = self;
+        require_unchanged_record(txn, state, key);
+        for section in [PLACEMENT, SET, LOCATION] {
+            require_unchanged_record(txn, state, &key::section(key, section));
+        }
+        if volume.status.replica_placement.as_ref() != Some(placement) {
+            let nodes = placement.nodes.iter().chain(&placement.removing);
+            let mut rows: Vec<_> = nodes.map(|node| row(replication::INDEX, node)).collect();
+            rows.push(row(index::POOL, &placement.pool));
+            object::put_section(txn, state, key, PLACEMENT, placement, rows)?;
+        }
+        if volume.status.replica_set.as_ref() != Some(set) {
+            object::put_section(txn, state, key, SET, set, Vec::new())?;
+        }
+        Ok(())
+    }
+
+    fn to_txn(&self, state: &Snapshot) -> Result<Txn> {
+        let mut txn = Txn::new();
+        self.put(&mut txn, state)?;
+        Ok(txn)
+    }
+
+    /// Makes the copy on `node` the primary. If the old primary is lost, its copy leaves the set in
+    /// the same transaction. That excludes the old primary's own removal of its peer.
+    pub fn relocate(&self, txn: &mut Txn, state: &Snapshot, node: &Name, now: Time) -> Result<()> {
+        if !self.set.contains(node) {
+            let name = self.volume.name();
+            let message = format!("volume \"{name}\" has no current copy on node \"{node}\"");
+            return Err(Error::conflict(message));
+        }
+        let mut moved = self.clone();
+        if let Some(lost) = self.primary().filter(|old| *old != node && is_lost(state, old)) {
+            moved.set = self.set.without(lost, now);
+        }
+        moved.put(txn, state)?;
+        storage_placement::relocate(txn, state, &self.key, node)
+    }
+
+    fn note(&self, txn: &mut Txn, now: Time, kind: &str, text: String) -> Result<()> {
+        let object = Some(self.volume.reference());
+        let level = Level::Warning;
+        events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
+    }
+}
+
+/// Whether the node is lost or removed.
+pub(crate) fn is_lost(state: &Snapshot, node: &Name) -> bool {
+    let node = object::get::<Node>(state, None, node.as_str());
+    node.is_ok_and(|node| node.is_none_or(|node| node.status.is_lost()))
+}
+
+pub(crate) fn is_replicated(state: &Snapshot, pool: &Name) -> Result<bool> {
+    let found = object::get_spec::<Pool>(state, &key::object::<Pool>(None, pool.as_str()))?;
+    Ok(found.is_some_and(|pool| pool.spec.kind == PoolKind::Drbd))
+}
+
+/// The replicated pool in which the volume needs copies. During a move that is either of its pools.
+fn required_pool<'a>(state: &Snapshot, volume: &'a Object<Volume>) -> Result<Option<&'a Name>> {
+    let moving = volume.status.moving.iter().flat_map(|moving| [&moving.from, &moving.to]);
+    for pool in moving.chain([&volume.spec.pool]) {
+        if volume.meta.deleting.is_none() && is_replicated(state, pool)? {
+            return Ok(Some(pool));
+        }
+    }
+    Ok(None)
+}
+
+/// The next change to the volume's copies. Without one, the plan may have a time to look again.
+pub(super) fn plan(
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<Plan> {
+    let Some(location) = &volume.status.location else { return Ok(Plan::default()) };
+    let pool = required_pool(state, volume)?;
+    // Until it has been found, the volume may be in another pool than the state says.
+    let is_found = volume.status.search_requested_at.is_none();
+    let Some(replicated) = ReplicatedVolume::read(state, volume)? else {
+        let Some(pool) = pool.filter(|_| is_found) else { return Ok(Plan::default()) };
+        let new = ReplicatedVolume::new(volume_key, volume, pool, &location.node, now);
+        return new.to_txn(state).map(Plan::commit);
+    };
+    if let Some(txn) = forget_deleted_copies(state, &replicated, now)? {
+        return Ok(Plan::commit(txn));
+    }
+    if pool.is_none() && is_found {
+        return remove_all(state, replicated).map(Plan::commit);
+    }
+    let vm = volume_copy::attached_vm(state, &ProjectRef::of(state, volume)?, volume)?;
+    if let Some(txn) = confirm_set(state, &replicated, now)? {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = follow_reports(state, &replicated, vm.as_ref(), now)? {
+        return Ok(Plan::commit(txn));
+    }
+    if !is_found {
+        return Ok(Plan::default());
+    }
+    if let Some(txn) = leave_unusable_primary(state, &replicated, vm.as_ref(), now)? {
+        return Ok(Plan::commit(txn));
+    }
+    peer::plan(state, &replicated, vm.as_ref(), now)
+}
+
+/// Drops the copies that their nodes have deleted, and those of removed nodes.
+fn forget_deleted_copies(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let ReplicatedVolume { key, volume, placement, set } = replicated;
+    let is_removed = |node: &Name| state.get(&key::object::<Node>(None, node.as_str())).is_none();
+    let is_deleted = |node: &&Name| {
+        let report = volume.status.replica_report(node);
+        // A node reports this only after it has seen the request.
+        let confirms = report.is_some_and(|report| {
+            let is_gone = report.disk == ReplicaDisk::Absent && report.port.is_none();
+            is_gone && report.set_generation == set.generation
+        });
+        is_removed(node) || confirms
+    };
+    // The last current copy stays listed, so that a stale one never replaces it unasked.
+    let is_expendable = |node: &&Name| {
+        is_removed(node) && replicated.primary() != Some(*node) && set.has_other_than(node)
+    };
+    let deleted = placement.removing.iter().find(is_deleted);
+    let Some(node) = deleted.or_else(|| placement.nodes.iter().find(is_expendable)) else {
+        return Ok(None);
+    };
+    let mut next = replicated.clone();
+    next.placement.removing.retain(|other| other != node);
+    if placement.nodes.contains(node) {
+        peer::drop_copy(&mut next, node, now);
+    }
+    next.set.stale.retain(|stale| stale.node != *node);
+    let report = key::section(key, &format!("{REPORTS}/{node}"));
+    let mut txn = next.to_txn(state)?.freeing();
+    require_unchanged_record(&mut txn, state, &report);
+    txn.deletes.push(Key::from(report));
+    Ok(Some(txn))
+}
+
+/// Has all copies deleted, and then removes the sections.
+fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn> {
+    let placement = &mut replicated.placement;
+    if !placement.nodes.is_empty() {
+        placement.removing.append(&mut placement.nodes);
+        placement.migration_target = None;
+        replicated.set.generation += 1;
+        let mut txn = replicated.to_txn(state)?.freeing();
+        require_unchanged_record(&mut txn, state, &key::section(&replicated.key, "moving"));
+        return Ok(txn);
+    }
+    if !placement.removing.is_empty() {
+        return Ok(Txn::new());
+    }
+    let sections = [PLACEMENT, SET].map(|section| key::section(&replicated.key, section));
+    Ok(sections.into_iter().fold(replicated.to_txn(state)?.freeing(), Txn::delete))
+}
+
+/// Confirms the only member of a set, or makes the set unknown if that member has failed.
+fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Result<Option<Txn>> {
+    let ReplicatedVolume { volume, placement, set, .. } = replicated;
+    let [member] = &set.current[..] else { return Ok(None) };
+    let peer = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
+    let report = volume.status.replica_report(member);
+    let mut next = replicated.clone();
+    match report.filter(|report| report.set_generation == set.generation) {
+        Some(report) if report.disk == ReplicaDisk::Consistent && set.is_unconfirmed => {
+            next.set.is_unconfirmed = false;
+        }
+        Some(report)
+            if report.has_failed() && set.doubts_failed_member(report.is_primary, peer) =>
+        {
+            next.set = set.with_current(&[], now);
+            if set.is_unconfirmed {
+                peer::undo_replacement(&mut next, member);
+            }
+        }
+        _ => return Ok(None),
+    }
+    next.to_txn(state).map(Some)
+}
+
+/// Removes a failed copy from the set, and allows a second primary during a live migration.
+fn follow_reports(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let ReplicatedVolume { volume, placement, set, .. } = replicated;
+    let mut next = replicated.clone();
+    let failed = volume.status.replica_reports.iter().find(|report| {
+        let is_redundant = set.contains(&report.node) && set.has_other_than(&report.node);
+        report.has_failed() && report.set_generation == set.generation && is_redundant
+    });
+    if let Some(report) = failed {
+        next.set = if report.has_peer_failed {
+            set.with_current(&[], now)
+        } else {
+            set.without(&report.node, now)
+        };
+        let mut txn = next.to_txn(state)?;
+        let (name, node) = (volume.name(), &report.node);
+        let text = format!("the copy of volume \"{name}\" on node \"{node}\" has failed");
+        replicated.note(&mut txn, now, "volume.degraded", text)?;
+        return Ok(Some(txn));
+    }
+    let is_live = |migration: &&Migration| !migration.still && migration.step.is_in_progress();
+    let migration = vm.and_then(|vm| vm.status.migration.as_ref()).filter(is_live);
+    next.placement.migration_target = migration.map(|migration| migration.to.clone());
+    next.placement.skips_initial_sync &= set.current.len() < 2;
+    (next.placement != *placement).then(|| next.to_txn(state)).transpose()
+}
+
+/// Makes the other copy the primary of a volume that no VM keeps on its node.
+fn leave_unusable_primary(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let is_pinned = vm.is_some_and(|vm| crate::compute::vm::node(vm).is_some())
+        || replicated.volume.status.moving.is_some();
+    let nodes = replicated.primary().zip(replicated.secondary()).filter(|_| !is_pinned);
+    let Some((primary, secondary)) = nodes else { return Ok(None) };
+    let pool = replicated.pool(state)?;
+    let node = object::get::<Node>(state, None, primary.as_str())?;
+    let is_away = node.is_none_or(|node| node.status.is_lost() || node.status.is_in_maintenance());
+    let is_unusable = is_away || !replicated.set.contains(primary);
+    if !is_unusable || !replicated.set.contains(secondary) || !peer::is_up(state, &pool, secondary)
+    {
+        return Ok(None);
+    }
+    let mut txn = Txn::new();
+    require_unchanged_record(&mut txn, state, &key::section(&replicated.key, ATTACHMENT));
+    replicated.relocate(&mut txn, state, secondary, now)?;
+    Ok(Some(txn))
+}
+
+/// Makes the set unknown after the state was restored or recovered: either copy may have become
+/// stale since, and one that was to be deleted may have become the only current one.
+pub(super) fn distrust(
+    txn: &mut Txn,
+    state: &Snapshot,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<()> {
+    let Some(mut replicated) = ReplicatedVolume::read(state, volume)? else { return Ok(()) };
+    for node in std::mem::take(&mut replicated.placement.removing) {
+        txn.deletes.push(Key::from(key::section(&replicated.key, &format!("{REPORTS}/{node}"))));
+        replicated.set.stale.retain(|stale| stale.node != node);
+    }
+    replicated.placement.skips_initial_sync = false;
+    replicated.set = replicated.set.with_current(&[], now);
+    replicated.put(txn, state)
+}

@@ -1,0 +1,221 @@
+//! Chooses and replaces the node of a volume's secondary copy. The volumes of a VM share it.
+
+use std::cmp::Reverse;
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::storage::replication::ReplicaReport;
+use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Seconds, Time, Vm};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::{ReplicatedVolume, is_lost};
+use crate::compute::{migration, scheduler};
+use crate::plan::Plan;
+use crate::storage::storage_placement;
+
+/// How often a volume without a second copy looks for a node.
+const RETRY_DELAY: Seconds = Seconds(60);
+
+/// Whether the node is ready and has the pool.
+pub(crate) fn is_up(state: &Snapshot, pool: &Object<Pool>, node: &Name) -> bool {
+    let found = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+    found.is_some_and(|found| found.status.state == NodeState::Ready)
+        && storage_placement::can_access(pool, node.as_str())
+        && !storage_placement::is_witness(state, node.as_str())
+}
+
+/// The free space of a pool on a node; `None` if the node lacks the pool.
+pub(crate) fn free_space(pool: &Object<Pool>, node: &str) -> Option<Bytes> {
+    pool.status.on(node).filter(|usage| usage.error.is_none()).map(|usage| usage.free)
+}
+
+/// The space that new copies of these volumes take in one pool.
+pub(crate) fn used_in(pool: &Object<Pool>, volumes: &[ReplicatedVolume]) -> Bytes {
+    let in_pool = volumes.iter().filter(|volume| volume.placement.pool.as_str() == pool.name());
+    let data = in_pool.filter_map(|replicated| replicated.volume.status.data.as_ref());
+    Bytes(data.map(|data| data.used.0).sum())
+}
+
+/// Whether the primary can be the source of a new copy.
+fn can_fill_copy(state: &Snapshot, replicated: &ReplicatedVolume) -> bool {
+    replicated.primary().is_some_and(|primary| {
+        let report = replicated.volume.status.replica_report(primary);
+        let has_failed = report.is_some_and(ReplicaReport::has_failed);
+        replicated.set.contains(primary) && !has_failed && !is_lost(state, primary)
+    })
+}
+
+/// Why `node` cannot get copies of these volumes, if it cannot.
+pub(crate) fn obstacle(
+    state: &Snapshot,
+    volumes: &[ReplicatedVolume],
+    node: &Name,
+) -> Result<Option<String>> {
+    for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
+        let pool = replicated.pool(state)?;
+        let (name, pool_name) = (replicated.volume.name(), pool.name());
+        let reason = if !can_fill_copy(state, replicated) {
+            format!("the primary copy of volume \"{name}\" is stale, failed or out of reach")
+        } else if replicated.set.is_unconfirmed {
+            format!("the primary of volume \"{name}\" has not confirmed that its copy works")
+        } else if !is_up(state, &pool, node) {
+            format!("it is not ready, or cannot access pool \"{pool_name}\"")
+        } else if replicated.placement.removing.contains(node) {
+            format!("it still has an earlier copy of volume \"{name}\", which is to be deleted")
+        } else if free_space(&pool, node.as_str()) <= Some(used_in(&pool, volumes)) {
+            format!("its pool \"{pool_name}\" has no space for another copy")
+        } else {
+            continue;
+        };
+        return Ok(Some(reason));
+    }
+    Ok(None)
+}
+
+/// Removes a copy from the placement and the set.
+pub(super) fn drop_copy(replicated: &mut ReplicatedVolume, node: &Name, now: Time) {
+    replicated.placement.nodes.retain(|other| other != node);
+    replicated.placement.skips_initial_sync = false;
+    replicated.set = replicated.set.without(node, now);
+}
+
+/// Replaces the secondary copies of these volumes with new ones on `node`.
+pub(super) fn replace(
+    state: &Snapshot,
+    volumes: &[ReplicatedVolume],
+    node: &Name,
+    now: Time,
+) -> Result<Txn> {
+    let mut txn = Txn::new();
+    for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
+        let mut next = replicated.clone();
+        if let Some(old) = replicated.secondary() {
+            drop_copy(&mut next, old, now);
+            next.placement.removing.push(old.clone());
+            let text = format!(
+                "a copy of volume \"{}\" is moving from node \"{old}\" to node \"{node}\"; until \
+                 it has been filled, only one copy is current",
+                replicated.volume.name()
+            );
+            replicated.note(&mut txn, now, "volume.replica_moving", text)?;
+        }
+        next.placement.nodes.push(node.clone());
+        next.put(&mut txn, state)?;
+    }
+    Ok(txn)
+}
+
+/// Brings back the copy that was replaced last, because that of `primary` has failed before it.
+pub(super) fn undo_replacement(replicated: &mut ReplicatedVolume, primary: &Name) {
+    let placement = &mut replicated.placement;
+    let is_new = |peer: &&Name| replicated.set.outdated_at(peer).is_none();
+    let new = placement.peer_of(primary).filter(is_new).cloned();
+    let Some((new, old)) = new.zip(placement.removing.last().cloned()) else { return };
+    placement.removing.pop();
+    placement.removing.push(new);
+    placement.nodes = vec![primary.clone(), old];
+}
+
+/// The volume together with the other replicated volumes of its VM.
+pub(super) fn siblings(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+) -> Result<Vec<ReplicatedVolume>> {
+    let mut volumes = vm.map(|vm| ReplicatedVolume::of_vm(state, vm)).transpose()?;
+    volumes.take_if(|volumes| volumes.iter().all(|volume| volume.key != replicated.key));
+    Ok(volumes.unwrap_or_else(|| vec![replicated.clone()]))
+}
+
+/// Moves the secondary copy to where a migration or the VM's other volumes need it, or rebuilds it
+/// if it is missing or has been out of reach for too long.
+pub(super) fn plan(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+    now: Time,
+) -> Result<Plan> {
+    let volumes = siblings(state, replicated, vm)?;
+    let migration = vm.and_then(|vm| vm.status.migration.as_ref());
+    let wanted = match migration {
+        Some(migration) if migration::is_preparing(migration) => Some(&migration.to),
+        Some(_) => return Ok(Plan::default()),
+        None => volumes.iter().find_map(ReplicatedVolume::secondary),
+    };
+    if let Some(node) = wanted.filter(|node| !replicated.placement.nodes.contains(node)) {
+        if obstacle(state, &volumes, node)?.is_none() {
+            return replace(state, &volumes, node, now).map(Plan::commit);
+        }
+        // The volumes would otherwise have no pair in common.
+        if replicated.secondary().is_none() && migration.is_none() && is_lost(state, node) {
+            return Ok(Plan::wake(now.plus(RETRY_DELAY)));
+        }
+    }
+    match rebuild_time(state, replicated)?.filter(|_| migration.is_none()) {
+        None => Ok(Plan::default()),
+        Some(due) if now < due => Ok(Plan::wake(due)),
+        Some(_) => match choose(state, &volumes, replicated, vm)? {
+            Some(node) => replace(state, &volumes, &node, now).map(Plan::commit),
+            None => Ok(give_up_secondary(state, replicated, now)?
+                .map_or_else(|| Plan::wake(now.plus(RETRY_DELAY)), Plan::commit)),
+        },
+    }
+}
+
+/// Drops a secondary that cannot be filled, if a working node waits for that to delete its earlier
+/// copy. That node can then get a new one.
+fn give_up_secondary(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let pool = replicated.pool(state)?;
+    let is_awaited = replicated.placement.removing.iter().any(|node| is_up(state, &pool, node));
+    let is_safe = can_fill_copy(state, replicated) && !replicated.set.is_unconfirmed;
+    let Some(secondary) = replicated.secondary().filter(|_| is_awaited && is_safe) else {
+        return Ok(None);
+    };
+    let mut next = replicated.clone();
+    drop_copy(&mut next, secondary, now);
+    next.placement.removing.push(secondary.clone());
+    next.to_txn(state).map(Some)
+}
+
+/// When the secondary copy is to be built on another node; `None` while it works or can catch up.
+fn rebuild_time(state: &Snapshot, replicated: &ReplicatedVolume) -> Result<Option<Time>> {
+    let Some(secondary) = replicated.secondary() else { return Ok(Some(Time::default())) };
+    let node = object::get::<Node>(state, None, secondary.as_str())?;
+    let report = replicated.volume.status.replica_report(secondary);
+    let is_broken = report.is_some_and(|report| report.has_failed() || report.error.is_some());
+    let is_planned = node.is_some_and(|node| node.status.is_in_maintenance());
+    if replicated.set.contains(secondary) || is_planned || !(is_broken || is_lost(state, secondary))
+    {
+        return Ok(None);
+    }
+    let settings = replicated.pool(state)?.spec.replication.unwrap_or_default();
+    let since = replicated.set.outdated_at(secondary).unwrap_or(replicated.placement.created_at);
+    Ok(Some(since.plus(settings.rebuild_delay)))
+}
+
+/// The best node for new copies: one where the VM could restart, in another zone than the primary,
+/// with the most free space.
+fn choose(
+    state: &Snapshot,
+    volumes: &[ReplicatedVolume],
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+) -> Result<Option<Name>> {
+    let pool = replicated.pool(state)?;
+    let primary = replicated.primary().map(|node| object::get::<Node>(state, None, node.as_str()));
+    let zone = primary.transpose()?.flatten().and_then(|node| node.spec.zone);
+    let hosts = vm.map(|vm| scheduler::possible_hosts(state, vm)).transpose()?.unwrap_or_default();
+    let mut candidates = Vec::new();
+    for node in storage_placement::ready_nodes(state) {
+        let name = Name::new(node.name())?;
+        if !replicated.placement.nodes.contains(&name) && obstacle(state, volumes, &name)?.is_none()
+        {
+            let free = free_space(&pool, node.name());
+            candidates.push((hosts.contains(&name), node.spec.zone != zone, free, Reverse(name)));
+        }
+    }
+    Ok(candidates.into_iter().max().map(|(.., Reverse(name))| name))
+}

@@ -1,0 +1,168 @@
+//! Admission of the requests about a replicated volume's copies.
+
+use novacron_model::compute::vm::Ha;
+use novacron_model::storage::replication::{REPORTS, ReplicaDisk, ReplicaReport, ReplicaRequest};
+use novacron_model::{Error, Name, Node, Object, Result, Vm, Volume, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::{ReplicatedVolume, is_lost, peer};
+use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged_record};
+use crate::cluster::fence;
+use crate::compute::{migration, vm};
+use crate::storage::{volume_copy, volume_search};
+
+fn replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<ReplicatedVolume> {
+    check_not_deleting(volume)?;
+    let found = ReplicatedVolume::read(state, volume)?;
+    found.filter(|found| !found.placement.nodes.is_empty()).ok_or_else(|| {
+        Error::conflict(format!("volume \"{}\" has no copies in a replicated pool", volume.name()))
+    })
+}
+
+/// Replaces the secondary copy with a new one on another node.
+pub fn move_replica(
+    request: &mut Request<'_>,
+    volume: &Object<Volume>,
+    body: &ReplicaRequest,
+) -> Result<Admitted> {
+    let (state, project, node) = (request.state, request.project_ref()?, &body.node);
+    let replicated = replicated(state, volume)?;
+    volume_search::check_found(volume)?;
+    object::expect::<Node>(state, None, node.as_str()).map_err(|error| error.at("node"))?;
+    if replicated.placement.nodes.contains(node) {
+        let message = format!("volume \"{}\" has a copy on node \"{node}\"", volume.name());
+        return Err(Error::conflict(message).at("node"));
+    }
+    let vm = volume_copy::attached_vm(state, &project, volume)?;
+    let volumes = peer::siblings(state, &replicated, vm.as_ref())?;
+    if let Some(obstacle) = peer::obstacle(state, &volumes, node)? {
+        let message = format!("node \"{node}\" cannot get a copy: {obstacle}");
+        return Err(Error::conflict(message).at("node"));
+    }
+    let mut txn = peer::replace(state, &volumes, node, request.now)?;
+    migration::check_volume_not_migrating(state, &mut txn, &project, volume)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Asks the primary to compare the copies.
+pub fn verify(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admitted> {
+    let mut replicated = replicated(request.state, volume)?;
+    if let Some(reason) = volume.status.degradation() {
+        let message = format!("volume \"{}\" cannot be verified: {reason}", volume.name());
+        return Err(Error::conflict(message));
+    }
+    replicated.placement.verify_requested_at = Some(request.now);
+    replicated.to_txn(request.state).map(Admitted::done)
+}
+
+/// Declares the stale copies on a node current. The planners then use the volumes there.
+pub fn promote(
+    request: &mut Request<'_>,
+    volume: &Object<Volume>,
+    body: &ReplicaRequest,
+) -> Result<Admitted> {
+    let (state, node) = (request.state, &body.node);
+    let replicated = replicated(state, volume)?;
+    if replicated.set.contains(node) {
+        let name = volume.name();
+        let message = format!("the copy of volume \"{name}\" on node \"{node}\" is current");
+        return Err(Error::conflict(message).at("node"));
+    }
+    let vm = volume_copy::attached_vm(state, &request.project_ref()?, volume)?;
+    let mut txn = Txn::new();
+    if let Some(vm) = &vm {
+        require_guest_is_gone(state, &mut txn, vm, node)?;
+    }
+    for mut sibling in peer::siblings(state, &replicated, vm.as_ref())? {
+        if sibling.set.contains(node) {
+            continue;
+        }
+        require_last_copy(state, &mut txn, &sibling, node)?;
+        let name = sibling.volume.name();
+        let since = sibling.set.outdated_at(node).unwrap_or(request.now);
+        let text = format!(
+            "the stale copy of volume \"{name}\" on node \"{node}\" was promoted; writes since \
+             {since} may be lost"
+        );
+        request.record_event(&mut txn, "volume.promoted", &sibling.volume.reference(), text)?;
+        sibling.set = sibling.set.with_current(&[node], request.now);
+        sibling.set.is_forced = true;
+        reinstate(&mut sibling, node);
+        sibling.put(&mut txn, state)?;
+    }
+    Ok(Admitted::done(txn))
+}
+
+/// Puts a replaced copy in the place of all others, whose history DRBD may not relate to its own.
+/// They are kept until it has confirmed that it works.
+fn reinstate(replicated: &mut ReplicatedVolume, node: &Name) {
+    let placement = &mut replicated.placement;
+    if placement.removing.contains(node) {
+        placement.removing.retain(|other| other != node);
+        placement.removing.append(&mut placement.nodes);
+        placement.nodes.push(node.clone());
+        replicated.set.is_unconfirmed = true;
+    }
+}
+
+/// Requires that the copy on `node` is usable, and that the other one is out of reach.
+fn require_last_copy(
+    state: &Snapshot,
+    txn: &mut Txn,
+    replicated: &ReplicatedVolume,
+    node: &Name,
+) -> Result<()> {
+    let name = replicated.volume.name();
+    let report = replicated.volume.status.replica_report(node);
+    // A replaced copy is not attached after a boot.
+    let is_replaced = replicated.placement.removing.contains(node);
+    let is_consistent = report.is_some_and(|report| {
+        report.disk == ReplicaDisk::Consistent
+            || is_replaced && report.disk == ReplicaDisk::Detached
+    });
+    if !is_consistent || replicated.set.outdated_at(node).is_none() {
+        let message = format!("node \"{node}\" has no complete copy of volume \"{name}\"");
+        return Err(Error::conflict(message).at("node").hint("restore the volume from a backup"));
+    }
+    require_unchanged_record(
+        txn,
+        state,
+        &key::section(&replicated.key, &format!("{REPORTS}/{node}")),
+    );
+    // If the set is unknown and the histories have diverged, only a user can choose one.
+    let Some(other) = replicated.set.current.first() else { return Ok(()) };
+    if replicated.set.current.len() > 1 {
+        return Err(Error::conflict(format!("volume \"{name}\" has two current copies")));
+    }
+    let report = replicated.volume.status.replica_report(other);
+    if !is_lost(state, other) && !report.is_some_and(ReplicaReport::has_failed) {
+        let message =
+            format!("node \"{other}\" is up, and has the current copy of volume \"{name}\"");
+        return Err(Error::conflict(message).hint("wait until the copies have been resynced"));
+    }
+    fence::require_still_lost(txn, state, other.as_str());
+    Ok(())
+}
+
+/// Requires that no guest of the VM can still be writing to the other copy.
+fn require_guest_is_gone(
+    state: &Snapshot,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+    node: &Name,
+) -> Result<()> {
+    let Some(host) = vm::node(vm).filter(|host| *host != node && vm::is_live(vm)) else {
+        return Ok(());
+    };
+    let is_leased =
+        vm.spec.ha == Ha::Restart && vm.status.runtime.iter().any(|runtime| runtime.leased);
+    let is_gone = fence::is_fenced(state, host) || is_leased && is_lost(state, host);
+    if !is_gone {
+        let message = format!("VM \"{}\" may still be running on node \"{host}\"", vm.name());
+        return Err(Error::conflict(message).hint(format!(
+            "stop it or, if that host is powered off, run `novacron node fence {host}`"
+        )));
+    }
+    fence::require_still_lost(txn, state, host.as_str());
+    Ok(())
+}

@@ -1,0 +1,199 @@
+//! Replicated pools. Each volume is a qcow2 image ([`volumes`]) on a DRBD 8.4 device, whose data and
+//! metadata are thin logical volumes on two nodes.
+//!
+//! Resources are configured with `drbdsetup` alone. Nothing is written to `/etc`, and a booting host
+//! brings up no resource before the agent has read the replica set.
+
+mod backing;
+mod copy_dir;
+mod diagnosis;
+mod events;
+mod helper;
+mod secret;
+mod setup;
+mod status;
+mod volumes;
+
+use std::path::{Path, PathBuf};
+
+use novacron_model::storage::pool::LvmPool;
+use novacron_model::{Bytes, Error, Result};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use self::backing::Backing;
+use self::copy_dir::{CopyDir, Marker, Record};
+pub use self::diagnosis::diagnose;
+use self::events::Events;
+use crate::replica::{Action, DiskState, InitialContent, LocalCopy, Peer, Settings};
+use crate::{QemuImg, Usage};
+
+/// The subdirectory of a node's data directory that describes its copies.
+pub const DIRECTORY: &str = "drbd";
+
+/// The copies that one replicated pool has on this node.
+pub struct DrbdPool {
+    backing: Backing,
+    /// The directory of all replicated pools; see [`copy_dir`].
+    root: PathBuf,
+    /// The pool's own directory, for staged exports and the records of volumes.
+    state_dir: PathBuf,
+    qemu_img: QemuImg,
+    events: Events,
+}
+
+impl DrbdPool {
+    /// Opens the pool even if its thin pool has failed, because a guest may be using the other copy
+    /// through this node.
+    pub async fn open(
+        lvm: &LvmPool,
+        uid: Uuid,
+        [root, state_dir]: [PathBuf; 2],
+        qemu_img: QemuImg,
+    ) -> Result<Self> {
+        setup::check_host().await?;
+        if !CopyDir::list(&root).is_empty() {
+            helper::install(&root)?;
+        }
+        let backing = Backing::new(lvm, uid);
+        let pool = Self { backing, root, state_dir, qemu_img, events: Events::start() };
+        pool.clear_staging().await?;
+        Ok(pool)
+    }
+
+    pub fn location(&self) -> String {
+        self.backing.location()
+    }
+
+    pub async fn usage(&self) -> Result<Usage> {
+        self.backing.usage().await
+    }
+
+    pub fn state_dir(&self) -> &Path {
+        &self.state_dir
+    }
+
+    /// Signals each change of the volume's DRBD resource.
+    pub fn watch(&self, uid: Uuid) -> watch::Receiver<()> {
+        self.events.watch(self.dir(uid).resource())
+    }
+
+    fn dir(&self, uid: Uuid) -> CopyDir {
+        CopyDir::new(&self.root, self.backing.name(uid))
+    }
+
+    /// Runs no LVM command and does not open the device, so it works while I/O is held.
+    pub async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
+        let dir = self.dir(uid);
+        let Some(record) = dir.read()? else { return Ok(LocalCopy::default()) };
+        Ok(LocalCopy {
+            endpoint: Some(record.endpoint()?),
+            size: record.size,
+            has_failed: dir.has(Marker::Failed),
+            is_peer_fenced: dir.has(Marker::PeerFenced),
+            resource: status::read(dir.resource(), record.settings).await?,
+        })
+    }
+
+    pub async fn apply(&self, uid: Uuid, action: &Action) -> Result<()> {
+        let dir = self.dir(uid);
+        let mut record = match dir.read()? {
+            Some(record) => record,
+            None if matches!(action, Action::Create { .. }) => dir.create()?,
+            None => return Err(Error::unavailable("this node has no copy of the volume")),
+        };
+        let minor = record.minor;
+        match action {
+            Action::Create { size, content } => self.create(uid, record, *size, *content).await,
+            Action::Extend(size) => {
+                record.size = Some(self.backing.extend(uid, *size).await?);
+                dir.write(&record)
+            }
+            Action::Resize { is_alone } => setup::resize(minor, *is_alone).await,
+            Action::Attach { resync_rate } => self.attach(uid, record, *resync_rate).await,
+            Action::SetResyncRate(rate) => {
+                let Some(devices) = self.backing.activate(uid).await? else { return Ok(()) };
+                setup::set_resync_rate(minor, &devices, *rate).await?;
+                record.settings.resync_rate = *rate;
+                dir.write(&record)
+            }
+            Action::Connect { peer, allows_two_primaries, discards_data } => {
+                record.settings.allows_two_primaries = *allows_two_primaries;
+                connect(&dir, record, peer, *discards_data).await
+            }
+            Action::Disconnect => setup::disconnect(record.require_addresses()?).await,
+            Action::AllowTwoPrimaries(is_allowed) => {
+                setup::allow_two_primaries(record.require_addresses()?, *is_allowed).await?;
+                record.settings.allows_two_primaries = *is_allowed;
+                dir.write(&record)
+            }
+            Action::Promote { is_forced } => setup::promote(minor, *is_forced).await,
+            Action::Demote => setup::on_minor("secondary", minor, &[]).await,
+            Action::SetPeerFenced(is_fenced) => dir.set(Marker::PeerFenced, *is_fenced),
+            Action::Resume => setup::on_minor("resume-io", minor, &[]).await,
+            Action::Verify => setup::on_minor("verify", minor, &["--start=0"]).await,
+            Action::Delete => self.delete(uid, record).await,
+        }
+    }
+
+    async fn create(
+        &self,
+        uid: Uuid,
+        mut record: Record,
+        size: Bytes,
+        content: InitialContent,
+    ) -> Result<()> {
+        record.size = Some(self.backing.ensure(uid, record.minor, size, content).await?);
+        self.dir(uid).write(&record)
+    }
+
+    async fn attach(&self, uid: Uuid, mut record: Record, resync_rate: Bytes) -> Result<()> {
+        let dir = self.dir(uid);
+        helper::install(&self.root)?;
+        let Some(devices) = self.backing.activate(uid).await? else {
+            // The thin pool was replaced. The agent decides whether to create the copy again.
+            return dir.write(&Record { size: None, ..record });
+        };
+        match status::read(dir.resource(), Settings::default()).await? {
+            Some(resource) if resource.disk != DiskState::Diskless => return Ok(()),
+            Some(_) => {}
+            None => {
+                dir.set(Marker::PeerFenced, false)?;
+                setup::create_resource(dir.resource(), record.minor).await?;
+            }
+        }
+        record.settings.resync_rate = resync_rate;
+        dir.write(&record)?;
+        dir.set(Marker::Failed, false)?;
+        setup::attach(record.minor, &devices, resync_rate).await
+    }
+
+    async fn delete(&self, uid: Uuid, record: Record) -> Result<()> {
+        let dir = self.dir(uid);
+        if let Some(resource) = status::read(dir.resource(), Settings::default()).await? {
+            if resource.link != crate::replica::Link::StandAlone {
+                setup::disconnect(record.require_addresses()?).await?;
+            }
+            setup::take_down(dir.resource()).await?;
+        }
+        self.backing.remove(uid).await?;
+        self.forget_volume(uid)?;
+        dir.remove(&record)?;
+        helper::uninstall_if_unused(&self.root)
+    }
+}
+
+async fn connect(dir: &CopyDir, mut record: Record, peer: &Peer, discards: bool) -> Result<()> {
+    let local = setup::resolve(&peer.local_address, record.port()).await?;
+    let addresses = [local, setup::resolve(&peer.address, peer.endpoint.port).await?];
+    let secret = secret::shared(&record.private_key, &peer.endpoint.public_key)?;
+    record.settings.peer = Some(peer.clone());
+    record.addresses = Some(addresses);
+    dir.write(&record)?;
+    let options = setup::ConnectOptions {
+        secret: &secret,
+        allows_two_primaries: record.settings.allows_two_primaries,
+        discards_data: discards,
+    };
+    setup::connect(dir.resource(), addresses, options).await
+}

@@ -1,0 +1,165 @@
+//! The two thin logical volumes of a copy: `NAME` has the data, and `NAME_md` has DRBD's metadata.
+//! The second gets its name last, so a copy that has both is complete.
+
+use std::fs;
+
+use novacron_model::storage::pool::LvmPool;
+use novacron_model::{Bytes, Error, Result};
+use uuid::Uuid;
+
+use super::setup;
+use crate::block::{Backend, LvmThin, volume_prefix};
+use crate::replica::InitialContent;
+use crate::{Usage, io_error};
+
+/// The bitmap has one bit for 4 KiB.
+const BYTES_PER_BITMAP_BYTE: u64 = 8 * 4096;
+/// More than the superblock and the activity log need.
+const METADATA_BASE: Bytes = Bytes::mib(1);
+
+pub(super) struct Backing {
+    thin: LvmThin,
+    prefix: String,
+}
+
+/// The paths of a copy's logical volumes.
+pub(super) struct Devices {
+    pub data: String,
+    pub metadata: String,
+}
+
+fn metadata_size(data: Bytes) -> Bytes {
+    Bytes(METADATA_BASE.0 + data.0 / BYTES_PER_BITMAP_BYTE).round_up(Bytes::MIB)
+}
+
+impl Backing {
+    pub fn new(lvm: &LvmPool, pool: Uuid) -> Self {
+        Self { thin: LvmThin::new(lvm), prefix: volume_prefix(pool) }
+    }
+
+    pub fn location(&self) -> String {
+        self.thin.location()
+    }
+
+    pub async fn usage(&self) -> Result<Usage> {
+        self.thin.activate_pool().await
+    }
+
+    pub async fn used(&self, uid: Uuid) -> Result<Bytes> {
+        self.thin.used(&self.name(uid)).await
+    }
+
+    pub fn name(&self, uid: Uuid) -> String {
+        format!("{}_{}", self.prefix, uid.simple())
+    }
+
+    fn metadata_name(&self, uid: Uuid) -> String {
+        format!("{}_md", self.name(uid))
+    }
+
+    fn partial_name(&self, uid: Uuid) -> String {
+        format!("{}_md_new", self.name(uid))
+    }
+
+    async fn path(&self, name: &str) -> Result<Option<String>> {
+        Ok(self.thin.activate(name).await?.map(|source| source.to_string()))
+    }
+
+    /// `None` if the thin pool works, but lacks the copy.
+    pub async fn activate(&self, uid: Uuid) -> Result<Option<Devices>> {
+        let (data, metadata) = (self.name(uid), self.metadata_name(uid));
+        let paths = self.path(&data).await?.zip(self.path(&metadata).await?);
+        if paths.is_none() {
+            self.usage().await?;
+        }
+        Ok(paths.map(|(data, metadata)| Devices { data, metadata }))
+    }
+
+    /// Creates the copy unless it exists, and returns its size.
+    pub async fn ensure(
+        &self,
+        uid: Uuid,
+        minor: u16,
+        size: Bytes,
+        content: InitialContent,
+    ) -> Result<Bytes> {
+        self.usage().await?;
+        let (data, partial) = (self.name(uid), self.partial_name(uid));
+        let existing = self.thin.size(&data).await?;
+        if let Some(size) = existing
+            && self.thin.size(&self.metadata_name(uid)).await?.is_some()
+        {
+            return Ok(size);
+        }
+        let is_unfinished = self.thin.size(&partial).await?.is_some();
+        if content == InitialContent::Existing || existing.is_some() && !is_unfinished {
+            let message = format!("{data} or its metadata is missing from {}", self.location());
+            return Err(
+                Error::unavailable(message).hint("check that it was not removed or renamed")
+            );
+        }
+        if is_unfinished {
+            self.remove(uid).await?;
+        }
+        self.thin.create(&partial, metadata_size(size)).await?;
+        self.thin.create(&data, size).await?;
+        let missing = || Error::unavailable(format!("{partial} was removed during its creation"));
+        let metadata = self.path(&partial).await?.ok_or_else(missing)?;
+        let size = self.thin.size(&data).await?.ok_or_else(missing)?;
+        match content {
+            InitialContent::Zeros => write_initial_metadata(minor, &metadata, uid, size).await?,
+            _ => setup::on_metadata(minor, &metadata, &["create-md"]).await?,
+        }
+        self.thin.rename(&partial, &self.metadata_name(uid)).await?;
+        Ok(size)
+    }
+
+    /// Grows the metadata first, so that its bitmap always covers the data.
+    pub async fn extend(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+        let mut reached = size;
+        for (name, size) in [(self.metadata_name(uid), metadata_size(size)), (self.name(uid), size)]
+        {
+            let missing =
+                || Error::unavailable(format!("{name} is missing from {}", self.location()));
+            reached = self.thin.size(&name).await?.ok_or_else(missing)?;
+            if reached < size {
+                self.thin.grow(&name, size).await?;
+                reached = size;
+            }
+        }
+        Ok(reached)
+    }
+
+    /// The data goes first, so that an interrupted removal leaves no data without metadata.
+    pub async fn remove(&self, uid: Uuid) -> Result<()> {
+        for name in [self.name(uid), self.metadata_name(uid), self.partial_name(uid)] {
+            self.thin.remove(&name).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Marks an empty copy as consistent, with a clear bitmap and a generation identifier that follows
+/// from the volume. Two such copies are equal without a resync.
+async fn write_initial_metadata(minor: u16, device: &str, uid: Uuid, size: Bytes) -> Result<()> {
+    // DRBD uses the lowest bit for the role, and small numbers for special states.
+    let generation = (uid.as_u64_pair().1 | 1 << 63) & !1;
+    let (zero, sectors) = ("0x0000000000000000", size.0 / 512);
+    let dump = format!(
+        "version \"v08\";\n\
+         uuid {{ 0x{generation:016X}; {zero}; {zero}; {zero}; flags 0x00000011; }}\n\
+         la-size-sect {sectors};\n\
+         bm-byte-per-bit 4096;\n\
+         device-uuid 0x{generation:016X};\n\
+         la-peer-max-bio-size 1048576;\n\
+         al-stripes 1;\n\
+         al-stripe-size-4k 8;\n\
+         bm {{ }}\n"
+    );
+    let file = rustix::fs::memfd_create("drbd-metadata", rustix::fs::MemfdFlags::CLOEXEC);
+    let file = file.map_err(|error| Error::internal(format!("cannot create a memfd: {error}")))?;
+    let path =
+        format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&file));
+    fs::write(&path, dump).map_err(io_error::at(path.as_ref(), "write"))?;
+    setup::on_metadata(minor, device, &["restore-md", &path]).await
+}

@@ -1,0 +1,70 @@
+//! Installs the program that the kernel calls when a peer is lost or a disk fails. There is one for
+//! the whole host, so ours passes the events of other resources on to the previous one.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use novacron_base::file::AtomicFile;
+use novacron_model::{Error, Result};
+
+use super::copy_dir::COPIES;
+use crate::io_error;
+
+const PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
+/// The kernel's limit for that parameter.
+const PATH_MAX: usize = 79;
+const SCRIPT: &str = include_str!("helper.sh");
+const HELPER: &str = "helper";
+const PREVIOUS: &str = "previous-helper";
+
+/// Keeps the deletion of the last copy from undoing the installation for a new one.
+static CHANGE: Mutex<()> = Mutex::new(());
+
+fn current() -> Result<String> {
+    let text = fs::read_to_string(PARAMETER).map_err(io_error::at(Path::new(PARAMETER), "read"))?;
+    Ok(text.trim_end().to_owned())
+}
+
+fn set(helper: &str) -> Result<()> {
+    fs::write(PARAMETER, helper).map_err(io_error::at(Path::new(PARAMETER), "write"))
+}
+
+pub(super) fn install(root: &Path) -> Result<()> {
+    let _guard = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = root.join(HELPER);
+    let name = path.to_str().filter(|name| name.len() <= PATH_MAX).ok_or_else(|| {
+        Error::unsupported(format!("the path {} is too long for DRBD", path.display()))
+            .hint("use a data directory with a shorter path")
+    })?;
+    if fs::read_to_string(&path).ok().as_deref() != Some(SCRIPT) {
+        let written = AtomicFile::new(&path).write_with(|file| {
+            file.set_permissions(fs::Permissions::from_mode(0o700))?;
+            std::io::Write::write_all(file, SCRIPT.as_bytes())
+        });
+        written.map_err(io_error::at(&path, "write"))?;
+    }
+    let previous = current()?;
+    if previous == name {
+        return Ok(());
+    }
+    let saved = root.join(PREVIOUS);
+    AtomicFile::new(&saved).write(previous).map_err(io_error::at(&saved, "write"))?;
+    set(name)
+}
+
+/// Whether the kernel calls another program. The setting is lost when the module is loaded again.
+pub(super) fn is_replaced(root: &Path) -> bool {
+    current().is_ok_and(|helper| Path::new(&helper) != root.join(HELPER))
+}
+
+pub(super) fn uninstall_if_unused(root: &Path) -> Result<()> {
+    let _guard = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_used = fs::read_dir(root.join(COPIES)).is_ok_and(|mut copies| copies.next().is_some());
+    if is_used || Path::new(&current()?) != root.join(HELPER) {
+        return Ok(());
+    }
+    let saved = root.join(PREVIOUS);
+    set(&fs::read_to_string(&saved).map_err(io_error::at(&saved, "read"))?)
+}

@@ -1,0 +1,23 @@
+#!/bin/sh
+# The kernel runs this for every DRBD resource, as `helper EVENT RESOURCE` or `helper EVENT minor-N`.
+# NovaCron wrote it, and puts the previous helper back when its last copy is deleted.
+root=${0%/*}
+copy=$root/copies/$2
+[ -d "$copy" ] || exec "$(cat "$root/previous-helper")" "$@"
+
+case $1 in
+fence-peer)
+    # The agent creates the marker after the store has removed the peer from the replica set. Status 4
+    # means that the peer is outdated. With any other, writes stay held until the agent resumes them.
+    for _ in $(seq 50); do
+        [ -e "$copy/peer-fenced" ] && exit 4
+        sleep 0.1
+    done
+    exit 1
+    ;;
+local-io-error)
+    : > "$copy/failed"
+    sync "$copy"
+    ;;
+esac
+exit 0

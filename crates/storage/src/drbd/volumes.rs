@@ -1,0 +1,201 @@
+//! The volumes of a replicated pool: qcow2 images on the devices of which this node is the primary.
+//! Their snapshots and dirty bitmaps are inside the image, so both copies have them.
+
+use std::fs::{self, File};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::replication::full_image_size;
+use novacron_model::storage::volume::DiskFormat::{self, Qcow2};
+use novacron_model::{Bytes, Error, Result};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::DrbdPool;
+use crate::dir::files::remove_any;
+use crate::dir::{WorkDir, blocking, migration_owner, records, volume_size};
+use crate::qcow2::device;
+use crate::qemu_img::{Copy, DiskCopy, Layers};
+use crate::{BackingImage, CopySource, ExportRequest, Exported, Percent, VolumeRequest, io_error};
+
+const STAGING: &str = "staging";
+/// How long the volume's other actor may take to create, promote or enlarge the device.
+const DEVICE_TIMEOUT: Duration = Duration::from_mins(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+fn attribute(minor: u16, name: &str) -> Option<u64> {
+    fs::read_to_string(format!("/sys/block/drbd{minor}/{name}")).ok()?.trim().parse().ok()
+}
+
+async fn on_device<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let path = path.to_owned();
+    blocking(move || work(&path).map_err(io_error::at(&path, "access"))).await
+}
+
+impl DrbdPool {
+    pub(super) async fn clear_staging(&self) -> Result<()> {
+        let staging = self.state_dir.join(STAGING);
+        blocking(move || {
+            remove_any(&staging)?;
+            let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&staging);
+            made.map_err(io_error::at(&staging, "create"))
+        })
+        .await
+    }
+
+    pub(super) fn forget_volume(&self, uid: Uuid) -> Result<()> {
+        migration_owner::forget(&self.state_dir, uid)?;
+        records::write(&self.state_dir, uid, None)
+    }
+
+    /// The device and its size, if this node is the primary. DRBD makes it read-only otherwise.
+    fn writable_device(&self, uid: Uuid) -> Result<Option<(PathBuf, Bytes)>> {
+        let minor = self.dir(uid).read()?.map(|record| record.minor);
+        Ok(minor.filter(|minor| attribute(*minor, "ro") == Some(0)).map(|minor| {
+            let size = Bytes(attribute(minor, "size").unwrap_or(0) * 512);
+            (PathBuf::from(format!("/dev/drbd{minor}")), size)
+        }))
+    }
+
+    /// Does not read from the device, so it works while I/O is held.
+    pub fn device(&self, uid: Uuid) -> Result<PathBuf> {
+        let not_primary = || Error::unavailable("this node is not the volume's primary yet");
+        self.writable_device(uid)?.map(|(path, _)| path).ok_or_else(not_primary)
+    }
+
+    /// Waits until this node is the primary, and the device can hold a disk of `size`.
+    pub async fn wait_for_device(&self, uid: Uuid, size: Bytes) -> Result<PathBuf> {
+        let deadline = Instant::now() + DEVICE_TIMEOUT;
+        loop {
+            match self.writable_device(uid)? {
+                Some((path, capacity)) if capacity >= full_image_size(size) => return Ok(path),
+                _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                _ => {
+                    return Err(Error::unavailable(format!("no DRBD device of {size} is ready"))
+                        .hint("a device grows only after its resync; see the volume's copies"));
+                }
+            }
+        }
+    }
+
+    /// Fails if this node has a copy that it cannot read.
+    pub async fn exists(&self, uid: Uuid) -> Result<bool> {
+        if self.dir(uid).read()?.is_none() {
+            return Ok(false);
+        }
+        Ok(on_device(&self.device(uid)?, device::virtual_size).await?.is_some())
+    }
+
+    /// The end of the image's last cluster in use. It waits while I/O is held.
+    pub async fn image_end(&self, uid: Uuid) -> Result<Bytes> {
+        on_device(&self.device(uid)?, device::image_end).await
+    }
+
+    async fn virtual_size(&self, path: &Path) -> Result<Bytes> {
+        let missing = || Error::unavailable(format!("{} has no complete image", path.display()));
+        on_device(path, device::virtual_size).await?.ok_or_else(missing)
+    }
+
+    /// Returns the device with a new, empty image; `None` if it has a complete one.
+    async fn begin_image(&self, uid: Uuid, size: Bytes) -> Result<Option<PathBuf>> {
+        let path = self.wait_for_device(uid, size).await?;
+        if on_device(&path, device::virtual_size).await?.is_some() {
+            return Ok(None);
+        }
+        on_device(&path, move |path| device::create_incomplete(path, size)).await?;
+        Ok(Some(path))
+    }
+
+    /// Creates the volume with a copy of its base, unless it exists.
+    pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
+        if wanted.format != Qcow2 {
+            return Err(Error::unsupported("volumes in a replicated pool are qcow2"));
+        }
+        let size = volume_size(wanted)?;
+        let Some(path) = self.begin_image(wanted.uid, size).await? else { return Ok(()) };
+        if let Some(base) = &wanted.base {
+            let from = layers(DiskSource::File(base.path.clone()), base.format);
+            let to = layers(DiskSource::Block(path.clone()), Qcow2);
+            let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
+            self.qemu_img.write_disk(copy, &mut |_| ()).await?;
+        }
+        on_device(&path, device::mark_complete).await
+    }
+
+    /// Creates the volume as a full copy of another one, unless it exists.
+    pub async fn ensure_copy(
+        &self,
+        wanted: &VolumeRequest,
+        original: &CopySource,
+        progress: Percent<'_>,
+    ) -> Result<()> {
+        let from = self.device(original.uid)?;
+        let size = wanted.size.max(self.virtual_size(&from).await?);
+        let Some(to) = self.begin_image(wanted.uid, size).await? else { return Ok(()) };
+        let snapshot = original.snapshot;
+        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size };
+        // Keeps the device open, so that this descriptor sees the errors of the copy's writeback.
+        let target = on_device(&to, |path| File::open(path)).await?;
+        self.qemu_img.copy(&copy, progress).await?;
+        on_device(&to, move |path| target.sync_all().and_then(|()| device::mark_complete(path)))
+            .await
+    }
+
+    /// Grows a volume that no guest uses to at least `size`, and returns its size.
+    pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+        let current = self.virtual_size(&self.device(uid)?).await?;
+        if current >= size {
+            return Ok(current);
+        }
+        let path = self.wait_for_device(uid, size).await?;
+        self.qemu_img.grow(&path, size).await?;
+        on_device(&path, |path| File::open(path)?.sync_all()).await.map(|()| size)
+    }
+
+    pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
+        self.backing.used(uid).await
+    }
+
+    /// See [`crate::DirPool::export_volume`].
+    pub async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
+        let top = BackingImage { path: self.device(wanted.volume)?, format: Qcow2 };
+        let size = self.virtual_size(&top.path).await?;
+        let work_dir = WorkDir::new(self.state_dir.join(STAGING).join(Uuid::now_v7().to_string()))?;
+        let path = work_dir.file();
+        let from = Layers { top: &top, backing: None, snapshot: wanted.snapshot };
+        self.qemu_img.flatten(from, (&path, wanted.into.into()), size).await?;
+        let file = File::open(&path).map_err(io_error::at(&path, "read"))?;
+        let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
+        Ok(Exported { file, size: Bytes(size) })
+    }
+
+    pub fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        records::read(&self.state_dir, uid)
+    }
+
+    pub fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
+        records::write(&self.state_dir, uid, text)
+    }
+
+    /// See [`crate::DirPool::prepare_incoming`].
+    pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        let path = self.wait_for_device(uid, Bytes(0)).await?;
+        if migration_owner::created_by(&self.state_dir, uid, task)? {
+            return on_device(&path, device::erase).await;
+        }
+        if self.exists(uid).await? {
+            let message = format!("{} has a copy of the volume already", self.location());
+            return Err(Error::conflict(message));
+        }
+        migration_owner::expect(&self.state_dir, uid, &[], task)
+    }
+}
+
+fn layers(source: DiskSource, format: DiskFormat) -> DiskLayers {
+    DiskLayers { source, format, backing: None }
+}

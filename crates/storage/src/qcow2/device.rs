@@ -1,0 +1,142 @@
+//! A qcow2 image on a block device. A device cannot be renamed when it is complete, so an image that
+//! is being filled has a compatible feature bit set, which QEMU ignores and keeps.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read, Result, Seek, SeekFrom};
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::Path;
+
+use novacron_model::units::Bytes;
+use rustix::fs::{Advice, MemfdFlags};
+
+use super::MAGIC;
+use super::snapshot_size::{u32_at, u64_at};
+
+/// The offset of the byte with the highest compatible feature bit.
+const INCOMPLETE_AT: usize = 80;
+const INCOMPLETE: u8 = 0x80;
+const SECTOR: usize = 512;
+/// QEMU's limit for the refcount table.
+const REFCOUNT_TABLE_MAX: u64 = 8 << 20;
+
+/// Opens an image for reading. For a device, it drops what the page cache has of it, because a guest
+/// writes past the cache.
+pub fn open(path: &Path) -> Result<File> {
+    let file = File::open(path)?;
+    if file.metadata()?.file_type().is_block_device() {
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+    }
+    Ok(file)
+}
+
+/// The size of a file or a device.
+pub(super) fn length(mut file: &File) -> Result<u64> {
+    let metadata = file.metadata()?;
+    if metadata.file_type().is_block_device() {
+        file.seek(SeekFrom::End(0))
+    } else {
+        Ok(metadata.len())
+    }
+}
+
+fn first_sector(file: &File) -> Result<[u8; SECTOR]> {
+    let mut sector = [0; SECTOR];
+    file.read_exact_at(&mut sector, 0).map(|()| sector)
+}
+
+fn write_durably(path: &Path, bytes: &[u8], offset: usize) -> Result<()> {
+    let file = File::options().write(true).open(path)?;
+    file.write_all_at(bytes, offset as u64)?;
+    file.sync_all()
+}
+
+/// The virtual size of the device's image; `None` if it has no complete one.
+pub fn virtual_size(path: &Path) -> Result<Option<Bytes>> {
+    let header = first_sector(&open(path)?)?;
+    let is_complete = header[..4] == MAGIC && header[INCOMPLETE_AT] & INCOMPLETE == 0;
+    Ok(is_complete.then(|| Bytes(u64_at(&header, 24))))
+}
+
+/// Writes an empty image, which does not count until [`mark_complete`].
+pub fn create_incomplete(path: &Path, size: Bytes) -> Result<()> {
+    let mut staged = File::from(rustix::fs::memfd_create("qcow2", MemfdFlags::CLOEXEC)?);
+    super::create(&staged, size, None)?;
+    let mut image = Vec::new();
+    staged.read_to_end(&mut image)?;
+    image[INCOMPLETE_AT] |= INCOMPLETE;
+    write_durably(path, &image, 0)
+}
+
+pub fn mark_complete(path: &Path) -> Result<()> {
+    let mut header = first_sector(&open(path)?)?;
+    header[INCOMPLETE_AT] &= !INCOMPLETE;
+    write_durably(path, &header, 0)
+}
+
+/// Makes the device count as empty. Its data is not overwritten, but no image refers to it.
+pub fn erase(path: &Path) -> Result<()> {
+    write_durably(path, &[0; SECTOR], 0)
+}
+
+/// The end of the last cluster that the image uses, by the refcounts that QEMU has written so far.
+pub fn image_end(path: &Path) -> Result<Bytes> {
+    let file = open(path)?;
+    let header = first_sector(&file)?;
+    if header[..4] != MAGIC {
+        return Ok(Bytes(0));
+    }
+    let (cluster_bits, refcount_order) = (u32_at(&header, 20), u32_at(&header, 96));
+    if !(9..=21).contains(&cluster_bits) || refcount_order > 6 {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    let read = |offset: u64, length: u64| {
+        let mut bytes = vec![0; usize::try_from(length).map_err(std::io::Error::other)?];
+        file.read_exact_at(&mut bytes, offset).map(|()| bytes)
+    };
+    let cluster = 1 << cluster_bits;
+    let table_length = (u64::from(u32_at(&header, 56)) * cluster).min(REFCOUNT_TABLE_MAX);
+    let table = read(u64_at(&header, 48), table_length)?;
+    let blocks = table.chunks_exact(8).map(|entry| u64_at(entry, 0)).enumerate();
+    for (index, offset) in blocks.rev().filter(|(_, offset)| *offset != 0) {
+        if let Some(last) = read(offset, cluster)?.iter().rposition(|byte| *byte != 0) {
+            let bits = (index as u64 * cluster + last as u64 + 1) * 8;
+            let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster);
+            return Ok(Bytes(end.min(length(&file)?)));
+        }
+    }
+    Ok(Bytes(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    fn run(program: &str, args: &[&str], disk: &Path) {
+        let done = Command::new(program).args(args).arg(disk).output().unwrap();
+        assert!(done.status.success(), "{program} {args:?}: {done:?}");
+    }
+
+    #[test]
+    fn an_image_is_incomplete_until_it_is_marked_and_its_end_follows_its_snapshots() {
+        let device = tempfile::NamedTempFile::new().unwrap();
+        let path = device.path();
+        device.as_file().set_len(64 << 20).unwrap();
+        assert_eq!(virtual_size(path).unwrap(), None);
+        create_incomplete(path, Bytes::mib(16)).unwrap();
+        run("qemu-io", &["-f", "qcow2", "-c", "write 0 16M"], path);
+        // QEMU rewrites the header for this.
+        run("qemu-img", &["amend", "-o", "lazy_refcounts=off,compat=v3"], path);
+        assert_eq!(virtual_size(path).unwrap(), None);
+        mark_complete(path).unwrap();
+        assert_eq!(virtual_size(path).unwrap(), Some(Bytes::mib(16)));
+
+        assert_eq!(image_end(path).unwrap(), Bytes((16 << 20) + 5 * 65536));
+        run("qemu-img", &["snapshot", "-c", "first"], path);
+        run("qemu-io", &["-f", "qcow2", "-c", "write 0 8M"], path);
+        assert_eq!(image_end(path).unwrap().0 >> 20, 24);
+        erase(path).unwrap();
+        assert_eq!(virtual_size(path).unwrap(), None);
+    }
+}

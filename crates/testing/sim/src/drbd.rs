@@ -1,0 +1,186 @@
+//! A model of DRBD 8.4 between simulated nodes, with the fencing policy and the helper that real
+//! nodes use. A copy's content is the set of the numbered writes that it has.
+
+mod actions;
+mod connection;
+mod copy;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_agent::storage::pool::ReplicaStore;
+use novacron_driver_sim::SimWorld;
+use novacron_model::{Bytes, Name, Result};
+use novacron_storage::replica::{Action, LocalCopy};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use self::copy::Copy;
+
+const TICK: Duration = Duration::from_millis(100);
+/// About what a command takes. A daemon can die before or after its effect.
+const COMMAND_TIME: Duration = Duration::from_millis(5);
+
+type IsCut = Box<dyn Fn(&Name, &Name) -> bool + Send>;
+
+/// The DRBD resources of all nodes; clones share them.
+#[derive(Clone, Default)]
+pub struct SimDrbd(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    copies: BTreeMap<(Uuid, Name), Copy>,
+    /// The nodes whose backing disks fail.
+    broken: BTreeSet<Name>,
+    is_cut: Option<IsCut>,
+    /// The last generation identifier or key that was handed out.
+    counter: u64,
+    changes: watch::Sender<()>,
+    is_ticking: bool,
+    ignores_fencing: bool,
+}
+
+impl std::fmt::Debug for SimDrbd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_map().entries(&self.lock().copies).finish()
+    }
+}
+
+impl SimDrbd {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The copies on one machine.
+    pub(crate) fn on(&self, node: Name, world: SimWorld) -> SimReplicas {
+        if !std::mem::replace(&mut self.lock().is_ticking, true) {
+            tokio::spawn(tick(Arc::downgrade(&self.0)));
+        }
+        SimReplicas { drbd: self.clone(), node, world }
+    }
+
+    /// Sets which pairs of nodes cannot reach each other.
+    pub fn cut_links(&self, is_cut: impl Fn(&Name, &Name) -> bool + Send + 'static) {
+        self.lock().is_cut = Some(Box::new(is_cut));
+    }
+
+    /// Makes all writes to a node's backing disk fail, or succeed again.
+    pub fn break_disk(&self, node: &Name, is_broken: bool) {
+        let broken = &mut self.lock().broken;
+        if is_broken {
+            broken.insert(node.clone());
+        } else {
+            broken.remove(node);
+        }
+    }
+
+    /// An injected bug: a primary that loses its peer continues at once.
+    pub fn ignore_fencing(&self) {
+        self.lock().ignores_fencing = true;
+    }
+
+    /// Writes on a node, and returns whether the write is acknowledged. One that is not must be
+    /// repeated with the same number.
+    pub fn write(&self, volume: Uuid, node: &Name, number: u64) -> bool {
+        self.lock().change(|state| state.write(&(volume, node.clone()), number))
+    }
+
+    /// The writes that a guest on this node reads; `None` unless the device serves reads.
+    pub fn read(&self, volume: Uuid, node: &Name) -> Option<BTreeSet<u64>> {
+        self.lock().change(|state| state.read(&(volume, node.clone())).cloned())
+    }
+
+    /// The writes on a node's own disk; `None` if the node knows that the disk has failed.
+    pub fn stored(&self, volume: Uuid, node: &Name) -> Option<BTreeSet<u64>> {
+        let state = self.lock();
+        let copy = state.copies.get(&(volume, node.clone()));
+        copy.filter(|copy| !copy.has_failed).map(|copy| copy.writes.clone())
+    }
+
+    /// The nodes that have a copy of a volume.
+    pub fn nodes_with(&self, volume: Uuid) -> Vec<Name> {
+        let state = self.lock();
+        state
+            .copies
+            .keys()
+            .filter(|(uid, _)| *uid == volume)
+            .map(|(_, node)| node.clone())
+            .collect()
+    }
+}
+
+async fn tick(state: Weak<Mutex<State>>) {
+    while let Some(drbd) = state.upgrade().map(SimDrbd) {
+        drbd.lock().change(State::advance);
+        drop(drbd);
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+impl State {
+    /// Applies the power cuts since the last call and then `change`, and signals any difference.
+    fn change<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let observe = |state: &Self| state.copies.values().map(Copy::observe).collect::<Vec<_>>();
+        let before = observe(self);
+        self.copies.values_mut().for_each(Copy::apply_reboot);
+        let result = change(self);
+        if observe(self) != before {
+            self.changes.send_replace(());
+        }
+        result
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+}
+
+/// One node's view of [`SimDrbd`].
+pub(crate) struct SimReplicas {
+    drbd: SimDrbd,
+    node: Name,
+    world: SimWorld,
+}
+
+impl SimReplicas {
+    pub fn is_primary(&self, uid: Uuid) -> bool {
+        let resource = self.observe_now(uid).resource;
+        resource.is_some_and(|resource| resource.is_primary)
+    }
+
+    fn observe_now(&self, uid: Uuid) -> LocalCopy {
+        let observe =
+            |state: &mut State| state.copies.get(&(uid, self.node.clone())).map(Copy::observe);
+        self.drbd.lock().change(observe).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl ReplicaStore for SimReplicas {
+    async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
+        let observed = self.observe_now(uid);
+        tokio::time::sleep(COMMAND_TIME).await;
+        Ok(observed)
+    }
+
+    async fn apply(&self, uid: Uuid, action: &Action) -> Result<()> {
+        tokio::time::sleep(COMMAND_TIME).await;
+        let id = (uid, self.node.clone());
+        self.drbd.lock().change(|state| state.apply(&id, &self.world, action))
+    }
+
+    fn watch(&self, _uid: Uuid) -> watch::Receiver<()> {
+        self.drbd.lock().changes.subscribe()
+    }
+
+    async fn image_end(&self, _uid: Uuid) -> Result<Bytes> {
+        Ok(Bytes(0))
+    }
+
+    async fn wait_for_capacity(&self, _uid: Uuid, _size: Bytes) -> Result<()> {
+        Ok(())
+    }
+}
