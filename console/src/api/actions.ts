@@ -106,6 +106,20 @@ export const createVolume = (project: string, draft: VolumeDraft) =>
 export const createImage = (project: string, draft: ImageDraft) =>
   createFromDraft('image', project, draft)
 
+export async function changeReplica(
+  { meta }: Volume,
+  verb: 'move-replica' | 'promote',
+  node: string,
+): Promise<void> {
+  await request('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/${verb}`, {
+    body: { node },
+  })
+}
+
+export async function verifyVolume({ meta }: Volume): Promise<void> {
+  await request('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/verify`)
+}
+
 export async function moveVolume(
   { meta }: Volume,
   body: { pool: string; bandwidth?: number; reset_change_tracking: boolean },

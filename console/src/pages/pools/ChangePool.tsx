@@ -1,12 +1,15 @@
-// Changes a pool's tier, cost and access to Ceph.
+// Changes a pool's tier, cost, replication settings and access to Ceph.
 import { patchLatestSpec } from '../../api/objects'
 import type { Pool } from '../../api/types'
+import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
+import { bytesFlag, durationFlag } from '../../components/format'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
 export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
-  const { tier, cost, rbd } = pool.spec
+  const { tier, cost, rbd, replication } = pool.spec
   const monitors = rbd?.monitors ?? []
   const { values, set } = useForm<PoolSettings>({
     tier: tier ?? '',
@@ -14,6 +17,16 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
     monitors: monitors.join(', '),
     user: rbd?.user ?? '',
     key: '',
+  })
+  const { values: limits, bind } = useForm({
+    rate: replication?.resync_rate ? bytesFlag(replication.resync_rate) : '',
+    delay: durationFlag(replication?.rebuild_delay),
+    interval: durationFlag(replication?.verify_interval),
+  })
+  const replicationOf = () => ({
+    resync_rate: quantityField('spec.replication.resync_rate', limits.rate, 'bandwidth'),
+    rebuild_delay: quantityField('spec.replication.rebuild_delay', limits.delay, 'duration'),
+    verify_interval: quantityField('spec.replication.verify_interval', limits.interval, 'duration'),
   })
   const submit = async (): Promise<void> => {
     const access = rbd
@@ -27,6 +40,7 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
       tier: values.tier || null,
       cost: costOf(values) ?? null,
       rbd: access,
+      replication: replication ? replicationOf() : undefined,
     })
   }
   return (
@@ -39,6 +53,25 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
       {(problem) => (
         <>
           <TierFields values={values} set={set} problem={problem} />
+          {replication && (
+            <>
+              <TextField
+                label="Resync rate"
+                hint="The limit for each volume, per second"
+                {...bind('rate', problem, 'spec.replication.resync_rate')}
+              />
+              <TextField
+                label="Rebuild delay"
+                hint="How long a copy may be stale before it is rebuilt on another node"
+                {...bind('delay', problem, 'spec.replication.rebuild_delay')}
+              />
+              <TextField
+                label="Verification interval"
+                hint="The time between two comparisons of a volume’s copies; 0s for none"
+                {...bind('interval', problem, 'spec.replication.verify_interval')}
+              />
+            </>
+          )}
           {rbd && (
             <CephFields values={values} set={set} problem={problem} hasKey={Boolean(rbd.key)} />
           )}

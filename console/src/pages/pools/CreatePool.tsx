@@ -12,6 +12,7 @@ import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from '.
 const KINDS: Choice<Schemas['PoolKind']>[] = [
   { value: 'dir', label: 'Directory' },
   { value: 'lvm', label: 'LVM thin pool' },
+  { value: 'drbd', label: 'Replicated between two nodes' },
   { value: 'rbd', label: 'Ceph RBD' },
 ]
 
@@ -29,7 +30,7 @@ function specOf(form: Form): Spec<'pool'> {
   if (form.kind === 'dir')
     return { ...common, path: location || undefined, shared: form.shared || undefined }
   const [group = '', ...thin] = location.split('/')
-  if (form.kind === 'lvm')
+  if (form.kind === 'lvm' || form.kind === 'drbd')
     return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
   return {
     ...common,
@@ -52,7 +53,9 @@ function commandOf(form: Form): string {
   const place =
     form.kind === 'dir'
       ? flag('path', form.location) + (form.shared ? ' --shared' : '')
-      : flag(form.kind, form.location)
+      : form.kind === 'drbd'
+        ? ` --replicated${flag('lvm', form.location)}`
+        : flag(form.kind, form.location)
   return `novacron pool create ${form.name || 'NAME'}${place}${form.kind === 'rbd' ? ceph : ''}${flag('tier', form.tier)}${flag('cost', form.cost)}`
 }
 
@@ -114,11 +117,15 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
               />
             </>
           )}
-          {kind === 'lvm' && (
+          {(kind === 'lvm' || kind === 'drbd') && (
             <TextField
               label="Thin pool"
               placeholder="vg0/thin"
-              hint="An existing thin pool, local to each node that has it"
+              hint={
+                kind === 'lvm'
+                  ? 'An existing thin pool, local to each node that has it'
+                  : 'An existing thin pool with this name on two or more nodes that have DRBD'
+              }
               {...bind('location', problem, 'spec.lvm')}
             />
           )}

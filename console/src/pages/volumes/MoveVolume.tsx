@@ -23,7 +23,7 @@ export function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () =>
   const target = pools.find((pool) => pool.meta.name === chosen) ?? pools[0]
   const pool = target?.meta.name ?? ''
   const becomesRaw =
-    volume.spec.format === 'qcow2' && target !== undefined && target.spec.kind !== 'dir'
+    volume.spec.format === 'qcow2' && ['lvm', 'rbd'].includes(target?.spec.kind ?? '')
   const resets = becomesRaw && reset
   const submit = async (): Promise<void> =>
     moveVolume(volume, {

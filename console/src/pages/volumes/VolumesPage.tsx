@@ -23,9 +23,19 @@ import { ChangeDialog } from './ChangeVolume'
 import { CloneDialog } from './CloneVolume'
 import { CreateVolume } from './CreateVolume'
 import { MoveDialog } from './MoveVolume'
+import { describeReplica, replicaActions, Replicas, replicasOf } from './replicas'
 import { snapshotCounts } from './snapshots'
 
-const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
+const REPLICAS: Column<Volume> = {
+  id: 'replicas',
+  title: 'Copies',
+  width: '8.5rem',
+  choice: 'shown',
+  sort: (volume) => replicasOf(volume).filter(({ state }) => state === 'current').length,
+  cell: (volume) => <Replicas volume={volume} />,
+}
+
+const columns = (snapshots: (volume: string) => number, hasReplicas: boolean): Column<Volume>[] => [
   {
     id: 'state',
     title: 'State',
@@ -43,6 +53,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
     sort: (volume) => volume.spec.pool,
     cell: (volume) => <PoolName volume={volume} />,
   },
+  ...(hasReplicas ? [REPLICAS] : []),
   {
     id: 'size',
     title: 'Size',
@@ -165,6 +176,7 @@ function Actions({ volume }: { volume: Volume }) {
           disabled: state !== 'ready' || Boolean(moving),
           dialog: (close) => <MoveDialog volume={volume} onClose={close} />,
         },
+        ...replicaActions(volume),
         { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> },
         {
           label: 'Heat and archive',
@@ -181,6 +193,8 @@ export function VolumesPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
   const snapshots = useList('snapshot', project).data?.items ?? []
+  const volumes = useList('volume', project)
+  const hasReplicas = volumes.data?.items.some((volume) => replicasOf(volume).length > 0) ?? false
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
       Create a volume
@@ -191,8 +205,8 @@ export function VolumesPage() {
       <ListPage
         title="Volumes"
         id="volumes"
-        query={useList('volume', project)}
-        columns={columns(snapshotCounts(snapshots))}
+        query={volumes}
+        columns={columns(snapshotCounts(snapshots), hasReplicas)}
         actions={create}
         texts={(volume) => [
           volume.status.state,
@@ -206,6 +220,7 @@ export function VolumesPage() {
             volume.status.attachment?.vm,
             volume.status.attachment?.leaving,
             volume.spec.size,
+            ...replicasOf(volume).map(describeReplica),
           ].join('|')
         }
         empty={
