@@ -165,6 +165,12 @@ pub const AREAS: &[Area] = &[
         ..DEFAULTS
     },
     Area {
+        name: "replication",
+        covers: "Replicated pools with real DRBD on two nested test hosts",
+        before: &[phases::INSTALL_REPLICATION],
+        ..DEFAULTS
+    },
+    Area {
         name: "simulation",
         covers: "1,000 simulation runs, injected bugs, crashes in migrations, and the planners",
         packages: &["novacron-control", "novacron-sim"],

@@ -74,6 +74,9 @@ pub const FUZZ_API: Phase = Phase::new("fuzz the API", |shell| shell.run(&["setu
 pub const INSTALL_STORAGE: Phase =
     Phase::new("install LVM and Ceph", |shell| shell.run(&["setup/install", "storage"]));
 
+pub const INSTALL_REPLICATION: Phase =
+    Phase::new("install DRBD", |shell| shell.run(&["setup/install", "replication"]));
+
 pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     let minio = CondaProgram { name: "minio", package: "minio-server", folder: "minio" };
     minio.run_with(shell, &ignored_tests("test(/minio/)"))

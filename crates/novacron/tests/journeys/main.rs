@@ -20,6 +20,7 @@ mod monitoring;
 mod network;
 mod node;
 mod release;
+mod replication;
 mod storage;
 mod support;
 mod vsphere;

@@ -11,8 +11,8 @@ use crate::support::daemon::{Daemon, eventually};
 /// A boot sector; its source describes the output.
 const WRITER: &[u8] = include_bytes!("writer/writer.bin");
 /// The disk has the guest's records first, and from here on data that never changes.
-const PAYLOAD_AT: usize = 56 << 20;
-const PAYLOAD_MIB: u32 = 8;
+pub const PAYLOAD_AT: usize = 56 << 20;
+pub const PAYLOAD_MIB: u32 = 8;
 /// The offset of the boot sector's pause between two writes, in timer ticks.
 const TICKS_AT: usize = 508;
 pub const VOLUME: [&str; 3] = ["volume", "show", "data"];
@@ -26,13 +26,19 @@ fn boot_sector() -> Vec<u8> {
     sector
 }
 
-/// Starts the guest on a raw volume in `pool`. `more` are flags of `vm create`.
-pub fn start(daemon: &Daemon, pool: &str, more: &[&str]) {
-    let mut disk = boot_sector();
+/// The guest's raw disk, with this many timer ticks between two writes.
+pub fn disk(ticks: u8) -> Vec<u8> {
+    let mut disk = WRITER.to_vec();
+    disk[TICKS_AT] = ticks;
     disk.resize(PAYLOAD_AT, 0);
     disk.extend(incompressible_bytes(1, PAYLOAD_MIB));
+    disk
+}
+
+/// Starts the guest on a raw volume in `pool`. `more` are flags of `vm create`.
+pub fn start(daemon: &Daemon, pool: &str, more: &[&str]) {
     let file = daemon.data().join("writer.raw");
-    fs::write(&file, disk).unwrap();
+    fs::write(&file, disk(boot_sector()[TICKS_AT])).unwrap();
     daemon.run(&["image", "import", file.to_str().unwrap(), "--name", "writer"]);
     daemon
         .run(&["volume", "create", "data", "--image", "writer", "--format", "raw", "--pool", pool]);
