@@ -76,6 +76,11 @@ impl SimDrbd {
         }
     }
 
+    /// Destroys the copies of a node that is off, as the replacement of its disk does.
+    pub fn replace_disk(&self, node: &Name) {
+        self.lock().copies.retain(|(_, owner), _| owner != node);
+    }
+
     /// An injected bug: a primary that loses its peer continues at once.
     pub fn ignore_fencing(&self) {
         self.lock().ignores_fencing = true;

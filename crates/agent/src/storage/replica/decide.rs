@@ -146,10 +146,22 @@ impl View<'_> {
         self.is_location && resource.is_primary && self.is_in_sync() && is_idle && has_differences
     }
 
+    /// Whether the old primary has lost the cluster, but not this connection. Its daemon may be gone,
+    /// so it cannot be expected to step down.
+    fn is_peer_deposed(&self) -> bool {
+        let is_primary = self.copy.resource.as_ref().is_some_and(|own| own.is_primary);
+        self.connection().is_some_and(|connection| connection.is_peer_primary)
+            && self.is_location
+            && self.is_current()
+            && !self.is_peer_current()
+            && !is_primary
+    }
+
     /// Whether the copy that is connected may join the set.
     fn can_rejoin(&self) -> bool {
         let resource = self.copy.resource.as_ref();
         self.is_in_sync()
+            && !self.is_peer_deposed()
             && resource.is_some_and(|own| !own.is_primary || own.out_of_sync == Bytes(0))
     }
 
@@ -239,14 +251,8 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         Link::Connecting => resource.settings.peer.as_ref() != view.peer,
         Link::Connected(_) => !view.is_configured_for_peer(resource),
     };
-    // The old primary has lost the cluster, but not this connection.
-    let is_peer_deposed = view.connection().is_some_and(|connection| connection.is_peer_primary)
-        && view.is_location
-        && view.is_current()
-        && !view.is_peer_current()
-        && !resource.is_primary;
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
-    (is_outdated || is_peer_deposed || is_repairing).then_some(Step::Do(Action::Disconnect))
+    (is_outdated || view.is_peer_deposed() || is_repairing).then_some(Step::Do(Action::Disconnect))
 }
 
 fn connect(view: &View<'_>, resource: &Resource) -> Option<Step> {

@@ -89,7 +89,7 @@ fn after_an_outage_of_both_hosts_a_stale_copy_is_used_only_when_it_is_promoted()
     let vm = site.until(&["vm", "show", "web"], "the refusal", |vm| {
         vm["status"].to_string().contains("volume promote")
     });
-    assert_ne!(vm["status"]["state"], "running");
+    assert_eq!(vm["status"]["placement"]["node"], second);
     site.until(&["volume", "show", VOLUME], "the attached copy", |volume| {
         let reports = volume["status"]["replica_reports"].as_array().unwrap();
         reports.iter().all(|report| report["disk"] == "consistent")

@@ -3,7 +3,7 @@
 use super::site::{CURRENT, Site, VOLUME, address, other};
 
 /// The device-mapper name of the copy's data.
-const FIND_DATA: &str = "data=$(dmsetup ls --target thin | cut -f1 | grep -v '_md$')";
+const FIND_DATA: &str = "data=$(dmsetup ls | cut -f1 | grep nc_ | grep -v '_md$')";
 
 /// The states of `a` and `b` if this host's copy is in `state`, and the other is current.
 fn only(host: &str, state: &'static str) -> [&'static str; 2] {
@@ -51,12 +51,13 @@ fn a_cut_link_degrades_the_volume_and_only_the_changes_are_resynced() {
         site.stop_daemon(primary, "KILL");
         site.start_daemon(primary);
         writes.wait_for_more();
+        let before = site.counter(secondary, "received");
         for host in deaf {
             site.heal(host);
         }
         site.wait_for_copies(VOLUME, CURRENT);
-        // The counter starts anew with each connection. The volume holds 8 MiB.
-        let received = site.counter(secondary, "received");
+        // The volume holds more than 8 MiB.
+        let received = site.counter(secondary, "received") - before;
         assert!(received < 4096, "{received} KiB were resynced");
     }
     assert_eq!(site.verify(), 0);

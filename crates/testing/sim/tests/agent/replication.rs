@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use novacron_control::admission::Resource;
 use novacron_control::compute::vm;
 use novacron_control::storage::replication::{monitoring, verbs};
 use novacron_model::compute::vm::{Ha, VmSpec};
 use novacron_model::monitoring::collect::Scrape;
-use novacron_model::request::MigrateRequest;
+use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::storage::replication::ReplicaRequest;
-use novacron_model::{Name, Object, Result, Vm, Volume};
+use novacron_model::{Bytes, Name, Object, Result, Vm, Volume};
 use novacron_store::Store;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::failover::{self, get, is_up, launch_as};
@@ -125,6 +126,27 @@ fn a_stale_copy_outlasts_the_loss_of_the_primary_and_is_used_only_when_promoted(
         site.cluster.heal().await;
         site.assert_converges(&[1, 3]).await;
     });
+}
+
+#[test]
+fn a_failover_does_not_wait_for_the_old_primary_to_step_down() {
+    for has_power in [true, false] {
+        run_simulated(async move {
+            let mut site = Site::start(3, Ha::Restart).await;
+            if has_power {
+                site.cluster.kill(site.primary).await;
+            } else {
+                site.cluster.cut_power(site.primary).await;
+            }
+            let lost_at = Instant::now();
+            assert_eq!(site.writes_on(site.secondary).await, [1]);
+            // The lease, an election if the leader was lost, and the start.
+            assert!(lost_at.elapsed() < Duration::from_secs(15), "{:?}", lost_at.elapsed());
+            site.write(site.secondary, 2).await;
+            site.cluster.heal().await;
+            site.assert_converges(&[1, 2]).await;
+        });
+    }
 }
 
 #[test]
@@ -243,4 +265,71 @@ fn a_sole_member_that_fails_unnoticed_does_not_overwrite_the_writes_on_its_peer(
         site.cluster.start(site.primary).await;
         site.assert_converges(&[1, 2, 3]).await;
     });
+}
+
+#[test]
+fn a_volume_grows_while_its_peer_is_off_and_survives_a_blackout() {
+    run_simulated(async {
+        let mut site = Site::start(3, Ha::Restart).await;
+        site.cluster.cut_power(site.secondary).await;
+        site.write(site.primary, 2).await;
+        let larger = Bytes::gib(50);
+        let grown = site.cluster.user.act::<Volume>(VOLUME, |request, old| {
+            let mut new = old.clone();
+            new.spec.size = larger;
+            Volume::update(request, old, new)
+        });
+        grown.await.unwrap();
+        let has_grown =
+            |cluster: &TestCluster| volume(cluster).status.data.unwrap().size == Some(larger);
+        site.cluster.wait_until("the resize", has_grown).await;
+
+        site.cluster.cut_power(site.primary).await;
+        site.cluster.heal().await;
+        assert_eq!(site.writes_on(site.primary).await, [1, 2]);
+        site.assert_converges(&[1, 2]).await;
+        let reports = volume(&site.cluster).status.replica_reports;
+        assert!(reports.iter().all(|report| report.size > larger), "{reports:?}");
+    });
+}
+
+#[test]
+fn a_vm_starts_while_its_peer_is_off_and_is_deleted_when_that_returns() {
+    run_simulated(async {
+        let mut site = Site::start(3, Ha::None).await;
+        let (user, uid) = (site.cluster.user.clone(), get(&site.cluster, "db").meta.uid);
+        let body = StopRequest { force: true, ..StopRequest::default() };
+        user.act::<Vm>("db", |request, vm| vm::stop(request, vm, &body)).await.unwrap();
+        site.cluster.wait_until("the stop", |cluster| cluster.runs_on(uid).is_empty()).await;
+        site.cluster.cut_power(site.secondary).await;
+        sleep(Duration::from_secs(20)).await;
+        user.act::<Vm>("db", vm::start).await.unwrap();
+        assert_eq!(site.writes_on(site.primary).await, [1]);
+
+        user.delete::<Vm>("db", true).await.unwrap();
+        let copies = |cluster: &TestCluster| cluster.drbd().nodes_with(site.volume);
+        let left = [name(site.secondary)];
+        site.cluster.wait_until("the first deletion", |cluster| copies(cluster) == left).await;
+        site.cluster.heal().await;
+        let is_gone = |cluster: &TestCluster| {
+            copies(cluster).is_empty() && user.get::<Volume>(VOLUME).unwrap().is_none()
+        };
+        site.cluster.wait_until("the second deletion", is_gone).await;
+    });
+}
+
+#[test]
+fn a_node_that_returns_with_an_empty_disk_gets_its_copy_back() {
+    for was_primary in [false, true] {
+        run_simulated(async move {
+            let mut site = Site::start(3, Ha::None).await;
+            let node = if was_primary { site.primary } else { site.secondary };
+            site.cluster.cut_power(node).await;
+            site.cluster.drbd().replace_disk(&name(node));
+            site.cluster.start(node).await;
+            site.cluster.wait_until("one copy", |cluster| current(cluster).len() == 1).await;
+            site.assert_converges(&[1]).await;
+            site.cluster.wait_until("the VM", |cluster| is_up(cluster, &get(cluster, "db"))).await;
+        });
+    }
 }
