@@ -9470,7 +9470,7 @@ export interface components {
             /** @description The name of the copy. */
             name: components["schemas"]["Name"];
             /** @description The read rate of the last pass that copied a whole disk, in bytes per second. */
-            rate?: components["schemas"]["Bytes"] | null;
+            read_rate?: components["schemas"]["Bytes"] | null;
             /** @description The result of the last job that ended. */
             result?: components["schemas"]["ImportJobResult"] | null;
             /** @description The source's settings differ from those at `start`, which the copy has. */
@@ -9590,8 +9590,6 @@ export interface components {
             expected_downtime_ms?: number | null;
             /** @description The last request of each action that has ended. */
             finished?: components["schemas"]["BulkImportRequest"][];
-            /** @description A guest may have written to the copy's disks, so the plan never writes to them again. */
-            handed_over?: boolean;
             /** @description The work that a node has been given. */
             job?: components["schemas"]["ImportJob"] | null;
             /**
@@ -9601,6 +9599,8 @@ export interface components {
             job_count?: number;
             /** @description The result of the last test. */
             last_test?: components["schemas"]["ImportTestResult"] | null;
+            /** @description A guest may have written to the copy's disks, so the plan never writes to them again. */
+            may_have_run?: boolean;
             /** @description The name that the copy was given. */
             name: components["schemas"]["Name"];
             /**
@@ -9640,7 +9640,7 @@ export interface components {
              */
             vm_uid?: string | null;
             /** @description What the current step waits for, if that may need attention. */
-            waiting_for?: string | null;
+            wait_reason?: string | null;
         };
         /** @description I/O limits for reads and writes combined. */
         IoLimits: {

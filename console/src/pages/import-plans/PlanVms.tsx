@@ -103,7 +103,7 @@ function VmName({ plan, vm, mayChange }: VmProps & { mayChange: boolean }) {
 
 function Downtime({ vm }: { vm: ImportedVm }) {
   if (typeof vm.downtime_ms === 'number') return span(vm.downtime_ms)
-  if (vm.handed_over || typeof vm.expected_downtime_ms !== 'number') return <Dash />
+  if (vm.may_have_run || typeof vm.expected_downtime_ms !== 'number') return <Dash />
   return <span className="text-dim">{span(vm.expected_downtime_ms)} expected</span>
 }
 
@@ -141,7 +141,7 @@ function Details({ plan, vm, progress }: VmProps & { progress?: Progress }) {
   const scheduled = scheduledTime(vm)
   const corrected = report?.last_pass?.corrected
   const notes = [
-    vm.waiting_for,
+    vm.wait_reason,
     scheduled && `its cutover is scheduled for ${dateTime(scheduled)}`,
     corrected === 0 && 'the comparison found no differences',
     corrected && `the comparison corrected ${bytes(corrected)}`,
@@ -159,7 +159,7 @@ function Details({ plan, vm, progress }: VmProps & { progress?: Progress }) {
 }
 
 function LastPass({ vm }: { vm: ImportedVm }) {
-  if (vm.handed_over || !vm.synced_at) return vm.error ? null : <Dash />
+  if (vm.may_have_run || !vm.synced_at) return vm.error ? null : <Dash />
   if (vm.cold) return <p className="text-dim">Will be copied at the cutover</p>
   return (
     <p className="text-dim">

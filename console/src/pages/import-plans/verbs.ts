@@ -18,7 +18,7 @@ export const scheduledTime = ({ requests }: Pick<ImportedVm, 'requests'>) =>
 export function appliesTo(plan: BulkImport, verb: Verb, vm: ImportedVm): boolean {
   if (vm.state === 'rolling_back' || vm.step === 'rolled_back' || vm.step === 'abandoned')
     return false
-  const hasBegun = vm.handed_over || vm.state === 'cutting_over'
+  const hasBegun = vm.may_have_run || vm.state === 'cutting_over'
   if (verb === 'rollback') {
     return hasBegun || hasRequest(vm, 'cutover') || Boolean(reportOf(plan, vm)?.stopped_source)
   }

@@ -292,7 +292,7 @@ impl<'a> Pass<'a> {
         };
         let incremental = self.disks.iter().all(is_kept);
         if !incremental && meter.done >= RATE_SAMPLE_MIN {
-            job.report.rate = Some(Bytes(meter.done / duration_ms * 1000));
+            job.report.read_rate = Some(Bytes(meter.done / duration_ms * 1000));
         }
         let transferred = Bytes(meter.done);
         job.report.last_pass =

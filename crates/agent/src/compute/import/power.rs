@@ -58,7 +58,7 @@ pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Resu
         discard_checkpoints(job);
     }
     let is_requested = job.entry.request(BulkImportAction::Rollback).is_some();
-    let is_replaced = job.entry.handed_over && is_requested;
+    let is_replaced = job.entry.may_have_run && is_requested;
     let source = job.source(connection).await?;
     let is_wanted = (job.report.stopped_source || is_replaced) && !source.template;
     if is_wanted && source.power != PowerState::Running {

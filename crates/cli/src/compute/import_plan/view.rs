@@ -63,7 +63,7 @@ const VM_COLUMNS: &[Column<ImportedVm>] = &[
     Column::new("State", |vm| state(vm.state)),
     Column::new("Test", |vm| text(&vm.last_test.map(test_result))),
     Column::new("Downtime", |vm| {
-        let expected = vm.expected_downtime_ms.filter(|_| !vm.handed_over);
+        let expected = vm.expected_downtime_ms.filter(|_| !vm.may_have_run);
         let expected = expected.map(|millis| format!("about {}", duration(millis)));
         text(&vm.downtime_ms.map(duration).or(expected))
     }),
@@ -111,7 +111,7 @@ pub fn vms(plan: &Object<BulkImport>) -> String {
         let corrected = report.and_then(|report| report.last_pass?.corrected);
         let notes = [
             vm.error.clone(),
-            vm.waiting_for.clone(),
+            vm.wait_reason.clone(),
             scheduled.map(|time| format!("its cutover is scheduled for {}", seconds(time))),
             corrected.map(|amount| match amount.0 {
                 0 => "the comparison found no differences".to_owned(),

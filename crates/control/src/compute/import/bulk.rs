@@ -99,7 +99,7 @@ impl Resource for BulkImport {
         let Ok(project) = ProjectRef::of(state, plan) else { return preview };
         for entry in &plan.status.vms {
             let Some(copy) = find_copy(state, &project, entry) else { continue };
-            let list = if entry.handed_over { &mut preview.stays } else { &mut preview.goes };
+            let list = if entry.may_have_run { &mut preview.stays } else { &mut preview.goes };
             list.push(copy.reference());
         }
         preview
@@ -132,9 +132,9 @@ fn forget_snapshots(request: &Request<'_>, txn: &mut Txn, plan: &Object<BulkImpo
     let plan_key = key::object::<BulkImport>(request.scope::<BulkImport>(), plan.name());
     for entry in &plan.status.vms {
         let has_snapshot = plan.status.report(entry).is_some_and(|report| report.has_snapshot);
-        let can_be_removed = is_reachable(request.state, plan) && entry.waiting_for.is_none();
+        let can_be_removed = is_reachable(request.state, plan) && entry.wait_reason.is_none();
         // A copy that has been handed over must not become idle, or it would be deleted.
-        if !has_snapshot || can_be_removed || entry.handed_over {
+        if !has_snapshot || can_be_removed || entry.may_have_run {
             continue;
         }
         txn.deletes.push(Key::from(key::section(&plan_key, &format!("{REPORTS}/{}", entry.name))));
@@ -236,7 +236,7 @@ pub(crate) fn abandon_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
                 step_started_at: now,
                 draft: None,
                 job: None,
-                handed_over: true,
+                may_have_run: true,
                 state_restored: true,
                 ..entry.clone()
             };
@@ -287,7 +287,7 @@ fn find_copy(state: &Snapshot, project: &ProjectRef, entry: &ImportedVm) -> Opti
     let uid = entry.vm_uid?;
     let named = object::get::<Vm>(state, Some(project.uid), entry.name.as_str()).ok().flatten();
     named.filter(|vm| vm.meta.uid == uid).or_else(|| {
-        let all = entry.handed_over.then(|| object::list::<Vm>(state, Some(project.uid)))?;
+        let all = entry.may_have_run.then(|| object::list::<Vm>(state, Some(project.uid)))?;
         all.into_iter().find(|vm| vm.meta.uid == uid)
     })
 }

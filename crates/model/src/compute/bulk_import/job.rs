@@ -63,7 +63,7 @@ pub struct ImportReport {
     pub last_pass: Option<CopyPass>,
     /// The read rate of the last pass that copied a whole disk, in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rate: Option<Bytes>,
+    pub read_rate: Option<Bytes>,
     /// The result of the last job that ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JobResult>,
@@ -80,7 +80,7 @@ impl ImportReport {
             is_converting: false,
             settings_changed: false,
             last_pass: None,
-            rate: None,
+            read_rate: None,
             result: None,
         }
     }

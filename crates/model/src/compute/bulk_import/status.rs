@@ -118,7 +118,7 @@ pub struct ImportedVm {
     pub error: Option<String>,
     /// What the current step waits for, if that may need attention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub waiting_for: Option<String>,
+    pub wait_reason: Option<String>,
     /// The UID of the copy, once it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm_uid: Option<Uuid>,
@@ -157,7 +157,7 @@ pub struct ImportedVm {
     pub downtime_ms: Option<u64>,
     /// A guest may have written to the copy's disks, so the plan never writes to them again.
     #[serde(default)]
-    pub handed_over: bool,
+    pub may_have_run: bool,
     /// The copy was asked to start, and a guest may have written to it before the start failed.
     #[serde(default)]
     pub start_failed: bool,

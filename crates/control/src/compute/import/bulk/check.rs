@@ -110,7 +110,7 @@ fn deselected(entry: &ImportedVm) -> CheckedVm {
 
 /// Whether the plan can still copy to the VM.
 pub(super) fn awaits_cutover(entry: &ImportedVm) -> bool {
-    !entry.handed_over
+    !entry.may_have_run
         && entry.step != ImportStep::Abandoned
         && !matches!(entry.state, ImportState::CuttingOver | ImportState::RollingBack)
 }
@@ -401,7 +401,7 @@ fn new_entry(name: Name, source: &SourceVm, now: Time) -> ImportedVm {
         step: ImportStep::Create,
         step_started_at: now,
         error: None,
-        waiting_for: None,
+        wait_reason: None,
         vm_uid: None,
         draft: None,
         disks: Vec::new(),
@@ -415,7 +415,7 @@ fn new_entry(name: Name, source: &SourceVm, now: Time) -> ImportedVm {
         expected_downtime_ms: None,
         source_stopped_at: None,
         downtime_ms: None,
-        handed_over: false,
+        may_have_run: false,
         start_failed: false,
         state_restored: false,
         last_test: None,

@@ -154,7 +154,7 @@ impl VmReconciler<'_, '_> {
         if self.entry.request(Action::Rollback).is_some() {
             return self.complete(Some("it was rolled back".to_owned()));
         }
-        self.entry.waiting_for = self.controller.check_node(&copy).err().map(|error| error.message);
+        self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
         let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
         let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
         match runtime.state {
@@ -193,7 +193,7 @@ impl VmReconciler<'_, '_> {
     }
 
     fn hand_over(&mut self) -> Result<()> {
-        self.entry.handed_over = true;
+        self.entry.may_have_run = true;
         for action in [Action::Start, Action::Test] {
             self.finish(action, Some("it was cut over first".to_owned()));
         }
@@ -251,7 +251,7 @@ impl VmReconciler<'_, '_> {
         // Its node may have tried again, and succeeded, before the stop reached it.
         let runtime = self.any_copy().and_then(|copy| copy.status.runtime);
         let exit = runtime.and_then(|runtime| runtime.exit);
-        self.entry.handed_over |= exit.is_none_or(|exit| exit.refused.is_none());
+        self.entry.may_have_run |= exit.is_none_or(|exit| exit.refused.is_none());
         self.enter(Step::StartSource);
         self.keep_job_assigned();
         Ok(())
@@ -265,7 +265,10 @@ impl VmReconciler<'_, '_> {
         let failure = result.error.as_ref();
         let failure = failure.map(|error| format!("the source could not be started: {error}"));
         let is_recent = self.now() < result.finished_at.plus(INVENTORY_LAG);
-        if self.entry.handed_over && failure.is_none() && is_recent && self.is_source_shown_as_off()
+        if self.entry.may_have_run
+            && failure.is_none()
+            && is_recent
+            && self.is_source_shown_as_off()
         {
             return Ok(());
         }
@@ -279,12 +282,12 @@ impl VmReconciler<'_, '_> {
         self.finish(Action::Cutover, Some(format!("{cause}; {outcome}")));
         self.entry.start_failed = false;
         self.finish(Action::Rollback, failure.clone());
-        let step = match (self.entry.handed_over, &failure) {
+        let step = match (self.entry.may_have_run, &failure) {
             (false, _) => Step::Idle,
             (true, None) => Step::RolledBack,
             (true, Some(_)) => Step::Completed,
         };
-        if self.entry.handed_over {
+        if self.entry.may_have_run {
             self.hand_over()?;
         }
         self.enter(step);

@@ -82,7 +82,7 @@ impl<'b> VmReconciler<'_, 'b> {
         self.entry.step = step;
         self.entry.step_started_at = self.now();
         self.entry.job = None;
-        self.entry.waiting_for = None;
+        self.entry.wait_reason = None;
     }
 
     /// Begins a step that the copy's node carries out.
@@ -141,7 +141,7 @@ impl<'b> VmReconciler<'_, 'b> {
     /// Records that the step waits for its node, while it does.
     pub fn note_silent_node(&mut self) {
         let node = self.entry.job.as_ref().filter(|_| self.silent_since().is_some());
-        self.entry.waiting_for = node.map(|job| format!("node \"{}\" does not respond", job.node));
+        self.entry.wait_reason = node.map(|job| format!("node \"{}\" does not respond", job.node));
     }
 
     pub fn is_cancelled(&self, action: BulkImportAction) -> bool {
@@ -190,7 +190,7 @@ impl<'b> VmReconciler<'_, 'b> {
     pub fn stop_copy(&mut self, timeout: Seconds) -> Result<bool> {
         let Some(copy) = self.any_copy() else { return Ok(true) };
         let silent = self.controller.check_node(&copy).err();
-        self.entry.waiting_for = silent.map(|error| error.message);
+        self.entry.wait_reason = silent.map(|error| error.message);
         if copy.meta.deleting.is_some() {
             return Ok(false);
         }
@@ -203,7 +203,7 @@ impl<'b> VmReconciler<'_, 'b> {
         let copy = unlocked(&copy);
         match self.controller.submit(|request| Ok((vm::stop(request, &copy, &body)?.txn, ()))) {
             Ok(()) => self.set_lock(copy.name(), Some(ImportBoot::Never))?,
-            Err(error) => self.entry.waiting_for = Some(error.message),
+            Err(error) => self.entry.wait_reason = Some(error.message),
         }
         Ok(false)
     }

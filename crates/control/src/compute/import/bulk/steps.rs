@@ -192,7 +192,7 @@ impl VmReconciler<'_, '_> {
 
     fn idle(&mut self) -> Result<()> {
         // Everything below may overwrite or delete the copy.
-        if self.entry.handed_over {
+        if self.entry.may_have_run {
             return self.abandon("its copy has been in use");
         }
         if self.entry.request(Action::Rollback).is_some() {
@@ -208,7 +208,7 @@ impl VmReconciler<'_, '_> {
         }
         // After a failed attempt, the next one waits.
         let has_snapshot = self.report.is_some_and(|report| report.has_snapshot);
-        let has_failed = self.entry.waiting_for.is_some() && has_snapshot;
+        let has_failed = self.entry.wait_reason.is_some() && has_snapshot;
         if has_snapshot && (!has_failed || self.has_lasted(CLEAN_UP_INTERVAL)) {
             self.enter(Step::CleanUp);
             self.keep_job_assigned();
@@ -224,7 +224,7 @@ impl VmReconciler<'_, '_> {
             Err(error) => return self.abandon(&error.message),
         };
         if vm::node(&copy).is_none() {
-            self.entry.waiting_for.clone_from(&copy.status.reason);
+            self.entry.wait_reason.clone_from(&copy.status.reason);
             return Ok(());
         }
         if let Some(reason) = self.cutover_obstacle() {
@@ -324,8 +324,8 @@ impl VmReconciler<'_, '_> {
 
     /// The last changes are fewer than those of the pass before, so that pass bounds their time.
     fn expected_downtime(&self) -> u64 {
-        let rates = self.plan.status.reports.iter().filter_map(|report| report.rate);
-        let measured = self.report.and_then(|report| report.rate).or_else(|| rates.min());
+        let rates = self.plan.status.reports.iter().filter_map(|report| report.read_rate);
+        let measured = self.report.and_then(|report| report.read_rate).or_else(|| rates.min());
         let rate = measured.unwrap_or(ASSUMED_RATE).0;
         let rate = rate.min(self.plan.spec.bandwidth.map_or(u64::MAX, |limit| limit.0)).max(1);
         let time_of = |bytes: u64| bytes.saturating_mul(1000) / rate;
@@ -344,7 +344,7 @@ impl VmReconciler<'_, '_> {
         self.enter(Step::Idle);
         let Some(error) = &result.error else { return Ok(()) };
         let reason = format!("its snapshot cannot be removed from the source: {error}");
-        self.entry.waiting_for = Some(reason.clone());
+        self.entry.wait_reason = Some(reason.clone());
         self.note(Level::Warning, "snapshot_left", &reason)
     }
 

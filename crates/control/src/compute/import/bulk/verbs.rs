@@ -117,7 +117,7 @@ pub fn rollback(
             (!has_begun).then_some("it has not been cut over")
         }
     })?;
-    for entry in entries.iter().filter(|entry| entry.handed_over) {
+    for entry in entries.iter().filter(|entry| entry.may_have_run) {
         check_source_can_start(request, plan, entry)?;
     }
     add_requests(request, plan, entries, |task| BulkImportRequest {
