@@ -22,7 +22,6 @@ use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseReque
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, RestoreRequest, StopRequest};
 use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
-use novacron_model::storage::replication::ReplicaRequest;
 use novacron_model::tenancy::project;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, BulkImport, DrPlan, Error, Kind, KindId, Member, Name, Node,
@@ -146,6 +145,9 @@ type MemberVerb = fn(&mut Request<'_>, &Object<Member>) -> novacron_model::Resul
 type NodeVerb =
     dyn Fn(&mut Request<'_>, &Object<Node>) -> novacron_model::Result<Admitted> + Send + Sync;
 
+type VolumeVerb =
+    dyn Fn(&mut Request<'_>, &Object<Volume>) -> novacron_model::Result<Admitted> + Send + Sync;
+
 type VmVerb =
     dyn Fn(&mut Request<'_>, &Object<Vm>) -> novacron_model::Result<Admitted> + Send + Sync;
 
@@ -169,9 +171,7 @@ enum VerbCommand {
     PreviewPrune,
     ArchiveVolume(ArchiveRequest),
     RecallVolume(RecallRequest),
-    MoveReplica(ReplicaRequest),
-    PromoteReplica(ReplicaRequest),
-    VerifyReplicas,
+    Volume(Box<VolumeVerb>),
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
     TrainModel,
@@ -266,9 +266,9 @@ impl VerbCommand {
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
             (Volume::KIND, "archive") => Ok(Self::ArchiveVolume(body::strict(body)?)),
             (Volume::KIND, "recall") => Ok(Self::RecallVolume(body::strict(body)?)),
-            (Volume::KIND, "move-replica") => Ok(Self::MoveReplica(body::strict(body)?)),
-            (Volume::KIND, "promote") => Ok(Self::PromoteReplica(body::strict(body)?)),
-            (Volume::KIND, "verify") => Ok(Self::VerifyReplicas),
+            (Volume::KIND, "move-replica") => Self::on_volume(body, replicas::move_replica),
+            (Volume::KIND, "promote") => Self::on_volume(body, replicas::promote),
+            (Volume::KIND, "verify") => Ok(Self::Volume(Box::new(replicas::verify))),
             (Backup::KIND, "pin" | "unpin") => Ok(Self::PinBackup(verb == "pin")),
             (BackupPolicy::KIND, "prune") => Ok(Self::PruneBackupPolicy),
             (BackupPolicy::KIND, "preview-prune") => Ok(Self::PreviewPrune),
@@ -292,6 +292,14 @@ impl VerbCommand {
     ) -> ApiResult<Self> {
         let body: T = body::strict(body)?;
         Ok(Self::Vm(Box::new(move |request, vm| verb(request, vm, &body))))
+    }
+
+    fn on_volume<T: DeserializeOwned + Send + Sync + 'static>(
+        body: &Value,
+        verb: fn(&mut Request<'_>, &Object<Volume>, &T) -> novacron_model::Result<Admitted>,
+    ) -> ApiResult<Self> {
+        let body: T = body::strict(body)?;
+        Ok(Self::Volume(Box::new(move |request, volume| verb(request, volume, &body))))
     }
 
     /// The project that a verb of a cluster-scoped object changes.
@@ -349,13 +357,7 @@ impl VerbCommand {
             Self::RecallVolume(body) => {
                 Ok(archive::recall(request, &expect(state, scope, name)?, *body)?)
             }
-            Self::MoveReplica(body) => {
-                Ok(replicas::move_replica(request, &expect(state, scope, name)?, body)?)
-            }
-            Self::PromoteReplica(body) => {
-                Ok(replicas::promote(request, &expect(state, scope, name)?, body)?)
-            }
-            Self::VerifyReplicas => Ok(replicas::verify(request, &expect(state, scope, name)?)?),
+            Self::Volume(verb) => Ok(verb(request, &expect(state, scope, name)?)?),
             Self::PinBackup(pinned) => {
                 Ok(pin::set(request, &expect(state, scope, name)?, *pinned)?)
             }
