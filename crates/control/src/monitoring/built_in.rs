@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::{Finding, checks, predictions};
 use crate::cluster::member::version::require;
+use crate::storage::replication::monitoring as replication;
 
 /// The owner of built-in rules and of alerts, and the actor of their events.
 pub const OWNER: &str = "alerting";
@@ -42,7 +43,7 @@ pub const ALL: &[BuiltIn] = &[
     checks::QUORUM_AT_RISK,
     super::quorum_loss::RULE,
     checks::POOL_FILLING,
-    crate::storage::replication::monitoring::DEGRADED,
+    replication::DEGRADED,
     predictions::CAPACITY_RUNNING_OUT,
     checks::CERTIFICATE_EXPIRY,
     crate::backup::alerts::FAILED,
@@ -79,7 +80,12 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
     let is_missing =
         |rule: &&BuiltIn| state.get(&key::object::<AlertRule>(scope, rule.name)).is_none();
-    for rule in ALL.iter().filter(is_missing) {
+    // A leader of an earlier release could not evaluate it.
+    let is_known = |rule: &&BuiltIn| {
+        rule.name != replication::DEGRADED.name
+            || require(state, version::REPLICATED_POOLS, "this alert rule").is_ok()
+    };
+    for rule in ALL.iter().filter(is_missing).filter(is_known) {
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
             Check::State(_) | Check::Source => ("", rule.description),

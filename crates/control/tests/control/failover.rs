@@ -310,11 +310,11 @@ fn ha_requires_shared_storage() {
     let local = json!({"ha": "restart", "disks": [{"name": "root", "size": 1 << 30}]});
     assert_eq!(
         error_text(world.create::<Vm>("web", local)),
-        r#"conflict spec.ha: disk "root" is on local pool "default"; move it to a shared pool"#
+        r#"conflict spec.ha: disk "root" is on local pool "default"; move it to a shared or replicated pool"#
     );
     world.create::<Vm>("web", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
     let refused = error_text(world.set::<Vm>("web", &json!({"ha": "restart"})));
-    assert!(refused.contains("move it to a shared pool"), "{refused}");
+    assert!(refused.contains("move it to a shared or replicated pool"), "{refused}");
 
     let shared = shared_disks(&mut world);
     launch(&mut world, "db", &json!({"ha": "restart", "disks": shared}));
