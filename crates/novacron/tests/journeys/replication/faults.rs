@@ -77,10 +77,17 @@ fn failed_and_damaged_copies_are_rebuilt_and_stay_thin() {
         writes.wait_for_more();
         repair_disk(&mut site, host);
         site.wait_for_copies(VOLUME, CURRENT);
-        // The device has 128 MiB.
-        let allocated = allocated_kib(&mut site, host);
-        assert!(allocated < 32 << 10, "the copy on {host} takes {allocated} KiB");
     }
+
+    // A full resync, as of a new copy. The device has 128 MiB.
+    let minor = "$(ls /var/lib/novacron/drbd/copies | sed -n s/minor-//p)";
+    site.on(
+        secondary,
+        &format!("drbdsetup invalidate {minor}; sleep 2; drbdsetup wait-sync {minor}"),
+    );
+    site.wait_for_copies(VOLUME, CURRENT);
+    let allocated = allocated_kib(&mut site, secondary);
+    assert!(allocated < 32 << 10, "the copy takes {allocated} KiB");
 
     let damage = "dd if=/dev/urandom of=/dev/mapper/$data bs=4k seek=1024 count=2 oflag=direct";
     site.on(secondary, &format!("{FIND_DATA}; {damage}"));
