@@ -155,7 +155,7 @@ impl CopyDir {
         self.marker(marker).exists()
     }
 
-    /// It is not synced: the peer is fenced anew after a boot, and a failure may be handled twice.
+    /// Needs no fsync: the peer is fenced again after a boot, and a failure may be handled twice.
     pub fn set(&self, marker: Marker, is_set: bool) -> Result<()> {
         let path = self.marker(marker);
         if is_set {
