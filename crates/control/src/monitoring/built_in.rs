@@ -66,9 +66,18 @@ pub const ALL: &[BuiltIn] = &[
     },
 ];
 
+/// Whether every cluster has a built-in rule of this name. Users may take the name of the rule for
+/// replicated volumes, as earlier releases have allowed.
+pub(super) fn is_reserved(name: &str) -> bool {
+    name != replication::DEGRADED.name && ALL.iter().any(|rule| rule.name == name)
+}
+
 /// The definition of a stored rule, if it is built in.
 pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
-    ALL.iter().find(|known| rule.spec.scope == AlertScope::Cluster && known.name == rule.name())
+    // A user's rule always has a query.
+    let is_built_in = is_reserved(rule.name()) || rule.spec.expr.is_empty();
+    let is_candidate = rule.spec.scope == AlertScope::Cluster && is_built_in;
+    ALL.iter().find(|known| is_candidate && known.name == rule.name())
 }
 
 /// Creates the built-in rules that are not stored yet.
@@ -80,12 +89,8 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
     let is_missing =
         |rule: &&BuiltIn| state.get(&key::object::<AlertRule>(scope, rule.name)).is_none();
-    // A leader of an earlier release could not evaluate it.
-    let is_known = |rule: &&BuiltIn| {
-        rule.name != replication::DEGRADED.name
-            || require(state, version::REPLICATED_POOLS, "this alert rule").is_ok()
-    };
-    for rule in ALL.iter().filter(is_missing).filter(is_known) {
+    let is_needed = |rule: &&BuiltIn| is_reserved(rule.name) || replication::has_pool(state);
+    for rule in ALL.iter().filter(is_missing).filter(is_needed) {
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
             Check::State(_) | Check::Source => ("", rule.description),

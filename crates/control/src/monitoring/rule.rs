@@ -21,7 +21,7 @@ impl Resource for AlertRule {
         check(&draft.spec)?;
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        if built_in::ALL.iter().any(|rule| rule.name == meta.name) {
+        if built_in::is_reserved(&meta.name) {
             let message = format!("\"{}\" is the name of a built-in alert rule", meta.name);
             return Err(Error::conflict(message).at("meta.name").hint("choose another name"));
         }

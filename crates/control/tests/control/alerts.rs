@@ -3,8 +3,8 @@
 use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, Outcome};
 use novacron_control::monitoring::{Finding, built_in, notify};
 use novacron_model::monitoring::alert::{AlertScope, AlertState};
-use novacron_model::{Alert, AlertRoute, AlertRule, Seconds, Silence};
-use novacron_store::{Txn, object};
+use novacron_model::{Alert, AlertRoute, AlertRule, Pool, Seconds, Silence};
+use novacron_store::{Txn, object, version};
 use serde_json::{Value, json};
 
 use crate::fixture::World;
@@ -168,6 +168,26 @@ fn a_built_in_rule_gives_the_project_only_its_own_summary() {
         let is_project = alert.spec.scope == AlertScope::Project;
         assert_eq!(alert.status.evaluation.summary == "slow", is_project);
     }
+}
+
+#[test]
+fn the_rule_for_replicated_volumes_comes_with_their_pool_and_yields_to_a_users_rule() {
+    let install = |world: &mut World| {
+        let (state, now) = (world.snapshot(), world.now);
+        let txn = built_in::install(&state, now, &mut || world.fresh_uid()).unwrap();
+        world.commit(&txn).unwrap();
+        world.find::<AlertRule>("volume-degraded").map(|rule| built_in::find(&rule).is_some())
+    };
+    let mut world = World::single();
+    world.activate_version(version::KNOWN);
+    assert_eq!(install(&mut world), None);
+    let own = json!({"expr": "x", "scope": "cluster"});
+    world.create::<AlertRule>("volume-degraded", own).unwrap();
+    let pool = json!({"kind": "drbd", "lvm": {"volume_group": "vg0", "thin_pool": "thin"}});
+    world.create::<Pool>("mirror", pool).unwrap();
+    assert_eq!(install(&mut world), Some(false));
+    world.delete::<AlertRule>("volume-degraded", false).unwrap();
+    assert_eq!(install(&mut world), Some(true));
 }
 
 #[test]

@@ -18,6 +18,10 @@ pub(crate) const DEGRADED: BuiltIn = BuiltIn {
     check: Check::State(degraded),
 };
 
+pub(crate) fn has_pool(state: &Snapshot) -> bool {
+    object::list::<Pool>(state, None).iter().any(|pool| pool.spec.kind == PoolKind::Drbd)
+}
+
 /// The volumes that are in a replicated pool. One that is moving there still has its source.
 fn replicated_volumes(state: &Snapshot) -> Vec<Object<Volume>> {
     let pools = object::list::<Pool>(state, None);

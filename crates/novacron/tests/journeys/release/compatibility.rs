@@ -69,14 +69,7 @@ impl Node {
     fn assert_objects_are_kept(&self, release: Release) {
         for (noun, recorded) in release.json("objects.json").as_object().unwrap() {
             let list: Vec<&str> = noun.split(' ').chain(["list"]).collect();
-            let mut objects = self.daemon.json(&list);
-            // A later version may have more built-in alert rules.
-            objects.as_array_mut().unwrap().retain(|object| {
-                let is_same = |old: &Value| old["meta"]["name"] == object["meta"]["name"];
-                object["status"]["built_in"] != true
-                    || recorded.as_array().unwrap().iter().any(is_same)
-            });
-            assert_contains(&objects, recorded, &format!("{release:?} {noun}"));
+            assert_contains(&self.daemon.json(&list), recorded, &format!("{release:?} {noun}"));
         }
         let token = fs::read_to_string(release.fixture("token")).unwrap();
         let header = format!("Authorization: Bearer {}", token.trim());
