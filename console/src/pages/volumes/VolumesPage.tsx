@@ -2,7 +2,7 @@
 import { Link } from '@tanstack/react-router'
 import { useState } from 'react'
 import { detach } from '../../api/actions'
-import { useList } from '../../api/queries'
+import { useList, useSystemRole } from '../../api/queries'
 import { projectOf, refOf } from '../../api/refs'
 import type { Volume } from '../../api/types'
 import { useProject } from '../../app/project'
@@ -149,6 +149,7 @@ function AttachedTo({ volume }: { volume: Volume }) {
 function Actions({ volume }: { volume: Volume }) {
   const { name } = volume.meta
   const { attachment, state, moving } = volume.status
+  const hasSystemRole = useSystemRole()
   const detachFrom = (vm: string): RowAction => ({
     label: `Detach from ${vm}`,
     onSelect: () =>
@@ -176,7 +177,7 @@ function Actions({ volume }: { volume: Volume }) {
           disabled: state !== 'ready' || Boolean(moving),
           dialog: (close) => <MoveDialog volume={volume} onClose={close} />,
         },
-        ...replicaActions(volume),
+        ...replicaActions(volume, hasSystemRole),
         { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> },
         {
           label: 'Heat and archive',

@@ -155,20 +155,21 @@ function PromoteDialog({ volume, replica, onClose }: Props & { replica: Replica 
   )
 }
 
-/** None for a volume that is not replicated. */
-export function replicaActions(volume: Volume): RowAction[] {
+/** None for a volume that is not replicated. Only system roles may move a copy. */
+export function replicaActions(volume: Volume, hasSystemRole: boolean): RowAction[] {
   const replicas = replicasOf(volume)
   if (replicas.length === 0) return []
   const promotable = replicas.filter(({ state }) => state === 'stale' || state === 'unknown')
+  const move: RowAction = {
+    label: 'Relocate the second copy',
+    dialog: (close) => <MoveReplicaDialog volume={volume} onClose={close} />,
+  }
   return [
     {
       label: 'Verify the copies',
       dialog: (close) => <VerifyDialog volume={volume} onClose={close} />,
     },
-    {
-      label: 'Relocate the second copy',
-      dialog: (close) => <MoveReplicaDialog volume={volume} onClose={close} />,
-    },
+    ...(hasSystemRole ? [move] : []),
     ...promotable.map((replica) => ({
       label: `Promote the copy on ${replica.node}`,
       danger: true,
