@@ -75,9 +75,29 @@ pub(super) fn is_reserved(name: &str) -> bool {
 /// The definition of a stored rule, if it is built in.
 pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
     // A user's rule always has a query.
-    let is_built_in = is_reserved(rule.name()) || rule.spec.expr.is_empty();
-    let is_candidate = rule.spec.scope == AlertScope::Cluster && is_built_in;
-    ALL.iter().find(|known| is_candidate && known.name == rule.name())
+    let is_numbered =
+        |known: &BuiltIn| rule.spec.expr.is_empty() && rule.name().starts_with(known.name);
+    let is_stored_as_rule = |known: &&BuiltIn| {
+        if is_reserved(known.name) { known.name == rule.name() } else { is_numbered(known) }
+    };
+    ALL.iter().filter(|_| rule.spec.scope == AlertScope::Cluster).find(is_stored_as_rule)
+}
+
+/// The name under which a rule is still to be stored. If a user's rule has it, a number is added.
+fn missing_name(state: &Snapshot, scope: Option<Uuid>, rule: &BuiltIn) -> Option<String> {
+    let is_free = |name: &String| state.get(&key::object::<AlertRule>(scope, name)).is_none();
+    if is_reserved(rule.name) {
+        return Some(rule.name.to_owned()).filter(is_free);
+    }
+    if !replication::has_pool(state) {
+        return None;
+    }
+    let stored = object::list::<AlertRule>(state, scope);
+    if stored.iter().filter_map(find).any(|known| known.name == rule.name) {
+        return None;
+    }
+    let numbered = (2..=stored.len() + 1).map(|number| format!("{}-{number}", rule.name));
+    std::iter::once(rule.name.to_owned()).chain(numbered).find(is_free)
 }
 
 /// Creates the built-in rules that are not stored yet.
@@ -87,10 +107,8 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
         return Ok(txn);
     }
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
-    let is_missing =
-        |rule: &&BuiltIn| state.get(&key::object::<AlertRule>(scope, rule.name)).is_none();
-    let is_needed = |rule: &&BuiltIn| is_reserved(rule.name) || replication::has_pool(state);
-    for rule in ALL.iter().filter(is_missing).filter(is_needed) {
+    for rule in ALL {
+        let Some(name) = missing_name(state, scope, rule) else { continue };
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
             Check::State(_) | Check::Source => ("", rule.description),
@@ -104,7 +122,7 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
             ..AlertRuleSpec::default()
         };
         let project = ProjectName::new(project::DEFAULT)?;
-        let meta = new_meta(rule.name.to_owned(), project, fresh_uid(), now);
+        let meta = new_meta(name, project, fresh_uid(), now);
         let rule = Object::<AlertRule> { meta, spec, status: AlertRuleStatus::default() };
         object::create(&mut txn, scope, &rule, Vec::new())?;
     }

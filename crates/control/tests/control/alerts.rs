@@ -171,23 +171,28 @@ fn a_built_in_rule_gives_the_project_only_its_own_summary() {
 }
 
 #[test]
-fn the_rule_for_replicated_volumes_comes_with_their_pool_and_yields_to_a_users_rule() {
+fn the_rule_for_replicated_volumes_comes_with_their_pool_whatever_names_users_have_taken() {
     let install = |world: &mut World| {
         let (state, now) = (world.snapshot(), world.now);
         let txn = built_in::install(&state, now, &mut || world.fresh_uid()).unwrap();
         world.commit(&txn).unwrap();
-        world.find::<AlertRule>("volume-degraded").map(|rule| built_in::find(&rule).is_some())
+        let mut rules = world.list::<AlertRule>();
+        rules.retain(|rule| {
+            built_in::find(rule).is_some_and(|known| known.name == "volume-degraded")
+        });
+        rules.into_iter().map(|rule| rule.meta.name).collect::<Vec<_>>()
     };
     let mut world = World::single();
     world.activate_version(version::KNOWN);
-    assert_eq!(install(&mut world), None);
+    assert!(install(&mut world).is_empty());
     let own = json!({"expr": "x", "scope": "cluster"});
     world.create::<AlertRule>("volume-degraded", own).unwrap();
     let pool = json!({"kind": "drbd", "lvm": {"volume_group": "vg0", "thin_pool": "thin"}});
     world.create::<Pool>("mirror", pool).unwrap();
-    assert_eq!(install(&mut world), Some(false));
+    assert_eq!(install(&mut world.fork()), ["volume-degraded-2"]);
     world.delete::<AlertRule>("volume-degraded", false).unwrap();
-    assert_eq!(install(&mut world), Some(true));
+    assert_eq!(install(&mut world), ["volume-degraded"]);
+    assert_eq!(install(&mut world), ["volume-degraded"]);
 }
 
 #[test]
