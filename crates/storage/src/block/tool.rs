@@ -86,11 +86,10 @@ impl ToolOutput {
 
     /// The last error lines. Ceph's log lines, which start with the date, may contain a key.
     fn reason(&self) -> String {
-        let is_message = |line: &&str| {
-            !line.is_empty()
-                && !line.starts_with(|first: char| first.is_ascii_digit())
-                && !line.starts_with("WARNING")
-        };
+        let is_dated =
+            |line: &str| line.split_once('-').is_some_and(|(year, _)| year.parse::<u16>().is_ok());
+        let is_message =
+            |line: &&str| !line.is_empty() && !is_dated(line) && !line.starts_with("WARNING");
         let lines: Vec<&str> = self.stderr.lines().map(str::trim).filter(is_message).collect();
         match &lines[lines.len().saturating_sub(2)..] {
             [] => "it gave no reason".to_owned(),
@@ -116,6 +115,14 @@ mod tests {
             }
         };
         tokio::time::timeout(Duration::from_mins(1), completed).await.unwrap();
+    }
+
+    #[test]
+    fn an_error_that_starts_with_a_device_number_is_kept() {
+        let stderr = "24000: Failure: (104) Can not open backing device.\n".to_owned();
+        let operation = "drbdsetup attach".to_owned();
+        let output = ToolOutput { operation, code: Some(10), stdout: String::new(), stderr };
+        assert_eq!(output.reason(), "24000: Failure: (104) Can not open backing device.");
     }
 
     #[test]
