@@ -35,6 +35,7 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
         new.state == novacron_model::compute::vm::VmState::Paused && new.reason.is_some();
     if paused_by_itself && old.state != new.state {
         let reason = new.reason.as_deref().unwrap_or_default();
+        let reason = reason.trim_start_matches("paused: ");
         let text = format!("VM \"{name}\" was paused: {reason}");
         new_events.push(RuntimeEvent { level: Level::Error, kind: "vm.halted", text });
     }
