@@ -148,7 +148,7 @@ impl VolumeStatus {
 /// The most that a device is kept larger than its data.
 const HEADROOM_MAX: Bytes = Bytes::gib(16);
 /// A multiple of the usual sizes of LVM extents, so that both copies have the same size.
-const DEVICE_ALIGNMENT: u64 = 64 * Bytes::MIB;
+pub const DEVICE_ALIGNMENT: u64 = 64 * Bytes::MIB;
 
 /// The size of a fully written qcow2 image without snapshots. Its tables and dirty bitmaps take less
 /// than a thousandth of the data.

@@ -182,6 +182,14 @@ impl LvmThin {
         self.usage().await
     }
 
+    /// The unit to which the volume group rounds sizes.
+    pub(crate) async fn extent_size(&self) -> Result<Bytes> {
+        let fields = ["--noheadings", "--units", "b", "--nosuffix", "-o", "vg_extent_size"];
+        let text = lvs(&[&fields[..], &[&self.location()]].concat()).await?.text()?;
+        let unreadable = |_| Error::internal(format!("lvs printed the extent size \"{text}\""));
+        text.trim().parse().map(Bytes).map_err(unreadable)
+    }
+
     fn qualified(&self, name: &str) -> String {
         format!("{}/{name}", self.group)
     }

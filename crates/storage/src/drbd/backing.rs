@@ -4,7 +4,9 @@
 use std::fs;
 
 use novacron_model::storage::pool::LvmPool;
+use novacron_model::storage::replication::DEVICE_ALIGNMENT;
 use novacron_model::{Bytes, Error, Result};
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::setup;
@@ -20,6 +22,7 @@ const METADATA_BASE: Bytes = Bytes::mib(1);
 pub(super) struct Backing {
     thin: LvmThin,
     prefix: String,
+    has_checked_extents: OnceCell<()>,
 }
 
 /// The paths of a copy's logical volumes.
@@ -34,7 +37,8 @@ fn metadata_size(data: Bytes) -> Bytes {
 
 impl Backing {
     pub fn new(lvm: &LvmPool, pool: Uuid) -> Self {
-        Self { thin: LvmThin::new(lvm), prefix: volume_prefix(pool) }
+        let prefix = volume_prefix(pool);
+        Self { thin: LvmThin::new(lvm), prefix, has_checked_extents: OnceCell::new() }
     }
 
     pub fn location(&self) -> String {
@@ -42,7 +46,20 @@ impl Backing {
     }
 
     pub async fn usage(&self) -> Result<Usage> {
-        self.thin.activate_pool().await
+        let usage = self.thin.activate_pool().await?;
+        self.has_checked_extents.get_or_try_init(|| self.check_extents()).await?;
+        Ok(usage)
+    }
+
+    /// DRBD does not connect two copies that LVM has rounded to different sizes.
+    async fn check_extents(&self) -> Result<()> {
+        let extent = self.thin.extent_size().await?;
+        if DEVICE_ALIGNMENT.is_multiple_of(extent.0) {
+            return Ok(());
+        }
+        let (location, limit) = (self.location(), Bytes(DEVICE_ALIGNMENT));
+        let message = format!("{location} has extents of {extent}, which do not divide {limit}");
+        Err(Error::unsupported(message).hint("use a volume group with the default extent size"))
     }
 
     pub async fn used(&self, uid: Uuid) -> Result<Bytes> {
