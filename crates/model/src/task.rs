@@ -254,6 +254,7 @@ pub mod step {
     pub const CONVERT: &str = "converting";
     pub const UNPACK: &str = "unpacking";
     pub const PREPARE_NODES: &str = "preparing both nodes";
+    pub const FILL_REPLICA: &str = "filling the target's copy; only one copy is current";
     pub const COPY_SNAPSHOTS: &str = "copying snapshots";
     pub const COPY_DISKS: &str = "copying disks";
     pub const COPY_MEMORY: &str = "copying memory";

@@ -163,7 +163,7 @@ impl Actor {
             }
             self.runtime = runtime.clone();
         }
-        self.publish_progress(&vm, observations.guest.as_ref());
+        self.publish_progress(&state, &vm, observations.guest.as_ref());
         let effect = match then {
             Step::Leave => {
                 self.clear_progress();
@@ -472,8 +472,11 @@ impl Actor {
     }
 
     /// Publishes the VM's current step to the progress tracker.
-    fn publish_progress(&self, vm: &Object<Vm>, guest: Option<&Guest>) {
+    fn publish_progress(&self, state: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
         let (progress, uid) = (&self.node.progress, vm.meta.uid);
+        if machine::awaits_copy(state, self.slot.object_key(), vm) {
+            return progress.step(uid, step::FILL_REPLICA);
+        }
         if let Some(migration) = &vm.status.migration {
             return progress.set(
                 uid,

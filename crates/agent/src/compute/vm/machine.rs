@@ -8,7 +8,7 @@ use novacron_driver::{HotplugSlots, Machine, TestBoot};
 use novacron_model::compute::bulk_import::ImportBoot;
 use novacron_model::compute::host_device;
 use novacron_model::compute::vm::{
-    Cdrom, Cpu, Disk, Hardware, MacAddress, Nic, PortForward, Runtime, VmSpec,
+    Cdrom, Cpu, Disk, Hardware, MacAddress, MigrationStep, Nic, PortForward, Runtime, VmSpec,
 };
 use novacron_model::compute::vm::{DiskBus, NicModel};
 use novacron_model::network::addressing::mac;
@@ -60,6 +60,15 @@ pub(crate) fn unready_copies(
         Some(Unready { disk: disk.name.clone(), state: Disks::Waiting(reason) })
     };
     vm.spec.disks.iter().filter_map(unready).collect()
+}
+
+/// Whether a migration waits for a current copy of a replicated disk on its target.
+pub(crate) fn awaits_copy(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> bool {
+    let migration = vm.status.migration.as_ref();
+    let preparing = migration.filter(|migration| migration.step == MigrationStep::Prepare);
+    let Some(migration) = preparing else { return false };
+    let volumes = vm.spec.disks.iter().filter_map(|disk| volume_of(state, key, disk).ok());
+    volumes.filter_map(|volume| volume.status.replica_set).any(|set| !set.contains(&migration.to))
 }
 
 /// The readiness entry for a drive or VM whose image is not on this node.
