@@ -12682,7 +12682,7 @@ export interface components {
             device_size: components["schemas"]["Bytes"];
             /**
              * Format: int64
-             * @description Increases whenever `current` is set.
+             * @description Increases whenever `current` is set, and when a node is to become a primary. A report of an earlier generation may be out of date.
              */
             generation: number;
             /** @description A user has declared the only member current, although it was stale. */

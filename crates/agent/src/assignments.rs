@@ -170,10 +170,13 @@ fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) 
         source.as_ref().and_then(|source| source.status.attachment.as_ref()),
     ];
     for attachment in attachments.into_iter().flatten() {
-        wake_vm_if_needed(
-            node,
-            &Key::from(key::object::<Vm>(Some(project), attachment.vm.as_str())),
-        );
+        let vm_key = Key::from(key::object::<Vm>(Some(project), attachment.vm.as_str()));
+        // The snapshots of a stopped VM wait while a replicated volume's report is out of date.
+        if volume.status.replica_set.is_some() {
+            wake(node, &vm_key);
+        } else {
+            wake_vm_if_needed(node, &vm_key);
+        }
     }
 }
 

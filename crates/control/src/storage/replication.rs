@@ -128,6 +128,8 @@ impl ReplicatedVolume {
         let mut moved = self.clone();
         if let Some(lost) = self.primary().filter(|old| *old != node && is_lost(state, old)) {
             moved.set = self.set.without(lost, now);
+        } else if self.primary() != Some(node) {
+            moved.set.generation += 1;
         }
         moved.put(txn, state)?;
         storage_placement::relocate(txn, state, &self.key, node)
@@ -308,6 +310,9 @@ fn follow_reports(
     let is_live = |migration: &&Migration| !migration.still && migration.step.is_in_progress();
     let migration = vm.and_then(|vm| vm.status.migration.as_ref()).filter(is_live);
     next.placement.migration_target = migration.map(|migration| migration.to.clone());
+    if migration.is_some() && next.placement.migration_target != placement.migration_target {
+        next.set.generation += 1;
+    }
     next.placement.skips_initial_sync &= set.current.len() < 2;
     (next.placement != *placement).then(|| next.to_txn(state)).transpose()
 }

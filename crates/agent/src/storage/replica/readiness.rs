@@ -11,10 +11,16 @@ const PEER_WAIT: Seconds = Seconds(30);
 /// Why the volume cannot be opened here yet, as a sentence. The volume changes when that ends.
 pub(crate) fn blocker(node: &Node, volume: &Object<Volume>) -> Option<String> {
     let (name, here, status) = (volume.name(), &node.config.node, &volume.status);
-    let (_, set) = status.replication().filter(|(placed, _)| placed.pool == volume.spec.pool)?;
+    let (placement, set) =
+        status.replication().filter(|(placed, _)| placed.pool == volume.spec.pool)?;
     let report =
         status.replica_report(here).filter(|report| report.boot_id == node.config.host.boot_id);
-    if set.contains(here) && report.is_some_and(|report| report.is_primary) {
+    // A node that has not seen its new role may still be stepping down from an earlier one.
+    let has_role = placement.migration_target.as_ref() == Some(here)
+        || status.location.iter().any(|location| location.node == *here);
+    let is_primary =
+        report.is_some_and(|report| report.is_primary && report.set_generation == set.generation);
+    if set.contains(here) && has_role && is_primary {
         return None;
     }
     let is_complete = report.is_some_and(|report| report.disk == ReplicaDisk::Consistent);

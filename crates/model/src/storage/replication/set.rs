@@ -17,7 +17,8 @@ pub struct ReplicaSet {
     /// The copies that were current once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<StaleReplica>,
-    /// Increases whenever `current` is set.
+    /// Increases whenever `current` is set, and when a node is to become a primary. A report of an
+    /// earlier generation may be out of date.
     pub generation: u64,
     /// The other copy was removed without word from the only member, whose disk may have failed
     /// earlier. If that member reports a failure next, the set becomes unknown.
