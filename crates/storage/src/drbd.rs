@@ -86,12 +86,14 @@ impl DrbdPool {
     pub async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
         let dir = self.dir(uid);
         let Some(record) = dir.read()? else { return Ok(LocalCopy::default()) };
+        let resource = status::read(dir.resource(), record.settings.clone()).await?;
+        let is_attached = resource.as_ref().is_some_and(|own| own.disk != DiskState::Diskless);
         Ok(LocalCopy {
             endpoint: Some(record.endpoint()?),
             size: record.size,
-            has_failed: dir.has(Marker::Failed),
+            has_failed: dir.has(Marker::Failed) || dir.has(Marker::WasFailed) && !is_attached,
             is_peer_fenced: dir.has(Marker::PeerFenced),
-            resource: status::read(dir.resource(), record.settings).await?,
+            resource,
         })
     }
 
@@ -164,8 +166,10 @@ impl DrbdPool {
         }
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;
-        dir.set(Marker::Failed, false)?;
-        setup::attach(record.minor, &devices, resync_rate).await
+        // DRBD refuses a disk that has missed writes. That must still be known after a boot.
+        dir.begin_repair()?;
+        setup::attach(record.minor, &devices, resync_rate).await?;
+        dir.set(Marker::WasFailed, false)
     }
 
     async fn delete(&self, uid: Uuid, record: Record) -> Result<()> {

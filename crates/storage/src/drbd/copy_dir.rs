@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  ROOT/copies/RESOURCE/record.json
-//!                       peer-fenced, failed    empty markers
-//!  ROOT/copies/minor-N                         a link to RESOURCE, which reserves the minor
+//!                       peer-fenced, failed, was-failed    empty markers
+//!  ROOT/copies/minor-N                                     a link to RESOURCE, which reserves the minor
 //! ```
 
 use std::fs;
@@ -54,6 +54,8 @@ impl Record {
 pub(super) enum Marker {
     PeerFenced,
     Failed,
+    /// Stands in for `Failed` until an attach has succeeded. The helper may set that again meanwhile.
+    WasFailed,
 }
 
 pub(super) struct CopyDir {
@@ -148,11 +150,21 @@ impl CopyDir {
         self.path().join(match marker {
             Marker::PeerFenced => "peer-fenced",
             Marker::Failed => "failed",
+            Marker::WasFailed => "was-failed",
         })
     }
 
     pub fn has(&self, marker: Marker) -> bool {
         self.marker(marker).exists()
+    }
+
+    /// Turns `Failed` into `WasFailed` in one step.
+    pub fn begin_repair(&self) -> Result<()> {
+        if !self.has(Marker::Failed) {
+            return Ok(());
+        }
+        let failed = self.marker(Marker::Failed);
+        fs::rename(&failed, self.marker(Marker::WasFailed)).map_err(io_error::at(&failed, "rename"))
     }
 
     /// Needs no fsync: the peer is fenced again after a boot, and a failure may be handled twice.

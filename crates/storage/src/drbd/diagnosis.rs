@@ -28,7 +28,8 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
         let error = Error::unsupported("this kernel has no module drbd");
         problems.push(error.hint("install the distribution's full kernel"));
     }
-    for copy in copies.iter().filter(|copy| copy.has(Marker::Failed)) {
+    let has_failed = |copy: &&CopyDir| copy.has(Marker::Failed) || copy.has(Marker::WasFailed);
+    for copy in copies.iter().filter(has_failed) {
         let message = format!("the disk of the DRBD resource {} has failed", copy.resource());
         problems.push(Error::conflict(message).hint("check the thin pool with `lvs` and `dmesg`"));
     }

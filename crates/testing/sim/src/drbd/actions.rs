@@ -75,7 +75,7 @@ impl State {
         copy.is_peer_fenced &= copy.kernel.is_some();
         let kernel =
             copy.kernel.get_or_insert_with(|| Kernel::new(copy.world.boot_id(), copy.size));
-        copy.has_failed = is_broken;
+        copy.has_failed |= is_broken;
         if is_broken {
             return refused("the disk cannot be read");
         }
@@ -85,6 +85,7 @@ impl State {
         if resource.is_primary && !is_connected && kernel.has_written_without_disk {
             return refused("the disk has another generation than the device");
         }
+        copy.has_failed = false;
         resource.settings.resync_rate = resync_rate;
         resource.disk = match (copy.is_inconsistent, resource.is_primary && !is_connected) {
             (true, _) => DiskState::Inconsistent,
@@ -182,6 +183,7 @@ impl State {
         }
         let is_connected = kernel.resource.connection().is_some();
         kernel.held = Some(number);
+        self.refresh(id);
         let peer = self.connected_peer(id);
         let stored =
             [Some(id), peer.as_ref()].map(|id| id.is_some_and(|id| self.store(id, number)));
