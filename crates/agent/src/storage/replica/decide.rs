@@ -111,6 +111,13 @@ impl View<'_> {
         resource.connection().filter(|_| self.is_configured_for_peer(resource))
     }
 
+    /// Whether a replaced copy can still get writes. If this disk fails, only that copy has them.
+    pub fn is_linked_to_replaced_copy(&self) -> bool {
+        let linked = self.copy.resource.as_ref().filter(|own| own.link != Link::StandAlone);
+        let peer = linked.and_then(|resource| resource.settings.peer.as_ref());
+        peer.is_some_and(|peer| !self.placement.nodes.contains(&peer.node))
+    }
+
     fn wants_two_primaries(&self) -> bool {
         self.placement.migration_target.is_some()
     }
@@ -166,7 +173,8 @@ impl View<'_> {
     }
 
     fn with_current(&self, nodes: &[&Name]) -> ReplicaSet {
-        self.set.with_current(nodes, self.now)
+        let is_unconfirmed = self.set.is_unconfirmed && self.is_linked_to_replaced_copy();
+        ReplicaSet { is_unconfirmed, ..self.set.with_current(nodes, self.now) }
     }
 }
 

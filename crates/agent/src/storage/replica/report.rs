@@ -13,10 +13,12 @@ pub(super) fn build(
 ) -> ReplicaReport {
     let (copy, resource) = (view.copy, view.copy.resource.as_ref());
     let connection = resource.and_then(Resource::connection);
+    // A report of the present generation would confirm the set, and have the replaced copy deleted.
+    let is_in_effect = !view.is_linked_to_replaced_copy();
     ReplicaReport {
         node: view.node.clone(),
         boot_id: boot_id.to_owned(),
-        set_generation: view.set.generation,
+        set_generation: view.set.generation.saturating_sub(u64::from(!is_in_effect)),
         disk: disk(copy),
         was_created: view.was_created || copy.size.is_some(),
         size: copy.size.unwrap_or_default(),

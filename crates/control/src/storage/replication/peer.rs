@@ -71,11 +71,13 @@ pub(crate) fn obstacle(
     Ok(None)
 }
 
-/// Removes a copy from the placement and the set.
+/// Removes a copy from the placement and the set. Even a stale copy may take writes alone until the
+/// remaining member has disconnected from it.
 pub(super) fn drop_copy(replicated: &mut ReplicatedVolume, node: &Name, now: Time) {
     replicated.placement.nodes.retain(|other| other != node);
     replicated.placement.skips_initial_sync = false;
     replicated.set = replicated.set.without(node, now);
+    replicated.set.is_unconfirmed = !replicated.set.current.is_empty();
 }
 
 /// Replaces the secondary copies of these volumes with new ones on `node`.
