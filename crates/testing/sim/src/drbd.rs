@@ -40,6 +40,10 @@ struct State {
     changes: watch::Sender<()>,
     is_ticking: bool,
     ignores_fencing: bool,
+    /// How long an observation takes beyond [`COMMAND_TIME`].
+    observation_delay: Duration,
+    /// The crash points that each node may still pass. It hangs at the next one.
+    crash_points: BTreeMap<Name, Option<u32>>,
 }
 
 impl std::fmt::Debug for SimDrbd {
@@ -84,6 +88,21 @@ impl SimDrbd {
     /// An injected bug: a primary that loses its peer continues at once.
     pub fn ignore_fencing(&self) {
         self.lock().ignores_fencing = true;
+    }
+
+    /// Makes the agents slow to notice and to report changes.
+    pub fn delay_observations(&self, delay: Duration) {
+        self.lock().observation_delay = delay;
+    }
+
+    /// Makes a node's agent hang after it has passed this many crash points. Each action has one
+    /// before its effect and one after it.
+    pub fn hang_after(&self, node: &Name, crash_points: u32) {
+        self.lock().crash_points.insert(node.clone(), Some(crash_points));
+    }
+
+    pub fn has_hung(&self, node: &Name) -> bool {
+        self.lock().crash_points.get(node) == Some(&None)
     }
 
     /// Writes on a node, and returns whether the write is acknowledged. One that is not must be
@@ -156,6 +175,17 @@ impl SimReplicas {
         resource.is_some_and(|resource| resource.is_primary)
     }
 
+    async fn pass_crash_point(&self) {
+        let hangs = self.drbd.lock().crash_points.get_mut(&self.node).is_some_and(|left| {
+            let is_last = *left == Some(0);
+            *left = left.and_then(|count| count.checked_sub(1));
+            is_last
+        });
+        if hangs {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn observe_now(&self, uid: Uuid) -> LocalCopy {
         let observe =
             |state: &mut State| state.copies.get(&(uid, self.node.clone())).map(Copy::observe);
@@ -167,14 +197,18 @@ impl SimReplicas {
 impl ReplicaStore for SimReplicas {
     async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
         let observed = self.observe_now(uid);
-        tokio::time::sleep(COMMAND_TIME).await;
+        let delay = self.drbd.lock().observation_delay;
+        tokio::time::sleep(COMMAND_TIME + delay).await;
         Ok(observed)
     }
 
     async fn apply(&self, uid: Uuid, action: &Action) -> Result<()> {
         tokio::time::sleep(COMMAND_TIME).await;
         let id = (uid, self.node.clone());
-        self.drbd.lock().change(|state| state.apply(&id, &self.world, action))
+        self.pass_crash_point().await;
+        let result = self.drbd.lock().change(|state| state.apply(&id, &self.world, action));
+        self.pass_crash_point().await;
+        result
     }
 
     fn watch(&self, _uid: Uuid) -> watch::Receiver<()> {

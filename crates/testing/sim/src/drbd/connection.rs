@@ -215,19 +215,25 @@ impl State {
         self.start_activity(ids[0], Activity::Idle);
     }
 
-    /// Tells both ends of a connection each other's role and disk state.
+    /// Tells both ends of a connection each other's role and disk state. One that serves a diskless
+    /// primary starts a new generation, also if that disk failed while the link was silent.
     pub(super) fn refresh(&mut self, id: &CopyId) {
         let Some(peer) = self.connected_peer(id) else { return };
         for [own, other] in [[id, &peer], [&peer, id]] {
             let Some(seen) = self.copies[other].resource().cloned() else { continue };
             let generation = self.copies[other].generations.current;
-            let Some(kernel) = self.kernel(own) else { continue };
+            let fresh = self.next_number();
+            let Some(copy) = self.copies.get_mut(own) else { continue };
+            let Some(kernel) = &mut copy.kernel else { continue };
             if let Link::Connected(connection) = &mut kernel.resource.link {
                 connection.is_peer_primary = seen.is_primary;
                 connection.peer_disk = seen.disk;
             }
             if seen.disk == DiskState::UpToDate {
                 kernel.device_generation = generation;
+            }
+            if seen.disk == DiskState::Diskless && seen.is_primary {
+                copy.start_generation(fresh);
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Replicated volumes in sequences of failures that the random simulation rarely or never reaches.
 
+mod crashes;
+mod maintenance;
+
 use std::time::Duration;
 
 use novacron_control::admission::Resource;
