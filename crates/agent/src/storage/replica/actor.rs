@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::replication::{
-    PLACEMENT, REPORTS, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
+    PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
 };
 use novacron_model::{Bytes, Member, Name, Object, Pool as PoolKind, Result, Vm, Volume, key};
 use novacron_storage::replica::{Action, Activity, Endpoint, LocalCopy, Peer, Resource};
@@ -295,7 +295,12 @@ impl Context<'_> {
     /// What must be committed before a step. It fails unless the step was decided on the newest
     /// state, which a node that was cut off may not have. Each failover rewrites the location.
     fn txn_before(self, step: &Step, view: &View<'_>, own: &ReplicaReport) -> Result<Option<Txn>> {
-        let mut txn = self.report(own)?;
+        let mut own = own.clone();
+        // A rebooted peer connects to a stale primary only while it is sure that this has no disk.
+        if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
+            own.disk = ReplicaDisk::Detached;
+        }
+        let mut txn = self.report(&own)?;
         for section in [SET, "location"] {
             txn.preconditions.push(report::unchanged(self.state, &self.section(section)));
         }

@@ -85,7 +85,7 @@ impl View<'_> {
     }
 
     /// The set is known, and this copy is not in it.
-    fn is_stale(&self) -> bool {
+    pub fn is_stale(&self) -> bool {
         !self.is_current() && self.is_peer_current()
     }
 
@@ -192,11 +192,16 @@ fn update_set(view: &View<'_>) -> Option<Step> {
     let is_up_to_date =
         resource.is_some_and(|own| own.disk == DiskState::UpToDate) && !view.is_behind();
     let is_served_by_peer = view.is_behind() && peer_disk == Some(DiskState::UpToDate);
+    // It may have caught up unrecorded, and would complete its held writes once the peer has booted.
+    let may_overtake_peer = view.is_stale()
+        && view.connection().is_none()
+        && resource.is_some_and(|own| own.is_primary && own.disk != DiskState::Diskless);
     let current = match view.set.current.len() {
         _ if !view.is_location => return None,
         2 if view.is_behind() && is_peer_behind => vec![],
         2 if view.is_behind() => return Some(Step::Commit(view.set.without(own, view.now))),
         2 if is_peer_behind => vec![own],
+        1 if may_overtake_peer => vec![],
         0 | 1 if view.can_rejoin() && !view.copy.is_peer_fenced => vec![own, peer?],
         0 if is_up_to_date && is_peer_behind => vec![own],
         0 | 1 if is_served_by_peer && !view.is_peer_current() => vec![peer?],
@@ -274,12 +279,12 @@ fn connect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         && !view.is_peer_current()
         && !resource.is_primary
         && !view.is_behind();
-    // A primary that holds its writes completes them when a rebooted peer connects.
+    // A primary that holds its writes completes them on its own disk when a rebooted peer connects.
+    let has_disk = |report: &ReplicaReport| view.is_peer_current() || !report.has_failed();
     let could_end_hold = resource.disk == DiskState::Consistent
         && view.is_current()
-        && view.is_peer_current()
         && !view.is_location
-        && view.peer_report.is_some_and(|report| report.is_primary);
+        && view.peer_report.is_some_and(|report| report.is_primary && has_disk(report));
     let must_wait = is_deposed || is_taking_over || could_end_hold;
     (has_data && (is_large_enough || resource.is_primary) && !must_wait).then(|| {
         Step::Do(Action::Connect {
@@ -328,7 +333,9 @@ fn attach(view: &View<'_>) -> Option<Action> {
     let is_doubtful = view.set.doubts_failed_member(is_primary, view.peer_report);
     let must_leave_set =
         view.is_behind() && view.is_current() && (view.is_peer_current() || is_doubtful);
-    (is_detached && !must_leave_set)
+    // With its disk back, it would complete its held writes when a rebooted peer connects.
+    let must_wait_for_peer = is_primary && view.is_stale() && view.connection().is_none();
+    (is_detached && !must_leave_set && !must_wait_for_peer)
         .then_some(Action::Attach { resync_rate: view.settings.resync_rate })
 }
 

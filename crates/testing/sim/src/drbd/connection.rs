@@ -139,12 +139,13 @@ impl State {
     }
 
     /// The kernel cannot resend to a peer that has rebooted, and completes the write without it.
+    /// That is a failure unless the local disk has the write.
     fn complete_held_write(&mut self, id: &CopyId) {
         let fresh = self.next_number();
         let Some(copy) = self.copies.get_mut(id) else { return };
         copy.start_generation(fresh);
         if let Some(kernel) = &mut copy.kernel {
-            kernel.is_held_completed = kernel.held.is_some();
+            kernel.is_held_completed = kernel.held.is_some_and(|held| copy.writes.contains(&held));
         }
     }
 

@@ -241,7 +241,7 @@ fn a_primary_that_is_not_back_in_the_set_holds_its_writes_when_it_is_cut_off() {
         sleep(Duration::from_secs(10)).await;
         site.cluster.start(site.primary).await;
         sleep(Duration::from_secs(30)).await;
-        assert_eq!(current(&site.cluster), [name(site.secondary)]);
+        assert!(!current(&site.cluster).contains(&primary));
         assert!(!drbd.write(site.volume, &primary, 3));
 
         site.cluster.heal().await;

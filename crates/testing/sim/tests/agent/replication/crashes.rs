@@ -102,3 +102,52 @@ fn a_disk_that_drbd_refuses_to_attach_is_still_distrusted_after_a_boot() {
         site.assert_converges(&[1, 2, 3]).await;
     });
 }
+
+#[test]
+fn a_rebooted_member_lets_no_primary_outside_the_set_complete_a_write() {
+    run_simulated(async {
+        let mut site = Site::start(5, Ha::None).await;
+        let (drbd, primary) = (site.cluster.drbd(), name(site.primary));
+        drbd.break_disk(&primary, true);
+        site.write(site.primary, 2).await;
+        site.cluster.wait_until("one copy", |cluster| current(cluster).len() == 1).await;
+        drbd.break_disk(&primary, false);
+        let is_attached = |_: &TestCluster| drbd.stored(site.volume, &primary).is_some();
+        site.cluster.wait_until("the attach", is_attached).await;
+        site.cluster.kill(site.primary).await;
+        sleep(Duration::from_secs(5)).await;
+
+        site.cluster.cut_power(site.secondary).await;
+        assert!(!drbd.write(site.volume, &primary, 3));
+        site.cluster.start(site.secondary).await;
+        sleep(Duration::from_secs(30)).await;
+        assert!(!drbd.write(site.volume, &primary, 3));
+
+        site.cluster.start(site.primary).await;
+        site.write(site.primary, 3).await;
+        site.assert_converges(&[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn a_stale_primary_takes_its_disk_back_only_while_it_is_connected() {
+    run_simulated(async {
+        let mut site = Site::start(5, Ha::None).await;
+        let (drbd, primary) = (site.cluster.drbd(), name(site.primary));
+        site.cluster.cut_power(site.secondary).await;
+        assert!(!drbd.write(site.volume, &primary, 2));
+        drbd.break_disk(&primary, true);
+        assert!(!drbd.write(site.volume, &primary, 2));
+        site.cluster.cut_replication(site.secondary);
+        site.cluster.start(site.secondary).await;
+        sleep(Duration::from_secs(20)).await;
+        drbd.break_disk(&primary, false);
+        sleep(Duration::from_mins(1)).await;
+        assert_eq!(drbd.stored(site.volume, &primary), None);
+        assert_eq!(current(&site.cluster), [name(site.secondary)]);
+
+        site.cluster.heal_network();
+        site.write(site.primary, 2).await;
+        site.assert_converges(&[1, 2]).await;
+    });
+}
