@@ -123,6 +123,11 @@ impl SimDrbd {
         copy.filter(|copy| !copy.has_failed).map(|copy| copy.writes.clone())
     }
 
+    /// Whether the copies on two nodes are in a split brain.
+    pub fn has_diverged(&self, volume: Uuid, [first, second]: [&Name; 2]) -> bool {
+        self.lock().has_diverged([&(volume, first.clone()), &(volume, second.clone())])
+    }
+
     /// The nodes that have a copy of a volume.
     pub fn nodes_with(&self, volume: Uuid) -> Vec<Name> {
         let state = self.lock();

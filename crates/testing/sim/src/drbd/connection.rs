@@ -85,6 +85,14 @@ impl State {
         self.reachable_peer(id).filter(|peer| is_connected(id) && is_connected(peer))
     }
 
+    /// Whether two complete copies have histories that DRBD refuses to reconcile.
+    pub(super) fn has_diverged(&self, ids: [&CopyId; 2]) -> bool {
+        let [Some(first), Some(second)] = ids.map(|id| self.copies.get(id)) else { return false };
+        [first, second].iter().all(|copy| copy.has_disk() && !copy.is_inconsistent)
+            && first.generations.current != second.generations.current
+            && compare([first, second]) == Direction::Refused
+    }
+
     /// Lets time pass for every resource.
     pub(super) fn advance(&mut self) {
         let now = Instant::now();

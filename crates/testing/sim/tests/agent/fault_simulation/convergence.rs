@@ -1,4 +1,5 @@
-//! Convergence checks. The only help is repairing links and disks and starting daemons.
+//! Convergence checks. The only help is repairing links and disks, starting daemons, and choosing
+//! between copies that have diverged.
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub async fn heal(cluster: &mut TestCluster) -> Result<(), String> {
     while passed < STABLE_CHECKS {
         cluster.heal().await;
         sleep(POLL_INTERVAL).await;
+        super::replication::resolve_split_brains(cluster).await;
         passed = match check(cluster).await {
             Ok(()) => passed + 1,
             Err(why) if begun.elapsed() > TIMEOUT => return Err(why),

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_control::storage::replication::verbs;
 use novacron_driver_sim::SimWorld;
+use novacron_model::storage::replication::ReplicaRequest;
 use novacron_model::{Name, Object, Volume};
 use novacron_sim::SimDrbd;
 use novacron_store::{Store, object};
@@ -97,6 +99,24 @@ impl Log {
             }
         }
         Ok(())
+    }
+}
+
+/// Does what the manual asks of an operator if the set is unknown and the copies have diverged:
+/// promotes the one that the VM used last. The writers check that this loses nothing.
+pub async fn resolve_split_brains(cluster: &TestCluster) {
+    for volume in replicated_volumes(&*cluster.store) {
+        let (placement, set) = volume.status.replication().unwrap();
+        let [first, second] = &placement.nodes[..] else { continue };
+        if !set.current.is_empty() || !cluster.drbd().has_diverged(volume.meta.uid, [first, second])
+        {
+            continue;
+        }
+        let body = ReplicaRequest { node: volume.status.location.clone().unwrap().node };
+        let user = &cluster.user;
+        let promotion =
+            user.act::<Volume>(volume.name(), |request, old| verbs::promote(request, old, &body));
+        println!("split brain of {}: {:?}", volume.name(), promotion.await);
     }
 }
 
