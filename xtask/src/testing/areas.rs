@@ -156,6 +156,7 @@ pub const AREAS: &[Area] = &[
                  container image and licences",
         packages: &["novacron-lab", "xtask"],
         before: &[
+            phases::BUILD_OPTIMIZED,
             phases::BUILD_RELEASES,
             phases::BUILD_TEST_HOST,
             phases::AUDIT,
@@ -166,8 +167,8 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "replication",
-        covers: "Replicated pools with real DRBD on two nested test hosts",
-        before: &[phases::INSTALL_REPLICATION],
+        covers: "Replicated pools with real DRBD on nested test hosts",
+        before: &[phases::INSTALL_REPLICATION, phases::BUILD_OPTIMIZED],
         ..DEFAULTS
     },
     Area {

@@ -50,8 +50,11 @@ pub const BUILD_VSPHERE_SIMULATOR: Phase = Phase::new("build the vSphere simulat
     shell.run(&["setup/vsphere-simulator/build"])
 });
 
-pub const BUILD_RELEASES: Phase = Phase::new("build the releases", |shell| {
-    shell.export_last_line("NOVACRON_RELEASE_BIN", &make(&["release"]))?;
+pub const BUILD_OPTIMIZED: Phase = Phase::new("build the optimized binary", |shell| {
+    shell.export_last_line("NOVACRON_RELEASE_BIN", &make(&["release"]))
+});
+
+pub const BUILD_RELEASES: Phase = Phase::new("build the earlier releases", |shell| {
     for commit in release_commits()? {
         shell.run(&["setup/previous-release", &commit])?;
     }

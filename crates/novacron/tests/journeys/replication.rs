@@ -1,7 +1,8 @@
-//! Replicated pools with real DRBD, on two nested test hosts.
+//! Replicated pools with real DRBD, on nested test hosts.
 
+mod disks;
 mod failover;
-mod faults;
+mod links;
+mod migration;
 mod site;
 mod volumes;
-mod writes;

@@ -1,53 +1,116 @@
 //! The features of volumes, in a replicated pool.
 
-use super::site::{CURRENT, POOL, Site, VOLUME, other};
+use std::io::Result;
+
+use novacron_lab::replication::{Layout, POOL, Site, VOLUME, other};
+
+use super::disks::allocated_kib;
+use super::site::{HA, assert_restarts_on, launch_writer, migrate, with_site};
 use crate::storage::killed_in_steps::incompressible_bytes;
 use crate::storage::writer::{PAYLOAD_AT, PAYLOAD_MIB};
+use crate::support::daemon::{Daemon, guest};
 
 /// Checks the constant data of a volume that is not in use, and returns the volume's size.
-fn assert_payload(site: &Site, volume: &str) -> usize {
-    let output = site.voter.cli(&["volume", "export", volume, "-", "--format", "raw"]);
+fn assert_payload(site: &Site, volume: &str) -> Result<usize> {
+    let output = site.cli().args(["volume", "export", volume, "-", "--format", "raw"]).output()?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let is_intact = output.stdout[PAYLOAD_AT..].starts_with(&incompressible_bytes(1, PAYLOAD_MIB));
     assert!(is_intact, "volume {volume} is damaged");
-    output.stdout.len()
+    Ok(output.stdout.len())
+}
+
+/// Backs up the VM, and returns whether only changes were read.
+fn backup_is_incremental(site: &Site, name: &str) -> Result<bool> {
+    let backup = site.json(&["backup", "create", "web", "--name", name])?;
+    let data = &backup["status"]["data"];
+    Ok(data["disks"][0]["rescan_reason"].is_null() && data["read"].as_u64().unwrap() < 8 << 20)
 }
 
 #[test]
 fn a_volume_is_moved_resized_and_cloned_and_its_snapshots_reach_the_other_copy() {
-    let site = Site::start();
-    let first = site.launch_writer(&[]);
-    let mut writes = site.follow_writes();
-    writes.wait_for_more();
+    with_site(Layout::TwoWorkers, |site| {
+        let (first, mut writes) = launch_writer(site, &[])?;
+        site.run(&["volume", "move", VOLUME, "--pool", "default"])?;
+        writes.wait_for_more()?;
+        site.until(&["volume", "show", VOLUME], "no copies", |volume| {
+            volume["status"]["replica_set"].is_null()
+        })?;
+        site.run(&["volume", "move", VOLUME, "--pool", POOL])?;
+        site.wait_until_synced(VOLUME)?;
 
-    site.run(&["volume", "move", VOLUME, "--pool", "default"]);
-    writes.wait_for_more();
-    site.until(&["volume", "show", VOLUME], "no copies", |volume| {
-        volume["status"]["replica_set"].is_null()
+        let before_snapshot = writes.wait_for_more()?;
+        site.run(&["snapshot", "create", "web", "early"])?;
+        site.run(&["volume", "clone", VOLUME, "copy", "--snapshot", "early"])?;
+        site.run(&["volume", "rename", "copy", "renamed"])?;
+        site.wait_until_synced("renamed")?;
+        assert_eq!(assert_payload(site, "renamed")?, 64 << 20);
+        site.run(&["volume", "delete", "renamed", "--yes"])?;
+
+        // The disk outgrows its device, which then grows on both hosts.
+        site.run(&["volume", "resize", VOLUME, "256MiB"])?;
+        let last = writes.wait_for_more()?;
+        site.wait_until_synced(VOLUME)?;
+
+        site.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"])?;
+        assert_eq!(assert_payload(site, VOLUME)?, 256 << 20);
+        site.run(&["migrate", "web", "--to", other(first)])?;
+        site.run(&["snapshot", "restore", "web", "early", "--yes"])?;
+        site.run(&["start", "web"])?;
+        site.wait_until_running_on(other(first))?;
+        let mut restored = site.follow_writes()?;
+        restored.wait_for_more()?;
+        assert!((before_snapshot + 1..last).contains(&restored.sectors()?[0]));
+        assert_eq!(site.verify(VOLUME)?, 0);
+        Ok(())
     });
-    site.run(&["volume", "move", VOLUME, "--pool", POOL]);
-    site.wait_for_copies(VOLUME, CURRENT);
+}
 
-    let before_snapshot = writes.wait_for_more();
-    site.run(&["snapshot", "create", "web", "early"]);
-    site.run(&["volume", "clone", VOLUME, "copy", "--snapshot", "early"]);
-    site.wait_for_copies("copy", CURRENT);
-    assert_eq!(assert_payload(&site, "copy"), 64 << 20);
-    site.run(&["volume", "delete", "copy", "--yes"]);
+#[test]
+fn a_backup_is_incremental_after_a_migration_and_full_after_a_failover() {
+    with_site(Layout::TwoWorkers, |site| {
+        let (first, _) = launch_writer(site, &HA)?;
+        let vault = site.common_dir().join("vault");
+        site.run(&["repository", "create", "vault", "--path", vault.to_str().unwrap()])?;
+        assert!(!backup_is_incremental(site, "full")?);
+        migrate(site, other(first))?;
+        let mut writes = site.follow_writes()?;
+        let before = writes.wait_for_more()?;
+        assert!(backup_is_incremental(site, "migrated")?);
+        let after = writes.wait_for_more()?;
 
-    // The disk outgrows its device, which then grows on both hosts.
-    site.run(&["volume", "resize", VOLUME, "256MiB"]);
-    let last = writes.wait_for_more();
-    site.wait_for_copies(VOLUME, CURRENT);
+        site.host(other(first))?.cut_power();
+        assert_restarts_on(site, first, writes)?;
+        assert!(!backup_is_incremental(site, "crashed")?, "the bitmap was lost with the host");
+        site.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"])?;
+        site.run(&["backup", "restore", "migrated", "--in-place", "--yes"])?;
+        assert_payload(site, VOLUME)?;
+        site.run(&["start", "web"])?;
+        let mut restored = site.follow_writes()?;
+        restored.wait_for_more()?;
+        assert!((before + 1..after).contains(&restored.sectors()?[0]));
+        Ok(())
+    });
+}
 
-    site.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"]);
-    assert_eq!(assert_payload(&site, VOLUME), 256 << 20);
-    site.run(&["migrate", "web", "--to", other(first)]);
-    site.run(&["snapshot", "restore", "web", "early", "--yes"]);
-    site.run(&["start", "web"]);
-    site.wait_until_running_on(other(first));
-    let mut restored = site.follow_writes();
-    restored.wait_for_more();
-    assert!((before_snapshot + 1..last).contains(&restored.sectors()[0]));
-    assert_eq!(site.verify(), 0);
+#[test]
+fn a_discard_in_the_guest_frees_space_on_both_hosts() {
+    with_site(Layout::TwoWorkers, |site| {
+        site.run(&["image", "import", guest("micro").to_str().unwrap(), "--name", "micro"])?;
+        site.run(&["volume", "create", "data", "--size", "64MiB", "--pool", POOL])?;
+        let size = ["--cpus", "1", "--memory", "128MiB"];
+        site.run(&[&["launch", "micro", "web", "--volume", "data"][..], &size].concat())?;
+        site.wait_until_synced("data")?;
+        let outer = Daemon::attach(&site.outer_data());
+        outer.sh("web", "yes | head -c 16777216 > /dev/vda; sync");
+        for host in ["a", "b"] {
+            assert!(allocated_kib(site.host(host)?)? > 16 << 10);
+        }
+        outer.sh("web", "blkdiscard /dev/vda; sync");
+        for host in ["a", "b"] {
+            let allocated = allocated_kib(site.host(host)?)?;
+            assert!(allocated < 2 << 10, "the copy on {host} takes {allocated} KiB");
+        }
+        assert_eq!(site.verify("data")?, 0);
+        Ok(())
+    });
 }

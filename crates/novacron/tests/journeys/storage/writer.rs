@@ -3,33 +3,25 @@
 
 use std::fs;
 
+use novacron_lab::writer::{boot_sector, sectors};
 use serde_json::Value;
 
 use super::killed_in_steps::incompressible_bytes;
 use crate::support::daemon::{Daemon, eventually};
 
-/// A boot sector; its source describes the output.
-const WRITER: &[u8] = include_bytes!("writer/writer.bin");
 /// The disk has the guest's records first, and from here on data that never changes.
 pub const PAYLOAD_AT: usize = 56 << 20;
 pub const PAYLOAD_MIB: u32 = 8;
-/// The offset of the boot sector's pause between two writes, in timer ticks.
-const TICKS_AT: usize = 508;
 pub const VOLUME: [&str; 3] = ["volume", "show", "data"];
 
 /// At full speed, the guest would take most of the CPU of the nested test host.
-fn boot_sector() -> Vec<u8> {
-    let mut sector = WRITER.to_vec();
-    if super::lvm::is_on_test_host() {
-        sector[TICKS_AT] = 18;
-    }
-    sector
+fn ticks() -> u8 {
+    if super::lvm::is_on_test_host() { 18 } else { 1 }
 }
 
 /// The guest's raw disk, with this many timer ticks between two writes.
 pub fn disk(ticks: u8) -> Vec<u8> {
-    let mut disk = WRITER.to_vec();
-    disk[TICKS_AT] = ticks;
+    let mut disk = boot_sector(ticks);
     disk.resize(PAYLOAD_AT, 0);
     disk.extend(incompressible_bytes(1, PAYLOAD_MIB));
     disk
@@ -38,7 +30,7 @@ pub fn disk(ticks: u8) -> Vec<u8> {
 /// Starts the guest on a raw volume in `pool`. `more` are flags of `vm create`.
 pub fn start(daemon: &Daemon, pool: &str, more: &[&str]) {
     let file = daemon.data().join("writer.raw");
-    fs::write(&file, disk(boot_sector()[TICKS_AT])).unwrap();
+    fs::write(&file, disk(ticks())).unwrap();
     daemon.run(&["image", "import", file.to_str().unwrap(), "--name", "writer"]);
     daemon
         .run(&["volume", "create", "data", "--image", "writer", "--format", "raw", "--pool", pool]);
@@ -60,9 +52,8 @@ pub fn create_pool(daemon: &Daemon, name: &str, flags: &[&str]) {
 
 /// The sectors of the completed writes, one list for each boot.
 pub fn boots(daemon: &Daemon) -> Vec<Vec<u32>> {
-    let sector = |line: &str| u32::from_str_radix(line, 16).ok().filter(|_| line.len() == 8);
     let log = daemon.run(&["logs", "web"]).replace('\r', "");
-    log.split("\nB\n").skip(1).map(|boot| boot.lines().filter_map(sector).collect()).collect()
+    log.split("\nB\n").skip(1).map(sectors).collect()
 }
 
 /// A boot continues after the last record that it finds, so it repeats a write that was lost.
@@ -96,7 +87,8 @@ pub fn assert_payload(daemon: &Daemon, volume: &str) -> usize {
     let output = daemon.cli(&["volume", "export", volume, "-", "--format", "raw"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let is_intact = output.stdout[PAYLOAD_AT..].starts_with(&incompressible_bytes(1, PAYLOAD_MIB));
-    assert!(is_intact && output.stdout.starts_with(&boot_sector()), "volume {volume} is damaged");
+    let is_bootable = output.stdout.starts_with(&boot_sector(ticks()));
+    assert!(is_intact && is_bootable, "volume {volume} is damaged");
     output.stdout.len()
 }
 

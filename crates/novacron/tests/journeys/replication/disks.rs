@@ -1,0 +1,137 @@
+//! Failed, full, damaged and replaced disks. The guest keeps its writes through each.
+
+use std::io::Result;
+
+use novacron_lab::replication::{Host, Layout, VOLUME, items, other};
+
+use super::site::{
+    assert_keeps_writes, launch_writer, migrate, wait_for_copy, wait_for_one_primary, with_site,
+};
+
+/// Sets `data` to the device-mapper name of the copy's data, and `minor` to its DRBD device.
+const FIND_COPY: &str = "
+    data=$(dmsetup ls | cut -f1 | grep nc_ | grep -v '_md$')
+    minor=$(ls /var/lib/novacron/drbd/copies | sed -n s/minor-//p)
+";
+
+fn on_copy(host: &mut Host, script: &str) -> Result<String> {
+    host.run(&format!("{FIND_COPY}{script}"))
+}
+
+/// Makes each access to the host's copy fail.
+fn fail_disk(host: &mut Host) -> Result<()> {
+    let script = "dmsetup table $data > /run/table
+        dmsetup load $data --table \"0 $(cut -d' ' -f2 /run/table) error\"; dmsetup resume $data";
+    on_copy(host, script).map(drop)
+}
+
+fn repair_disk(host: &mut Host) -> Result<()> {
+    on_copy(host, "dmsetup load $data /run/table; dmsetup resume $data").map(drop)
+}
+
+/// The space that the host's only copy takes.
+pub fn allocated_kib(host: &mut Host) -> Result<u64> {
+    let status = on_copy(host, "dmsetup status $data")?;
+    Ok(status.split(' ').nth(3).unwrap().parse::<u64>().unwrap() / 2)
+}
+
+fn fill_thin_pool(host: &mut Host) -> Result<()> {
+    let script = "lvcreate -q --virtualsize 1G --thin vg0/thin --name filler
+        ! dd if=/dev/zero of=/dev/vg0/filler bs=4M oflag=direct";
+    host.run(script).map(drop)
+}
+
+fn free_thin_pool(host: &mut Host) -> Result<()> {
+    host.run("blkdiscard --force /dev/vg0/filler; lvremove -q --yes vg0/filler").map(drop)
+}
+
+#[test]
+fn failed_and_damaged_copies_are_rebuilt_and_stay_thin() {
+    with_site(Layout::TwoWorkers, |site| {
+        let (first, mut writes) = launch_writer(site, &[])?;
+        let second = other(first);
+
+        // The secondary's logical volumes are lost, as with a new disk.
+        let host = site.host(second)?;
+        host.stop_daemon("TERM")?;
+        let remove = "drbdsetup down $(basename $(readlink /var/lib/novacron/drbd/copies/minor-*))
+            lvremove -q --yes --select segtype=thin";
+        host.run(remove)?;
+        host.start_daemon()?;
+        site.until(&["events"], "the loss", |events| events.to_string().contains("degraded"))?;
+        site.wait_until_synced(VOLUME)?;
+        // The device has 192 MiB.
+        let allocated = allocated_kib(site.host(second)?)?;
+        assert!((8 << 10..32 << 10).contains(&allocated), "the copy takes {allocated} KiB");
+
+        let damage = "dd if=/dev/urandom of=/dev/mapper/$data bs=4k seek=1024 count=2 oflag=direct";
+        on_copy(site.host(second)?, damage)?;
+        assert_eq!(site.verify(VOLUME)?, 8192);
+        site.until(&["events"], "the repair", |events| {
+            let kinds = items(events).iter().map(|event| &event["kind"]);
+            kinds
+                .skip_while(|kind| *kind != "volume.mismatched")
+                .any(|kind| kind == "volume.synced")
+        })?;
+
+        fail_disk(site.host(second)?)?;
+        wait_for_copy(site, second, "failed")?;
+        writes.wait_for_more()?;
+        repair_disk(site.host(second)?)?;
+        site.wait_until_synced(VOLUME)?;
+
+        // A guest can leave a host whose disk has failed.
+        fail_disk(site.host(first)?)?;
+        wait_for_copy(site, first, "failed")?;
+        writes.wait_for_more()?;
+        migrate(site, second)?;
+        repair_disk(site.host(first)?)?;
+        wait_for_one_primary(site, VOLUME, second)?;
+        assert_eq!(site.verify(VOLUME)?, 0);
+        assert_keeps_writes(site, writes)
+    });
+}
+
+#[test]
+fn a_volume_group_that_rounds_sizes_differently_is_refused() {
+    with_site(Layout::TwoWorkers, |site| {
+        site.host("a")?.run(
+            "vgremove -q --yes --force vg0; vgcreate -q --physicalextentsize 256M wide /dev/vdb
+             lvcreate -q --type thin-pool --extents 1 --name thin wide",
+        )?;
+        site.run(&["pool", "create", "wide", "--replicated", "--lvm", "wide/thin"])?;
+        site.until(&["pool", "show", "wide"], "the refusal", |pool| {
+            pool["status"]["nodes"].to_string().contains("has extents of 256 MiB")
+        })?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_guest_waits_while_both_thin_pools_are_full_and_loses_no_write() {
+    with_site(Layout::TwoWorkers, |site| {
+        let (primary, mut writes) = launch_writer(site, &[])?;
+        let secondary = other(primary);
+        for order in [[secondary, primary], [primary, secondary]] {
+            fill_thin_pool(site.host(order[0])?)?;
+            wait_for_copy(site, order[0], "failed")?;
+            writes.wait_for_more()?;
+            fill_thin_pool(site.host(order[1])?)?;
+            site.until(&["volume", "show", VOLUME], "no usable copy", |volume| {
+                let replicas = items(&volume["status"]["replicas"]);
+                replicas.iter().all(|replica| replica["state"] != "current")
+            })?;
+            for host in order {
+                free_thin_pool(site.host(host)?)?;
+            }
+            site.wait_until_synced(VOLUME)?;
+            // DRBD either holds the write, or fails it, which pauses the guest.
+            if site.json(&["vm", "show", "web"])?["status"]["state"] == "paused" {
+                site.run(&["resume", "web"])?;
+            }
+            writes.wait_for_more()?;
+        }
+        assert_eq!(site.verify(VOLUME)?, 0);
+        assert_keeps_writes(site, writes)
+    });
+}

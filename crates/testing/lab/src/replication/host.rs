@@ -1,0 +1,154 @@
+//! One emulated host of a site, with a thin pool and a daemon.
+
+use std::fs::{self, File};
+use std::io::{Error, Result};
+use std::path::{Path, PathBuf};
+
+use super::SiteConfig;
+use crate::{Netns, RootFs, TestHost, TestHostConfig};
+
+const MODULES: [&str; 7] = [
+    "virtio_blk",
+    "virtio_net",
+    "crc32c_generic",
+    "ext4",
+    "dm_thin_pool",
+    "nf_tables",
+    "nft_reject_inet",
+];
+const LOG: &str = "info,openraft=warn,novacron_agent::storage::replica=debug";
+const FORMAT: &str = "
+    mkfs.ext4 -q /dev/vda
+    vgcreate -q vg0 /dev/vdb
+    lvcreate -q --type thin-pool --size 600M --name thin vg0
+    lvchange -q --errorwhenfull y vg0/thin
+";
+/// A script on the host that starts the daemon. Its arguments are added to `server`.
+pub const START_DAEMON: &str = "/run/start-daemon";
+
+/// An emulated host with the thin pool `vg0/thin`.
+#[derive(Debug)]
+pub struct Host {
+    machine: TestHost,
+    pub name: &'static str,
+    pub address: String,
+    program: PathBuf,
+    common_dir: PathBuf,
+}
+
+impl Host {
+    /// Boots the host with this number, counted from 1, and formats its disks in `dir`.
+    pub(super) fn create(
+        site: &SiteConfig,
+        lan: &Netns,
+        dir: &Path,
+        (name, number): (&'static str, u8),
+    ) -> Result<Self> {
+        let mut config = TestHostConfig::new(site.kernel.clone(), RootFs::Outer);
+        config.modules.extend(MODULES.map(String::from));
+        config.kernel_args.push("net.ifnames=0".to_owned());
+        for (disk, size) in [("data", 1 << 30), ("pv", 2 << 30)] {
+            let path = dir.join(format!("{name}-{disk}"));
+            File::create(&path)?.set_len(size)?;
+            // What the host has written survives its power cut in this machine's page cache.
+            let drive = format!("file={},format=raw,if=virtio,cache=unsafe", path.display());
+            config.qemu_args.extend(["-drive".to_owned(), drive]);
+        }
+        let common_dir = super::common_dir(dir);
+        let share =
+            format!("local,path={},mount_tag=common,security_model=none", common_dir.display());
+        config.qemu_args.extend(["-virtfs".to_owned(), share]);
+        lan.run(&format!("ip tuntap add {name}0 mode tap; ip link set {name}0 master lan up"))?;
+        let tap = format!("tap,id=lan,ifname={name}0,script=no,downscript=no");
+        let nic = format!("virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:0{number}");
+        config.qemu_args.extend(["-netdev".to_owned(), tap, "-device".to_owned(), nic]);
+        let machine = lan.enter(|| TestHost::start(config))?;
+        let address = format!("10.89.0.{number}");
+        let mut host = Self { machine, name, address, program: site.program.clone(), common_dir };
+        host.prepare(FORMAT)?;
+        Ok(host)
+    }
+
+    /// The programs are read ahead, since page faults on the shared file system outlast a lease.
+    /// With a single thread, any slow task would delay the lease's renewal too.
+    fn prepare(&mut self, format: &str) -> Result<()> {
+        let Self { name, address, .. } = self;
+        let program = self.program.display();
+        let common = self.common_dir.display();
+        let script = format!(
+            "/lib/systemd/systemd-udevd --daemon
+             cat '{program}' $(command -v qemu-system-x86_64 qemu-img) > /dev/null
+             {format}
+             ip address add {address}/24 dev eth0
+             ip link set eth0 up
+             mkdir -p /var/lib/novacron '{common}'
+             mount /dev/vda /var/lib/novacron
+             mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000 common '{common}'
+             ln -sf '{program}' /usr/local/bin/novacron
+             printf '[log]\nlevel = \"{LOG}\"' > /run/novacron.toml
+             echo 'TOKIO_WORKER_THREADS=8 setsid novacron server --config /run/novacron.toml \
+                       --data-dir /var/lib/novacron --name {name} --listen 127.0.0.1:7600 \
+                       --cluster-listen {address}:7601 \"$@\" >> /shared/daemon.log 2>&1 &
+                   echo $! > /run/daemon.pid' > {START_DAEMON}"
+        );
+        self.run(&script).map(drop)
+    }
+
+    /// Runs a script as root, and returns its output.
+    pub fn run(&mut self, script: &str) -> Result<String> {
+        self.machine.run(script)
+    }
+
+    pub fn start_daemon(&mut self) -> Result<()> {
+        self.start_daemon_with("")
+    }
+
+    pub(super) fn start_daemon_with(&mut self, args: &str) -> Result<()> {
+        self.run(&format!("sh {START_DAEMON} {args}")).map(drop)
+    }
+
+    /// Sends a signal to the daemon, and waits for its exit.
+    pub fn stop_daemon(&mut self, signal: &str) -> Result<()> {
+        let script = format!(
+            "pid=$(cat /run/daemon.pid); kill -{signal} $pid
+             while [ -e /proc/$pid/exe ]; do sleep 0.1; done"
+        );
+        self.run(&script).map(drop)
+    }
+
+    pub fn cut_power(&mut self) {
+        self.machine.cut_power();
+    }
+
+    pub(super) fn boot(&mut self, lan: &Netns) -> Result<()> {
+        lan.enter(|| self.machine.power_on())?;
+        self.prepare("")
+    }
+
+    /// Drops the incoming packets that match an nftables expression, until [`heal`](Self::heal).
+    pub fn drop_packets(&mut self, expression: &str) -> Result<()> {
+        let chain = format!("type filter hook input priority -10; {expression} drop");
+        let table = format!("table inet cut {{ chain input {{ {chain}; }}; }}");
+        self.run(&format!("echo '{table}' | nft -f -")).map(drop)
+    }
+
+    pub fn heal(&mut self) -> Result<()> {
+        self.run("nft delete table inet cut").map(drop)
+    }
+
+    /// A counter of the host's only DRBD device, such as `written` or `received`.
+    pub fn counter_kib(&mut self, name: &str) -> Result<u64> {
+        let state = self.run("drbdsetup events2 --now --statistics all")?;
+        let prefix = format!("{name}:");
+        let value = state.split_whitespace().find_map(|word| word.strip_prefix(&prefix));
+        let missing = || Error::other(format!("DRBD has no counter \"{name}\": {state}"));
+        value.and_then(|value| value.parse().ok()).ok_or_else(missing)
+    }
+
+    /// The daemon's log, the state of DRBD and the end of the kernel's log.
+    pub(super) fn diagnostics(&mut self) -> String {
+        let log = fs::read_to_string(self.machine.shared_dir().join("daemon.log"));
+        let kernel = self.run("drbdsetup events2 --now --statistics all; dmesg | tail -150");
+        format!("--- {}\n{}\n{}", self.name, log.unwrap_or_default(), kernel.unwrap_or_default())
+    }
+}
