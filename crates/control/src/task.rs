@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource};
 use crate::cluster::maintenance;
-use crate::compute::balance;
+use crate::compute::{balance, migration};
 use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, OPEN, row};
 use crate::plan::Plan;
@@ -178,6 +178,12 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     if verdict == Verdict::Wait && task.spec.action == Action::Delete {
         let blocked = deletion::blocked_by_node(state, &project, &task.spec.target)?;
         verdict = blocked.map_or(Verdict::Wait, Verdict::Failed);
+    }
+    if verdict == Verdict::Done && task.spec.action == Action::Migrate {
+        let wake = migration::cleanup_deadline(state, &project, &task)?.filter(|due| *due > now);
+        if wake.is_some() {
+            return Ok(Plan { wake, ..Plan::default() });
+        }
     }
     let outcome = match verdict {
         Verdict::Wait => return Ok(Plan::default()),

@@ -18,6 +18,7 @@
 //! lasts until the target has the rest. If either side fails in that phase, the guest restarts from
 //! its disks in a new epoch.
 
+mod cleanup;
 mod forecast;
 mod method;
 mod next;
@@ -25,8 +26,7 @@ mod next;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
 use novacron_model::compute::vm::platform::ZSTD;
 use novacron_model::compute::vm::{
-    LeftoverFile, Migration, MigrationCleanup, MigrationMethod, MigrationSide, MigrationStep,
-    Placement, SideState,
+    Migration, MigrationMethod, MigrationSide, MigrationStep, Placement, SideState,
 };
 use novacron_model::task::{MigrationReport, Outcome, TaskState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
@@ -34,7 +34,6 @@ use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 
 use self::next::{MigrationState, Next, next};
 use crate::admission::{ProjectRef, Request, require_unchanged, require_unchanged_record};
-use crate::cluster::fence;
 use crate::compute::capacity::VmAllocation;
 use crate::compute::scheduler::Assignment;
 use crate::compute::vm::PLACEMENT;
@@ -44,6 +43,7 @@ use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::{commit_error, learned_model, task};
 
+pub(crate) use self::cleanup::{cleanup_deadline, drop_lost_cleanup, request_cleanup};
 pub(crate) use self::method::{channels, hypervisor_has};
 
 /// Status section with the migration's current step. `SECTIONS` lists all related sections.
@@ -66,6 +66,9 @@ pub(crate) fn plan(
         Next::StartCopy => start_copy(state, vm_key, &project, &observed)?,
         Next::Step(step) => {
             put_migration(state, vm_key, &project, &Migration { step, ..migration.clone() })?
+        }
+        Next::SetDeadline(deadline) => {
+            put_migration(state, vm_key, &project, &Migration { deadline, ..migration.clone() })?
         }
         Next::Undo(error) => undo(state, vm_key, &project, migration, error)?,
         next @ (Next::StartPostCopy | Next::Switch) => {
@@ -238,21 +241,6 @@ fn release_reservation(migration: &Migration) -> Vec<novacron_store::CounterAdd>
     capacity::release(&placement)
 }
 
-/// Requests a cleanup on the node that the VM leaves. Pools that still contain files of its disks
-/// are protected from deletion.
-pub(crate) fn request_cleanup(
-    txn: &mut Txn,
-    state: &Snapshot,
-    vm_key: &str,
-    from: &Name,
-    files: Vec<LeftoverFile>,
-) -> Result<()> {
-    let mut rows = vec![row(index::NODE, from)];
-    rows.extend(files.iter().map(|file| row(index::POOL, &file.pool)));
-    let left = MigrationCleanup { node: from.clone(), files };
-    object::put_section(txn, state, vm_key, &format!("{LEFT}/{from}"), &left, rows)
-}
-
 pub(crate) fn note_arrival(
     txn: &mut Txn,
     vm: &Object<Vm>,
@@ -389,22 +377,6 @@ pub(crate) fn abort_after_recovery(
     });
     // An unreadable task must not block the recovery.
     txn.merge(concluded.unwrap_or_default());
-}
-
-/// Drops the pending cleanup of removed and fenced nodes. A fenced node kills stale guests anyway
-/// when it returns, but keeps its entry if it has files to delete.
-pub(crate) fn drop_lost_cleanup(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Option<Txn> {
-    let mut txn = Txn::new();
-    for MigrationCleanup { node, files } in &vm.status.left {
-        let is_fenced = files.is_empty() && fence::is_fenced(state, node);
-        if is_fenced || is_removed(state, node) {
-            txn.deletes.push(Key::from(key::section(vm_key, &format!("{LEFT}/{node}"))));
-        }
-        if is_fenced {
-            fence::require_still_lost(&mut txn, state, node.as_str());
-        }
-    }
-    (!txn.is_empty()).then_some(txn)
 }
 
 /// Allows cancellation while the migration can still be rolled back. The planner then rolls it

@@ -32,6 +32,7 @@ mod maintenance;
 mod managed_networks;
 mod members;
 mod metering;
+mod migration_cleanup;
 mod migrations;
 mod network_settings;
 mod networks;

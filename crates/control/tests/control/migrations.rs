@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::fixture::{World, error_text};
 
 /// A VM on n1, and two nodes with free capacity.
-fn running() -> World {
+pub fn running() -> World {
     let mut world = World::new(&[("n1", 8, 33), ("n2", 8, 17), ("n3", 8, 9)]);
     world.create::<Vm>("web", json!({"run": "running", "memory": Bytes::gib(4)})).unwrap();
     world.run();
@@ -26,11 +26,11 @@ fn node(world: &World) -> String {
     world.get::<Vm>("web").status.placement.unwrap().node.unwrap().to_string()
 }
 
-fn to(node: &str) -> MigrateRequest {
+pub fn to(node: &str) -> MigrateRequest {
     MigrateRequest { to: Name::new(node).ok(), ..MigrateRequest::default() }
 }
 
-fn migrate(world: &mut World, body: &MigrateRequest) -> Result<Option<Uuid>> {
+pub fn migrate(world: &mut World, body: &MigrateRequest) -> Result<Option<Uuid>> {
     world.vm_action("web", |request, vm| vm::migrate(request, vm, body))
 }
 
@@ -46,7 +46,7 @@ fn report_side(world: &mut World, side: &str, state: SideState, error: Option<Er
     world.run_planners();
 }
 
-fn report_both(world: &mut World, state: SideState) {
+pub fn report_both(world: &mut World, state: SideState) {
     report_side(world, DEPARTURE, state, None);
     report_side(world, ARRIVAL, state, None);
 }

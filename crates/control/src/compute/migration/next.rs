@@ -2,9 +2,10 @@
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::{Ha, Migration, MigrationSide, MigrationStep, SideState};
-use novacron_model::{Code, Error, Name, Node, Object, Result, Task, Time, Vm};
+use novacron_model::{Code, Error, Name, Node, Object, Result, Seconds, Task, Time, Vm};
 use novacron_store::{Snapshot, object};
 
+use super::cleanup::{CLEANUP_WAIT, has_leftovers};
 use super::is_removed;
 use crate::admission::ProjectRef;
 use crate::cluster::fence;
@@ -39,6 +40,8 @@ pub(super) enum Next {
     /// Enter the `post_copy` step.
     StartPostCopy,
     Switch,
+    /// Bring the deadline forward.
+    SetDeadline(Seconds),
     Finish,
 }
 
@@ -109,16 +112,9 @@ pub(super) fn next(observed: &MigrationState<'_>) -> Next {
         MigrationStep::PostCopy => {
             post_copy_abort_reason(observed).map_or_else(|| advance(observed), Next::Undo)
         }
-        MigrationStep::Resume
-            if split && (needs_source(observed) || source_is_cleaning_up(observed)) =>
-        {
-            Next::Wait
-        }
-        MigrationStep::Resume
-            if observed.target_lost || observed.lost_guest() || has_arrived(observed.vm) =>
-        {
-            Next::Finish
-        }
+        MigrationStep::Resume if split && needs_source(observed) => Next::Wait,
+        MigrationStep::Resume if observed.target_lost || observed.lost_guest() => Next::Finish,
+        MigrationStep::Resume if has_arrived(observed.vm) => await_cleanup(observed),
         // The source may resume only when the target's process is confirmed gone or can never run.
         // Running it needs the switch transaction, which this step invalidated.
         MigrationStep::Undo
@@ -196,16 +192,14 @@ fn needs_source(observed: &MigrationState<'_>) -> bool {
     !observed.target_lost || (serves && may_live)
 }
 
-/// Whether the source is still cleaning up. The task waits for that, so that a client can migrate
-/// the VM back as soon as the task ends.
-fn source_is_cleaning_up(observed: &MigrationState<'_>) -> bool {
-    let has_leftovers =
-        observed.vm.status.left.iter().any(|left| left.node == observed.migration.from);
-    has_leftovers
-        && has_state(observed.target, SideState::Whole)
-        && !observed.source_lost
-        && !observed.target_lost
-        && !observed.is_past_deadline()
+/// Waits for the source's cleanup, for at most [`CLEANUP_WAIT`].
+fn await_cleanup(observed: &MigrationState<'_>) -> Next {
+    let Migration { from, began, deadline, .. } = observed.migration;
+    if !has_leftovers(observed.vm, from) || observed.source_lost || observed.is_past_deadline() {
+        return Next::Finish;
+    }
+    let limit = Seconds(observed.now.since(*began) / 1000 + CLEANUP_WAIT.0);
+    if limit < *deadline { Next::SetDeadline(limit) } else { Next::Wait }
 }
 
 /// Whether the target's agent has taken over the runtime status. The source's last report described
@@ -243,7 +237,7 @@ fn node_lost_error(node: &Name) -> Error {
 }
 
 /// Whether the node is lost, removed, or known only from a restored backup.
-fn is_lost(state: &Snapshot, node: &Name) -> bool {
+pub(super) fn is_lost(state: &Snapshot, node: &Name) -> bool {
     let is_unreachable = |node: Object<Node>| {
         let health = node.status.health.map(|health| health.state);
         matches!(health, Some(NodeState::Lost | NodeState::Unknown))
