@@ -23,6 +23,8 @@ const FORMAT: &str = "
     lvcreate -q --type thin-pool --size 600M --name thin vg0
     lvchange -q --errorwhenfull y vg0/thin
 ";
+/// The line that the guide "Two hosts and a witness" adds to LVM's settings.
+const LVM_FILTER: &str = r#"devices { global_filter = [ "r|^/dev/drbd24...$|" ] }"#;
 /// A script on the host that starts the daemon. Its arguments are added to `server`.
 pub const START_DAEMON: &str = "/run/start-daemon";
 
@@ -78,6 +80,7 @@ impl Host {
         let script = format!(
             "/lib/systemd/systemd-udevd --daemon
              cat '{program}' $(command -v qemu-system-x86_64 qemu-img) > /dev/null
+             echo '{LVM_FILTER}' >> /etc/lvm/lvmlocal.conf
              {format}
              ip address add {address}/24 dev eth0
              ip link set eth0 up
