@@ -112,7 +112,12 @@ impl DrbdPool {
                 dir.write(&record)
             }
             Action::Resize { is_alone } => setup::resize(minor, *is_alone).await,
-            Action::Attach { resync_rate } => self.attach(uid, record, *resync_rate).await,
+            Action::Attach { resync_rate, needs_space } => {
+                if *needs_space {
+                    self.backing.require_space().await?;
+                }
+                self.attach(uid, record, *resync_rate).await
+            }
             Action::SetResyncRate(rate) => {
                 let Some(devices) = self.backing.activate(uid).await? else { return Ok(()) };
                 setup::set_resync_rate(minor, &devices, *rate).await?;

@@ -120,8 +120,10 @@ pub enum Action {
     Resize {
         is_alone: bool,
     },
+    /// With `needs_space`, a resync would follow at once, so it fails while the thin pool is full.
     Attach {
         resync_rate: Bytes,
+        needs_space: bool,
     },
     SetResyncRate(Bytes),
     /// With `discards_data`, this copy loses if both have been written independently.

@@ -51,6 +51,14 @@ impl Backing {
         Ok(usage)
     }
 
+    pub async fn require_space(&self) -> Result<()> {
+        if self.usage().await?.free > Bytes(0) {
+            return Ok(());
+        }
+        let message = format!("the thin pool {} is full", self.location());
+        Err(Error::unavailable(message).hint("enlarge it with `lvextend`, or delete volumes"))
+    }
+
     /// DRBD does not connect two copies that LVM has rounded to different sizes.
     async fn check_extents(&self) -> Result<()> {
         let extent = self.thin.extent_size().await?;

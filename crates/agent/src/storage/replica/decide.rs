@@ -65,10 +65,14 @@ pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
     }
     let mut steps = Vec::from_iter(clear_fence(view).or_else(|| update_set(view)));
     if let Some(resource) = resource {
-        let rules = [fence_peer, release, promote, disconnect, connect, configure];
+        let rules = [fence_peer, release, promote, disconnect];
         steps.extend(rules.iter().filter_map(|rule| rule(view, resource)));
     }
+    // A connection that DRBD refuses for want of a disk must not keep the disk from being attached.
     steps.extend([create, extend, attach].iter().filter_map(|rule| rule(view)).map(Step::Do));
+    if let Some(resource) = resource {
+        steps.extend([connect, configure].iter().filter_map(|rule| rule(view, resource)));
+    }
     if let Some(resource) = resource.filter(|resource| resource.is_primary && view.is_location) {
         steps.extend([grow, verify].iter().filter_map(|rule| rule(view, resource)));
     }
@@ -164,6 +168,15 @@ impl View<'_> {
             && !is_primary
     }
 
+    /// Whether this is a primary that may have caught up unrecorded. It would complete its held
+    /// writes once the peer has booted.
+    fn may_overtake_peer(&self) -> bool {
+        let resource = self.copy.resource.as_ref();
+        self.is_stale()
+            && self.connection().is_none()
+            && resource.is_some_and(|own| own.is_primary && own.disk != DiskState::Diskless)
+    }
+
     /// Whether the copy that is connected may join the set.
     fn can_rejoin(&self) -> bool {
         let resource = self.copy.resource.as_ref();
@@ -192,16 +205,12 @@ fn update_set(view: &View<'_>) -> Option<Step> {
     let is_up_to_date =
         resource.is_some_and(|own| own.disk == DiskState::UpToDate) && !view.is_behind();
     let is_served_by_peer = view.is_behind() && peer_disk == Some(DiskState::UpToDate);
-    // It may have caught up unrecorded, and would complete its held writes once the peer has booted.
-    let may_overtake_peer = view.is_stale()
-        && view.connection().is_none()
-        && resource.is_some_and(|own| own.is_primary && own.disk != DiskState::Diskless);
     let current = match view.set.current.len() {
         _ if !view.is_location => return None,
         2 if view.is_behind() && is_peer_behind => vec![],
         2 if view.is_behind() => return Some(Step::Commit(view.set.without(own, view.now))),
         2 if is_peer_behind => vec![own],
-        1 if may_overtake_peer => vec![],
+        1 if view.may_overtake_peer() => vec![],
         0 | 1 if view.can_rejoin() && !view.copy.is_peer_fenced => vec![own, peer?],
         0 if is_up_to_date && is_peer_behind => vec![own],
         0 | 1 if is_served_by_peer && !view.is_peer_current() => vec![peer?],
@@ -265,7 +274,13 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         Link::Connected(_) => !view.is_configured_for_peer(resource),
     };
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
-    (is_outdated || view.is_peer_deposed() || is_repairing).then_some(Step::Do(Action::Disconnect))
+    // DRBD would take back only a disk with the generation of the primary's unfinished resync.
+    let blocks_attach = attach(view).is_some()
+        && view.connection().is_some_and(|connection| {
+            connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
+        });
+    (is_outdated || view.is_peer_deposed() || is_repairing || blocks_attach)
+        .then_some(Step::Do(Action::Disconnect))
 }
 
 fn connect(view: &View<'_>, resource: &Resource) -> Option<Step> {
@@ -285,7 +300,7 @@ fn connect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         && view.is_current()
         && !view.is_location
         && view.peer_report.is_some_and(|report| report.is_primary && has_disk(report));
-    let must_wait = is_deposed || is_taking_over || could_end_hold;
+    let must_wait = is_deposed || is_taking_over || could_end_hold || view.may_overtake_peer();
     (has_data && (is_large_enough || resource.is_primary) && !must_wait).then(|| {
         Step::Do(Action::Connect {
             peer: peer.clone(),
@@ -333,10 +348,13 @@ fn attach(view: &View<'_>) -> Option<Action> {
     let is_doubtful = view.set.doubts_failed_member(is_primary, view.peer_report);
     let must_leave_set =
         view.is_behind() && view.is_current() && (view.is_peer_current() || is_doubtful);
-    // With its disk back, it would complete its held writes when a rebooted peer connects.
-    let must_wait_for_peer = is_primary && view.is_stale() && view.connection().is_none();
+    // With its disk back, it would complete its held writes when a rebooted peer connects. It does
+    // need the disk once DRBD has refused the peer, as it does after an unfinished resync.
+    let link = view.copy.resource.as_ref().map(|resource| resource.link);
+    let must_wait_for_peer = is_primary && view.is_stale() && link == Some(Link::Connecting);
+    let needs_space = view.is_stale() && view.connection().is_some();
     (is_detached && !must_leave_set && !must_wait_for_peer)
-        .then_some(Action::Attach { resync_rate: view.settings.resync_rate })
+        .then_some(Action::Attach { resync_rate: view.settings.resync_rate, needs_space })
 }
 
 /// Keeps the device larger than the image on it. Both logical volumes grow before the device does.

@@ -23,7 +23,7 @@ impl State {
         match action {
             Action::Extend(size) => copy.size = *size,
             Action::SetPeerFenced(is_fenced) => copy.is_peer_fenced = *is_fenced,
-            Action::Attach { resync_rate } => return self.attach(id, *resync_rate),
+            Action::Attach { resync_rate, .. } => return self.attach(id, *resync_rate),
             Action::Delete if copy.is_open(id.0) => return refused("the device is open"),
             Action::Delete => {
                 self.disconnect(id);
@@ -81,8 +81,13 @@ impl State {
         }
         let resource = &mut kernel.resource;
         let is_connected = resource.connection().is_some();
-        // A primary takes its disk back only if nothing was written without it.
-        if resource.is_primary && !is_connected && kernel.has_written_without_disk {
+        // A primary takes its disk back only if nothing was written without it, or if a resync has
+        // given both a new generation. A secondary learns that generation from the primary.
+        let has_missed_writes = kernel.has_written_without_disk && !kernel.is_in_resync_generation;
+        let follows_resync = resource.connection().is_some_and(|connection| {
+            connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
+        });
+        if resource.is_primary && !is_connected && has_missed_writes || follows_resync {
             return refused("the disk has another generation than the device");
         }
         copy.has_failed = false;

@@ -33,8 +33,9 @@ fn compare(copies: [&Copy; 2]) -> Direction {
         _ => None,
     };
     if let Some(diskless) = (0..2).find(|&side| !copies[side].has_disk()) {
-        let is_useless = kernels[diskless].resource.is_primary
-            && copies[1 - diskless].generations.current != kernels[diskless].device_generation;
+        let Kernel { resource, is_in_resync_generation, device_generation, .. } = kernels[diskless];
+        let is_other = copies[1 - diskless].generations.current != *device_generation;
+        let is_useless = resource.is_primary && (is_other || *is_in_resync_generation);
         return if is_useless { Direction::Refused } else { Direction::Equal };
     }
     let current = copies.map(|copy| copy.generations.current);
@@ -160,13 +161,15 @@ impl State {
     fn establish(&mut self, ids: [&CopyId; 2], direction: Direction) {
         for (side, id) in ids.into_iter().enumerate() {
             let Some(copy) = self.copies.get_mut(id) else { continue };
-            let Some(Kernel { resource, discards_data, .. }) = &mut copy.kernel else { continue };
+            let Some(kernel) = &mut copy.kernel else { continue };
+            let Kernel { resource, discards_data, is_in_resync_generation, .. } = kernel;
             if direction == Direction::Refused {
                 resource.link = Link::StandAlone;
                 continue;
             }
             *discards_data = false;
             copy.is_inconsistent |= direction == Direction::From(1 - side);
+            *is_in_resync_generation |= direction == Direction::From(1 - side);
             resource.disk = match resource.disk {
                 DiskState::Diskless => DiskState::Diskless,
                 _ if copy.is_inconsistent => DiskState::Inconsistent,
@@ -219,6 +222,7 @@ impl State {
                 let Some(kernel) = &mut copy.kernel else { continue };
                 kernel.resource.disk = DiskState::UpToDate;
                 kernel.has_written_without_disk = false;
+                kernel.is_in_resync_generation = false;
             }
         }
         self.start_activity(ids[0], Activity::Idle);

@@ -40,6 +40,7 @@ pub(super) struct Generations {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Kernel {
     pub boot_id: String,
     pub resource: Resource,
@@ -53,6 +54,8 @@ pub(super) struct Kernel {
     /// The held write has been completed without the peer.
     pub is_held_completed: bool,
     pub has_written_without_disk: bool,
+    /// The device has the generation of an unfinished resync, which is not that of the peer's data.
+    pub is_in_resync_generation: bool,
     /// The generation of the peer's data, as last seen. A diskless primary accepts no other.
     pub device_generation: u64,
 }
@@ -77,6 +80,7 @@ impl Kernel {
             held: None,
             is_held_completed: false,
             has_written_without_disk: false,
+            is_in_resync_generation: false,
             device_generation: BLANK,
         }
     }

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod maintenance;
+mod resyncs;
 
 use std::time::Duration;
 
