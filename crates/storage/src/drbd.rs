@@ -25,7 +25,9 @@ use self::backing::Backing;
 use self::copy_dir::{CopyDir, Marker, Record};
 pub use self::diagnosis::diagnose;
 use self::events::Events;
-use crate::replica::{Action, DiskState, InitialContent, LocalCopy, Peer, Settings};
+use crate::replica::{
+    Action, AttachCondition, DiskState, InitialContent, LocalCopy, Peer, Settings,
+};
 use crate::{QemuImg, Usage};
 
 /// The subdirectory of a node's data directory that describes its copies.
@@ -112,11 +114,8 @@ impl DrbdPool {
                 dir.write(&record)
             }
             Action::Resize { is_alone } => setup::resize(minor, *is_alone).await,
-            Action::Attach { resync_rate, needs_space } => {
-                if *needs_space {
-                    self.backing.require_space().await?;
-                }
-                self.attach(uid, record, *resync_rate).await
+            Action::Attach { resync_rate, condition } => {
+                self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
                 let Some(devices) = self.backing.activate(uid).await? else { return Ok(()) };
@@ -154,7 +153,13 @@ impl DrbdPool {
         self.dir(uid).write(&record)
     }
 
-    async fn attach(&self, uid: Uuid, mut record: Record, resync_rate: Bytes) -> Result<()> {
+    async fn attach(
+        &self,
+        uid: Uuid,
+        mut record: Record,
+        resync_rate: Bytes,
+        condition: Option<AttachCondition>,
+    ) -> Result<()> {
         let dir = self.dir(uid);
         helper::install(&self.root)?;
         let Some(devices) = self.backing.activate(uid).await? else {
@@ -168,6 +173,13 @@ impl DrbdPool {
                 dir.set(Marker::PeerFenced, false)?;
                 setup::create_resource(dir.resource(), record.minor).await?;
             }
+        }
+        match condition {
+            Some(AttachCondition::FreeSpace) => self.backing.require_space().await?,
+            Some(AttachCondition::UnfinishedResync) => {
+                setup::require_inconsistent(record.minor, &devices).await?;
+            }
+            None => {}
         }
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;

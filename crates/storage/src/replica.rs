@@ -107,6 +107,15 @@ pub enum InitialContent {
     Existing,
 }
 
+/// What must hold for a disk to be attached. Checking it takes access to the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttachCondition {
+    /// The thin pool is not full.
+    FreeSpace,
+    /// The metadata marks the disk as inconsistent, so DRBD cannot take it for an up-to-date one.
+    UnfinishedResync,
+}
+
 /// One change to a copy. Each can be repeated after a crash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
@@ -120,10 +129,9 @@ pub enum Action {
     Resize {
         is_alone: bool,
     },
-    /// With `needs_space`, a resync would follow at once, so it fails while the thin pool is full.
     Attach {
         resync_rate: Bytes,
-        needs_space: bool,
+        condition: Option<AttachCondition>,
     },
     SetResyncRate(Bytes),
     /// With `discards_data`, this copy loses if both have been written independently.

@@ -9,6 +9,8 @@ use super::copy_dir::{CopyDir, Marker};
 use super::{helper, setup};
 
 const LVM_FILTER: &str = r#""r|^/dev/drbd24...$|""#;
+/// It accepts a device under any of its other names.
+const ACCEPT_ALL: &str = r#""a|.*|""#;
 
 /// The problems of the host and of the copies under `root`. `None` if replication is neither
 /// installed nor in use.
@@ -32,7 +34,7 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
     }
     if lvm_reads_copies().await {
         let message = "LVM reads DRBD devices, so its commands hang while one holds its I/O";
-        let hint = format!("add {LVM_FILTER} to devices/global_filter in LVM's settings");
+        let hint = format!("start LVM's global_filter with {LVM_FILTER}, and remove {ACCEPT_ALL}");
         problems.push(Error::conflict(message).hint(hint));
     }
     let has_failed = |copy: &&CopyDir| copy.has(Marker::Failed) || copy.has(Marker::WasFailed);
@@ -43,18 +45,44 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
     Some(problems)
 }
 
-/// The daemon's own commands bring a filter; the operator's do not.
+/// The daemon's own commands set their own filter; the operator's do not.
 async fn lvm_reads_copies() -> bool {
     let args = ["lvmconfig", "--typeconfig", "full", "devices"];
     let settings = setup::run("lvm", &args).await.unwrap_or_default();
-    let mut lines = settings.lines().map(str::trim);
-    !settings.is_empty()
-        && !lines.any(|line| {
-            line == "use_devicesfile=1" || line.contains("filter=") && line.contains("drbd")
-        })
+    !settings.is_empty() && !settings.lines().map(str::trim).any(hides_copies)
+}
+
+/// Whether a setting keeps LVM from reading DRBD devices. A filter's first match wins.
+fn hides_copies(setting: &str) -> bool {
+    match setting.split_once('=') {
+        Some(("global_filter" | "filter", patterns)) => {
+            let first = patterns.trim_start_matches('[').split(',').next().unwrap_or_default();
+            first.starts_with("\"r") && first.contains("drbd") && !patterns.contains(ACCEPT_ALL)
+        }
+        _ => setting == "use_devicesfile=1",
+    }
 }
 
 async fn has_module() -> bool {
     let dry_run = Command::new("modprobe").args(["--dry-run", "drbd"]).output().await;
     dry_run.is_ok_and(|output| output.status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_filter_that_takes_effect_hides_the_copies() {
+        for (setting, hides) in [
+            (format!("global_filter={LVM_FILTER}"), true),
+            (format!(r#"global_filter=[{LVM_FILTER},"r|/dev/zd.*|"]"#), true),
+            ("use_devicesfile=1".to_owned(), true),
+            (format!("global_filter=[{LVM_FILTER},{ACCEPT_ALL}]"), false),
+            (format!(r#"global_filter=["a|/dev/.*|",{LVM_FILTER}]"#), false),
+            (r#"filter="a|/dev/drbd.*|""#.to_owned(), false),
+        ] {
+            assert_eq!(hides_copies(&setting), hides, "{setting}");
+        }
+    }
 }

@@ -91,8 +91,19 @@ pub(super) async fn take_down(name: &str) -> Result<()> {
 
 /// Runs `drbdmeta` on the metadata of a copy that is not attached.
 pub(super) async fn on_metadata(minor: u16, metadata: &str, args: &[&str]) -> Result<()> {
+    drbdmeta(minor, metadata, args).await.map(drop)
+}
+
+async fn drbdmeta(minor: u16, metadata: &str, args: &[&str]) -> Result<String> {
     let device = ["--force", &minor.to_string(), "v08", metadata, "flex-external"];
-    run("drbdmeta", &[&device, args].concat()).await.map(drop)
+    run("drbdmeta", &[&device, args].concat()).await
+}
+
+pub(super) async fn require_inconsistent(minor: u16, devices: &Devices) -> Result<()> {
+    if drbdmeta(minor, &devices.metadata, &["dstate"]).await?.starts_with("Inconsistent") {
+        return Ok(());
+    }
+    Err(Error::unavailable("the disk stays detached until the other copy is connected"))
 }
 
 /// The resync controller aims at this rate, whatever the guest does.

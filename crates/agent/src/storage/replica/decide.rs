@@ -13,7 +13,8 @@ use novacron_model::storage::replication::{
 };
 use novacron_model::{Bytes, Name, Seconds, Time};
 use novacron_storage::replica::{
-    Action, Activity, Connection, DiskState, InitialContent, Link, LocalCopy, Peer, Resource,
+    Action, Activity, AttachCondition, Connection, DiskState, InitialContent, Link, LocalCopy,
+    Peer, Resource,
 };
 
 /// All inputs of a decision.
@@ -68,7 +69,7 @@ pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
         let rules = [fence_peer, release, promote, disconnect];
         steps.extend(rules.iter().filter_map(|rule| rule(view, resource)));
     }
-    // A connection that DRBD refuses for want of a disk must not keep the disk from being attached.
+    // A connection that DRBD refuses because the disk is detached must not delay the attach.
     steps.extend([create, extend, attach].iter().filter_map(|rule| rule(view)).map(Step::Do));
     if let Some(resource) = resource {
         steps.extend([connect, configure].iter().filter_map(|rule| rule(view, resource)));
@@ -168,8 +169,8 @@ impl View<'_> {
             && !is_primary
     }
 
-    /// Whether this is a primary that may have caught up unrecorded. It would complete its held
-    /// writes once the peer has booted.
+    /// Whether this is a primary that may have finished a resync that the store has not recorded.
+    /// It would complete its held writes once the peer has booted.
     fn may_overtake_peer(&self) -> bool {
         let resource = self.copy.resource.as_ref();
         self.is_stale()
@@ -274,7 +275,7 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         Link::Connected(_) => !view.is_configured_for_peer(resource),
     };
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
-    // DRBD would take back only a disk with the generation of the primary's unfinished resync.
+    // DRBD attaches only a disk with the generation of the primary's unfinished resync.
     let blocks_attach = attach(view).is_some()
         && view.connection().is_some_and(|connection| {
             connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
@@ -348,13 +349,17 @@ fn attach(view: &View<'_>) -> Option<Action> {
     let is_doubtful = view.set.doubts_failed_member(is_primary, view.peer_report);
     let must_leave_set =
         view.is_behind() && view.is_current() && (view.is_peer_current() || is_doubtful);
-    // With its disk back, it would complete its held writes when a rebooted peer connects. It does
-    // need the disk once DRBD has refused the peer, as it does after an unfinished resync.
-    let link = view.copy.resource.as_ref().map(|resource| resource.link);
-    let must_wait_for_peer = is_primary && view.is_stale() && link == Some(Link::Connecting);
-    let needs_space = view.is_stale() && view.connection().is_some();
-    (is_detached && !must_leave_set && !must_wait_for_peer)
-        .then_some(Action::Attach { resync_rate: view.settings.resync_rate, needs_space })
+    let condition = match view.copy.resource.as_ref().map(|resource| resource.link) {
+        _ if !view.is_stale() => None,
+        Some(Link::Connected(_)) => Some(AttachCondition::FreeSpace),
+        _ if !is_primary => None,
+        // After an unfinished resync, DRBD refuses the connection until the disk is attached.
+        Some(Link::StandAlone) => Some(AttachCondition::UnfinishedResync),
+        // With its disk back, it would complete its held writes when a rebooted peer connects.
+        _ => return None,
+    };
+    (is_detached && !must_leave_set)
+        .then_some(Action::Attach { resync_rate: view.settings.resync_rate, condition })
 }
 
 /// Keeps the device larger than the image on it. Both logical volumes grow before the device does.

@@ -5,7 +5,8 @@ use std::io::Result;
 use novacron_lab::replication::{Host, Layout, VOLUME, items, other};
 
 use super::site::{
-    assert_keeps_writes, launch_writer, migrate, wait_for_copy, wait_for_one_primary, with_site,
+    REPLICATION_PACKETS, assert_keeps_writes, launch_writer, migrate, wait_for_copy,
+    wait_for_one_primary, with_site,
 };
 
 /// Sets `data` to the device-mapper name of the copy's data, and `minor` to its DRBD device.
@@ -27,6 +28,18 @@ fn fail_disk(host: &mut Host) -> Result<()> {
 
 fn repair_disk(host: &mut Host) -> Result<()> {
     on_copy(host, "dmsetup load $data /run/table; dmsetup resume $data").map(drop)
+}
+
+/// Returns once DRBD has refused to connect again, which it does until the disk is attached.
+fn cut_link_after_a_failed_resync(host: &mut Host) -> Result<()> {
+    let wait_for = |command: &str, text: &str| {
+        format!("timeout 90 sh -c 'until {command} | grep -q \"{text}\"; do sleep 0.5; done'")
+    };
+    host.run(&wait_for("dmesg", "Can not write resync data"))?;
+    host.drop_packets(REPLICATION_PACKETS)?;
+    host.run(&wait_for("drbdsetup events2 --now all", "connection:Connecting"))?;
+    host.heal()?;
+    host.run(&wait_for("dmesg", "Can only connect to data with current UUID")).map(drop)
 }
 
 /// The space that the host's only copy takes.
@@ -84,6 +97,9 @@ fn failed_and_damaged_copies_are_rebuilt_and_stay_thin() {
         fail_disk(site.host(first)?)?;
         wait_for_copy(site, first, "failed")?;
         writes.wait_for_more()?;
+        cut_link_after_a_failed_resync(site.host(first)?)?;
+        writes.wait_for_more()?;
+        wait_for_copy(site, first, "failed")?;
         migrate(site, second)?;
         repair_disk(site.host(first)?)?;
         wait_for_one_primary(site, VOLUME, second)?;

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use novacron_driver_sim::SimWorld;
 use novacron_model::storage::replication::PORTS;
 use novacron_model::{Bytes, Error, Result};
-use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, InitialContent, Link};
+use novacron_storage::replica::{
+    Action, Activity, AttachCondition, DiskState, Endpoint, InitialContent, Link,
+};
 
 use super::State;
 use super::copy::{BLANK, Copy, CopyId, Generations, Kernel, ZEROS};
@@ -23,6 +25,11 @@ impl State {
         match action {
             Action::Extend(size) => copy.size = *size,
             Action::SetPeerFenced(is_fenced) => copy.is_peer_fenced = *is_fenced,
+            Action::Attach { condition: Some(AttachCondition::UnfinishedResync), .. }
+                if !copy.is_inconsistent =>
+            {
+                return refused("the disk is consistent");
+            }
             Action::Attach { resync_rate, .. } => return self.attach(id, *resync_rate),
             Action::Delete if copy.is_open(id.0) => return refused("the device is open"),
             Action::Delete => {
