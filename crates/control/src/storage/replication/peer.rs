@@ -12,8 +12,10 @@ use crate::compute::{migration, scheduler};
 use crate::plan::Plan;
 use crate::storage::storage_placement;
 
-/// How often a volume without a second copy looks for a node.
+/// How often a volume that needs another copy looks for a node. Only the changes of nodes that have
+/// a copy wake its planner.
 const RETRY_DELAY: Seconds = Seconds(60);
+const MIGRATION_RETRY_DELAY: Seconds = Seconds(2);
 
 /// Whether the node is ready and has the pool.
 pub(crate) fn is_up(state: &Snapshot, pool: &Object<Pool>, node: &Name) -> bool {
@@ -143,18 +145,23 @@ pub(super) fn plan(
         Some(_) => return Ok(Plan::default()),
         None => volumes.iter().find_map(ReplicatedVolume::secondary),
     };
-    if let Some(node) = wanted.filter(|node| !replicated.placement.nodes.contains(node)) {
+    let missing = wanted.filter(|node| !replicated.placement.nodes.contains(node));
+    if let Some(node) = missing {
         if obstacle(state, &volumes, node)?.is_none() {
             return replace(state, &volumes, node, now).map(Plan::commit);
         }
+        if migration.is_some() {
+            return Ok(Plan::wake(now.plus(MIGRATION_RETRY_DELAY)));
+        }
         // The volumes would otherwise have no pair in common.
-        if replicated.secondary().is_none() && migration.is_none() && is_lost(state, node) {
+        if replicated.secondary().is_none() && is_lost(state, node) {
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
     }
+    let retry = missing.map(|_| now.plus(RETRY_DELAY));
     match rebuild_time(state, replicated)?.filter(|_| migration.is_none()) {
-        None => Ok(Plan::default()),
-        Some(due) if now < due => Ok(Plan::wake(due)),
+        None => Ok(Plan { wake: retry, ..Plan::default() }),
+        Some(due) if now < due => Ok(Plan::wake(retry.map_or(due, |retry| retry.min(due)))),
         Some(_) => match choose(state, &volumes, replicated, vm)? {
             Some(node) => replace(state, &volumes, &node, now).map(Plan::commit),
             None => Ok(give_up_secondary(state, replicated, now)?

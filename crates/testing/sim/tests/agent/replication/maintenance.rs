@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use novacron_control::cluster::maintenance;
 use novacron_control::compute::{balance, vm};
+use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::Ha;
 use novacron_model::request::{BalanceRequest, DrainRequest, MigrateRequest};
 use novacron_model::{Node, Vm};
@@ -11,7 +12,7 @@ use novacron_store::Store;
 use tokio::time::sleep;
 
 use super::{LONG, Site, current};
-use crate::failover::{get, launch};
+use crate::failover::{self, get, launch};
 use crate::test_cluster::{name, run_simulated};
 
 impl Site {
@@ -107,5 +108,29 @@ fn rebalancing_moves_no_copy() {
         let to_third = moves.iter().filter(|proposed| proposed.to == name(site.third()));
         let vms: Vec<&str> = to_third.map(|proposed| proposed.vm.name.as_str()).collect();
         assert_eq!(vms, ["x"]);
+    });
+}
+
+#[test]
+fn a_migration_to_a_third_node_continues_when_that_responds_again() {
+    run_simulated(async {
+        let site = Site::start(5, Ha::None).await;
+        let cluster = &site.cluster;
+        let leader = cluster.store.leader().map(|leader| leader.number());
+        let is_spare =
+            |node: &u64| ![site.primary, site.secondary].contains(node) && Some(*node) != leader;
+        let target = (1..=5).find(is_spare).unwrap();
+        let state_at_admission = &*Box::leak(Box::new(cluster.store.snapshot()));
+        cluster.pause(target, Duration::from_secs(4));
+        let is_silent = |cluster: &_| failover::state(cluster, target) != NodeState::Ready;
+        cluster.wait_until("the silence", is_silent).await;
+
+        let body = MigrateRequest { to: Some(name(target)), ..MigrateRequest::default() };
+        let migration = cluster.user.act::<Vm>("db", |request, vm| {
+            request.state = state_at_admission;
+            vm::migrate(request, vm, &body)
+        });
+        migration.await.unwrap();
+        assert_eq!(site.writes_on(target).await, [1]);
     });
 }
