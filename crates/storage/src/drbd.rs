@@ -88,7 +88,7 @@ impl DrbdPool {
     pub async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
         let dir = self.dir(uid);
         let Some(record) = dir.read()? else { return Ok(LocalCopy::default()) };
-        let resource = status::read(dir.resource(), record.settings.clone()).await?;
+        let resource = status::read(record.minor, record.settings.clone()).await?;
         let is_attached = resource.as_ref().is_some_and(|own| own.disk != DiskState::Diskless);
         Ok(LocalCopy {
             endpoint: Some(record.endpoint()?),
@@ -166,7 +166,7 @@ impl DrbdPool {
             // The thin pool was replaced. The agent decides whether to create the copy again.
             return dir.write(&Record { size: None, ..record });
         };
-        match status::read(dir.resource(), Settings::default()).await? {
+        match status::read(record.minor, Settings::default()).await? {
             Some(resource) if resource.disk != DiskState::Diskless => return Ok(()),
             Some(_) => {}
             None => {
@@ -191,7 +191,7 @@ impl DrbdPool {
 
     async fn delete(&self, uid: Uuid, record: Record) -> Result<()> {
         let dir = self.dir(uid);
-        if let Some(resource) = status::read(dir.resource(), Settings::default()).await? {
+        if let Some(resource) = status::read(record.minor, Settings::default()).await? {
             if resource.link != crate::replica::Link::StandAlone {
                 setup::disconnect(record.require_addresses()?).await?;
             }

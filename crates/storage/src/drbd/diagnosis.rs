@@ -16,7 +16,7 @@ const ACCEPT_ALL: &str = r#""a|.*|""#;
 /// installed nor in use.
 pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
     let copies = CopyDir::list(root);
-    let tools = setup::run("drbdsetup", &["xml-help", "attach"]).await;
+    let tools = setup::check_tools().await;
     if copies.is_empty() && tools.is_err() {
         return None;
     }

@@ -13,6 +13,14 @@ fence-peer)
         [ -e "$copy/peer-fenced" ] && exit 4
         sleep 0.1
     done
+    # The agent cannot resume them while another command waits for them, so this waits too.
+    for link in "$root"/copies/minor-*; do
+        [ "$link" -ef "$copy" ] && break
+    done
+    while grep -q "^${link##*-}: .* s.....$" /proc/drbd; do
+        [ -e "$copy/peer-fenced" ] && exit 4
+        sleep 1
+    done
     exit 1
     ;;
 local-io-error)

@@ -12,7 +12,7 @@ use crate::block::tool;
 use crate::io_error;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
-const VERSION_FILE: &str = "/proc/drbd";
+pub(super) const STATUS_FILE: &str = "/proc/drbd";
 pub(super) const PACKAGE: &str = "drbd-utils";
 
 /// A dead peer is detected after three seconds of silence and two more without an answer to a ping.
@@ -58,15 +58,20 @@ pub(super) async fn check_host() -> Result<()> {
         loaded.map_err(|error| error.hint("replicated pools need root and the module drbd"))?;
     }
     check_version()?;
-    drbdsetup(&["events2", "--now", "none"]).await
+    check_tools().await
+}
+
+/// Does not ask the kernel, where another command may be holding the lock.
+pub(super) async fn check_tools() -> Result<()> {
+    drbdsetup(&["xml-help", "attach"]).await
 }
 
 pub(super) fn is_loaded() -> bool {
-    Path::new(VERSION_FILE).exists()
+    Path::new(STATUS_FILE).exists()
 }
 
 pub(super) fn check_version() -> Result<()> {
-    let text = std::fs::read_to_string(VERSION_FILE).unwrap_or_default();
+    let text = std::fs::read_to_string(STATUS_FILE).unwrap_or_default();
     let found = text.split_whitespace().nth(1).unwrap_or("of an unknown version");
     if !found.starts_with("8.4.") {
         return Err(Error::unsupported(format!("DRBD {found} is loaded, and 8.4 is required"))

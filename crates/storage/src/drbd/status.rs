@@ -1,49 +1,69 @@
-//! Reads the state of a resource from `drbdsetup events2`.
+//! Reads the state of a device from `/proc/drbd`.
+//!
+//! `drbdsetup` cannot be asked instead. A command that waits for a guest's held writes keeps a lock
+//! that all others need, and the writes stay held until the agent has seen that the peer is lost.
+
+use std::io::ErrorKind;
+use std::path::Path;
 
 use novacron_model::{Bytes, Result};
 
-use super::setup;
+use super::setup::STATUS_FILE;
+use crate::io_error;
 use crate::replica::{Activity, Connection, DiskState, Link, Resource, Settings};
 
-pub(super) async fn read(name: &str, settings: Settings) -> Result<Option<Resource>> {
-    let text = setup::run("drbdsetup", &["events2", "--now", "--statistics", name]).await?;
-    Ok(parse(&text, settings))
+/// A number from the device's directory in sysfs.
+pub(super) fn attribute(minor: u16, name: &str) -> Option<u64> {
+    std::fs::read_to_string(format!("/sys/block/drbd{minor}/{name}")).ok()?.trim().parse().ok()
 }
 
-/// A resource without its device counts as absent: its creation was interrupted.
-fn parse(text: &str, settings: Settings) -> Option<Resource> {
-    let field = |object: &str, name: &str| {
-        let mut lines = text.lines().map(str::split_whitespace);
-        let mut words = lines.find(|words| words.clone().nth(1) == Some(object))?;
-        words.find_map(|word| word.strip_prefix(name)?.strip_prefix(':'))
+pub(super) fn size(minor: u16) -> Bytes {
+    Bytes(attribute(minor, "size").unwrap_or(0) * 512)
+}
+
+pub(super) async fn read(minor: u16, settings: Settings) -> Result<Option<Resource>> {
+    match tokio::fs::read_to_string(STATUS_FILE).await {
+        Ok(text) => Ok(parse(&text, minor, size(minor), settings)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error::at(Path::new(STATUS_FILE), "read")(error)),
+    }
+}
+
+fn parse(text: &str, minor: u16, size: Bytes, settings: Settings) -> Option<Resource> {
+    let start = format!("{minor}: ");
+    let mut lines = text.lines().skip_while(|line| !line.starts_with(&start));
+    let states = match lines.next()?.strip_prefix(&start)? {
+        "cs:Unconfigured" => "cs:StandAlone ro:Secondary/Unknown ds:Diskless/DUnknown r-----",
+        states => states,
     };
-    let kibibytes = |object: &str, name: &str| {
-        Bytes(field(object, name).and_then(|text| text.parse().ok()).unwrap_or(0) * Bytes::KIB)
+    let counters = lines.next().filter(|line| line.starts_with(' ')).unwrap_or_default();
+    let (role, peer_role) = field(states, "ro:")?.split_once('/')?;
+    let (disk, peer_disk) = field(states, "ds:")?.split_once('/')?;
+    let connected = |activity| {
+        let is_peer_primary = peer_role == "Primary";
+        Link::Connected(Connection { is_peer_primary, peer_disk: disk_state(peer_disk), activity })
     };
-    let activity = match field("peer-device", "replication") {
-        None | Some("Off") => None,
-        Some("Established") => Some(Activity::Idle),
-        Some("VerifyS" | "VerifyT") => Some(Activity::Verify),
-        Some(_) => Some(Activity::Resync),
-    };
-    let link = match (field("connection", "connection"), activity) {
-        (None | Some("StandAlone"), _) => Link::StandAlone,
-        (Some("Connected"), Some(activity)) => Link::Connected(Connection {
-            is_peer_primary: field("connection", "role") == Some("Primary"),
-            peer_disk: disk_state(field("peer-device", "peer-disk")?),
-            activity,
-        }),
+    let link = match field(states, "cs:")? {
+        "StandAlone" => Link::StandAlone,
+        "Connected" => connected(Activity::Idle),
+        "VerifyS" | "VerifyT" => connected(Activity::Verify),
+        name if name.contains("Sync") || name.contains("BitMap") => connected(Activity::Resync),
         _ => Link::Connecting,
     };
+    let out_of_sync_kib = field(counters, "oos:").and_then(|text| text.parse().ok()).unwrap_or(0);
     Some(Resource {
-        is_primary: field("resource", "role")? == "Primary",
-        is_suspended: field("resource", "suspended")? != "no",
-        disk: disk_state(field("device", "disk")?),
-        size: kibibytes("device", "size"),
+        is_primary: role == "Primary",
+        is_suspended: states.split_whitespace().next_back()?.starts_with('s'),
+        disk: disk_state(disk),
+        size,
         link,
-        out_of_sync: kibibytes("peer-device", "out-of-sync"),
+        out_of_sync: Bytes(out_of_sync_kib * Bytes::KIB),
         settings,
     })
+}
+
+fn field<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
+    line.split_whitespace().find_map(|word| word.strip_prefix(prefix))
 }
 
 fn disk_state(name: &str) -> DiskState {
@@ -61,37 +81,42 @@ fn disk_state(name: &str) -> DiskState {
 mod tests {
     use super::*;
 
-    const SYNCING: &str = "\
-exists resource name:r role:Primary suspended:no write-ordering:flush
-exists connection name:r conn-name:peer connection:Connected role:Secondary congested:no
-exists device name:r volume:0 minor:24000 disk:UpToDate size:131072 read:0 written:8 blocked:no
-exists peer-device name:r conn-name:peer volume:0 replication:SyncSource peer-disk:Inconsistent \
-resync-suspended:no received:0 sent:8 out-of-sync:4096 pending:0 unacked:0
-exists -
+    const STATUS: &str = "\
+version: 8.4.11 (api:1/proto:86-101)
+
+24000: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
+    ns:8 nr:0 dw:8 dr:0 al:1 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:4096
+\t[>....................] sync'ed:  6.3% (4096/4096)K
+24001: cs:Unconfigured
+24002: cs:WFReportParams ro:Primary/Unknown ds:UpToDate/DUnknown C s-----
+    ns:8 nr:0 dw:8 dr:0 al:1 bm:0 lo:0 pe:0 ua:0 ap:1 ep:1 wo:f oos:12
 ";
+
+    fn resource(minor: u16) -> Option<Resource> {
+        parse(STATUS, minor, Bytes::mib(128), Settings::default())
+    }
 
     #[test]
     fn a_resync_source_is_read() {
-        let resource = parse(SYNCING, Settings::default()).unwrap();
+        let resource = resource(24000).unwrap();
         let (peer_disk, activity) = (DiskState::Inconsistent, Activity::Resync);
         let connection = Connection { is_peer_primary: false, peer_disk, activity };
         assert_eq!(resource.link, Link::Connected(connection));
         assert!(resource.is_primary && !resource.is_suspended);
-        assert_eq!([resource.size, resource.out_of_sync], [Bytes::mib(128), Bytes::mib(4)]);
+        assert_eq!(resource.out_of_sync, Bytes::mib(4));
     }
 
     #[test]
     fn a_peer_in_its_handshake_is_not_connected() {
-        let text =
-            SYNCING.replace("SyncSource", "Off").replace("suspended:no w", "suspended:fencing w");
-        let resource = parse(&text, Settings::default()).unwrap();
+        let resource = resource(24002).unwrap();
         assert_eq!(resource.link, Link::Connecting);
         assert!(resource.is_suspended);
     }
 
     #[test]
-    fn a_resource_without_a_device_is_absent() {
-        assert_eq!(parse("exists -\n", Settings::default()), None);
-        assert_eq!(parse(SYNCING.lines().next().unwrap(), Settings::default()), None);
+    fn an_unconfigured_device_differs_from_an_absent_one() {
+        let Resource { link, disk, out_of_sync, .. } = resource(24001).unwrap();
+        assert_eq!((link, disk, out_of_sync), (Link::StandAlone, DiskState::Diskless, Bytes(0)));
+        assert_eq!(resource(24003), None);
     }
 }

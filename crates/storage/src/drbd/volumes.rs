@@ -13,7 +13,7 @@ use novacron_model::{Bytes, Error, Result};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::DrbdPool;
+use super::{DrbdPool, status};
 use crate::dir::files::remove_any;
 use crate::dir::{WorkDir, blocking, migration_owner, records, volume_size};
 use crate::qcow2::device;
@@ -24,10 +24,6 @@ const STAGING: &str = "staging";
 /// How long the volume's other actor may take to create, promote or enlarge the device.
 const DEVICE_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-fn attribute(minor: u16, name: &str) -> Option<u64> {
-    fs::read_to_string(format!("/sys/block/drbd{minor}/{name}")).ok()?.trim().parse().ok()
-}
 
 async fn on_device<T: Send + 'static>(
     path: &Path,
@@ -56,10 +52,8 @@ impl DrbdPool {
     /// The device and its size, if this node is the primary. DRBD makes it read-only otherwise.
     fn writable_device(&self, uid: Uuid) -> Result<Option<(PathBuf, Bytes)>> {
         let minor = self.dir(uid).read()?.map(|record| record.minor);
-        Ok(minor.filter(|minor| attribute(*minor, "ro") == Some(0)).map(|minor| {
-            let size = Bytes(attribute(minor, "size").unwrap_or(0) * 512);
-            (PathBuf::from(format!("/dev/drbd{minor}")), size)
-        }))
+        let writable = minor.filter(|minor| status::attribute(*minor, "ro") == Some(0));
+        Ok(writable.map(|minor| (PathBuf::from(format!("/dev/drbd{minor}")), status::size(minor))))
     }
 
     /// Does not read from the device, so it works while I/O is held.

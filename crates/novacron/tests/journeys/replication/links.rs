@@ -46,3 +46,22 @@ fn a_cut_link_degrades_the_volume_and_only_the_changes_are_resynced() {
         Ok(())
     });
 }
+
+#[test]
+fn held_writes_continue_although_a_command_that_waits_for_them_blocks_all_others() {
+    with_site(Layout::TwoWorkers, |site| {
+        let (primary, mut writes) = launch_writer(site, &[])?;
+        site.host(primary)?.stop_daemon("TERM")?;
+        site.host(other(primary))?.cut_power();
+        let host = site.host(primary)?;
+        host.run(
+            "minor=$(ls /var/lib/novacron/drbd/copies | sed -n s/minor-//p)
+             sleep 0.5; setsid drbdsetup resize $minor > /dev/null 2>&1 &
+             sleep 15; grep -q '^State:.D' /proc/$(pidof drbdsetup-84)/status",
+        )?;
+        host.start_daemon()?;
+        writes.wait_for_more()?;
+        writes.wait_for_more()?;
+        site.host(primary)?.run("timeout 20 drbdsetup events2 --now all").map(drop)
+    });
+}
