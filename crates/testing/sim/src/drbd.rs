@@ -80,6 +80,11 @@ impl SimDrbd {
         }
     }
 
+    /// Attaches a disk as an agent does that has not seen yet that the peer's works again.
+    pub fn attach(&self, volume: Uuid, node: &Name) -> Result<()> {
+        self.lock().change(|state| state.attach(&(volume, node.clone()), Bytes(0)))
+    }
+
     /// Destroys the copies of a node that is off, as the replacement of its disk does.
     pub fn replace_disk(&self, node: &Name) {
         self.lock().copies.retain(|(_, owner), _| owner != node);

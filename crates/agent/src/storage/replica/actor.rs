@@ -9,7 +9,7 @@ use novacron_model::storage::replication::{
     PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
 };
 use novacron_model::{Bytes, Member, Name, Object, Pool as PoolKind, Result, Vm, Volume, key};
-use novacron_storage::replica::{Action, Activity, Endpoint, LocalCopy, Peer, Resource};
+use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, LocalCopy, Peer, Resource};
 use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
@@ -121,6 +121,7 @@ impl Actor {
         let view = View {
             node: here,
             is_location,
+            has_guest: has_guest(state, key, volume)?,
             placement,
             set,
             settings: pool_spec.replication.unwrap_or_default(),
@@ -176,7 +177,7 @@ impl Actor {
         }
         if is_primary
             && self.measurement.is_none()
-            && resource.is_some_and(|resource| !resource.is_suspended)
+            && resource.is_some_and(|own| !own.is_suspended && own.disk != DiskState::Diskless)
         {
             let pool = pool.clone();
             let measure = async move { pool.require_replicas()?.image_end(uid).await };
@@ -265,6 +266,12 @@ impl Actor {
             }
         }
     }
+}
+
+fn has_guest(state: &Snapshot, key: &Key, volume: &Object<Volume>) -> Result<bool> {
+    let Some(attachment) = &volume.status.attachment else { return Ok(false) };
+    let vm = object::get::<Vm>(state, Some(project_of(key)?), attachment.vm.as_str())?;
+    Ok(vm.and_then(|vm| vm.status.runtime).is_some_and(|runtime| runtime.handle.is_some()))
 }
 
 fn peer_of(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {

@@ -24,6 +24,8 @@ pub(super) struct View<'a> {
     pub node: &'a Name,
     /// The store makes this node the primary.
     pub is_location: bool,
+    /// The volume's VM has a process.
+    pub has_guest: bool,
     pub placement: &'a ReplicaPlacement,
     pub set: &'a ReplicaSet,
     pub settings: ReplicationSettings,
@@ -169,6 +171,16 @@ impl View<'_> {
             && !is_primary
     }
 
+    /// Whether this is a primary that works on its peer's disk. It attaches its own only after it
+    /// has stepped down: if the link failed during the attach, DRBD would wait for the guest's held
+    /// writes forever.
+    pub fn depends_on_peer(&self) -> bool {
+        let resource = self.copy.resource.as_ref();
+        let peer_disk = resource.and_then(Resource::connection).map(|peer| peer.peer_disk);
+        resource.is_some_and(|own| own.is_primary && own.disk == DiskState::Diskless)
+            && (self.is_stale() || peer_disk == Some(DiskState::UpToDate))
+    }
+
     /// Whether this is a primary that may have finished a resync that the store has not recorded.
     /// It would complete its held writes once the peer has booted.
     fn may_overtake_peer(&self) -> bool {
@@ -241,8 +253,9 @@ fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
 /// Steps down. A deposed primary first completes its held I/O, so that its killed guest can exit.
 fn release(view: &View<'_>, resource: &Resource) -> Option<Step> {
     let is_obsolete = view.is_stale() || !view.placement.nodes.contains(view.node);
+    let may_repair = view.is_stale() && view.depends_on_peer() && !view.has_guest;
     let action = match resource.link {
-        _ if !view.must_release(resource) => return None,
+        _ if !view.must_release(resource) => return may_repair.then_some(Step::Do(Action::Demote)),
         Link::Connecting if is_obsolete => Action::Disconnect,
         Link::StandAlone if is_obsolete && resource.is_suspended => Action::Resume,
         _ => Action::Demote,
@@ -280,7 +293,12 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         && view.connection().is_some_and(|connection| {
             connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
         });
-    (is_outdated || view.is_peer_deposed() || is_repairing || blocks_attach)
+    // After both disks have failed, attaching the peer's releases no I/O. A new connection does.
+    let holds_needlessly = resource.is_suspended
+        && resource.connection().is_some_and(|connection| {
+            [resource.disk, connection.peer_disk].contains(&DiskState::UpToDate)
+        });
+    (is_outdated || view.is_peer_deposed() || is_repairing || blocks_attach || holds_needlessly)
         .then_some(Step::Do(Action::Disconnect))
 }
 
@@ -350,13 +368,11 @@ fn attach(view: &View<'_>) -> Option<Action> {
     let must_leave_set =
         view.is_behind() && view.is_current() && (view.is_peer_current() || is_doubtful);
     let condition = match view.copy.resource.as_ref().map(|resource| resource.link) {
-        _ if !view.is_stale() => None,
-        Some(Link::Connected(_)) => Some(AttachCondition::FreeSpace),
-        _ if !is_primary => None,
         // After an unfinished resync, DRBD refuses the connection until the disk is attached.
-        Some(Link::StandAlone) => Some(AttachCondition::UnfinishedResync),
-        // With its disk back, it would complete its held writes when a rebooted peer connects.
-        _ => return None,
+        Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
+        _ if view.depends_on_peer() => return None,
+        Some(Link::Connected(_)) if view.is_stale() => Some(AttachCondition::FreeSpace),
+        _ => None,
     };
     (is_detached && !must_leave_set)
         .then_some(Action::Attach { resync_rate: view.settings.resync_rate, condition })

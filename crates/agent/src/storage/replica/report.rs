@@ -5,6 +5,8 @@ use novacron_storage::replica::{DiskState, LocalCopy, Resource};
 
 use super::decide::View;
 
+const IN_USE: &str = "it is repaired after the VM has been migrated or stopped";
+
 pub(super) fn build(
     view: &View<'_>,
     boot_id: &str,
@@ -29,7 +31,7 @@ pub(super) fn build(
         port: copy.endpoint.as_ref().map(|endpoint| endpoint.port),
         public_key: copy.endpoint.as_ref().map(|endpoint| endpoint.public_key.clone()),
         resync_percent,
-        error,
+        error: error.or_else(|| view.depends_on_peer().then(|| IN_USE.to_owned())),
     }
 }
 

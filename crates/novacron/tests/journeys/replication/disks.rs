@@ -3,6 +3,7 @@
 use std::io::Result;
 
 use novacron_lab::replication::{Host, Layout, VOLUME, items, other};
+use serde_json::Value;
 
 use super::site::{
     REPLICATION_PACKETS, assert_keeps_writes, launch_writer, migrate, wait_for_copy,
@@ -30,22 +31,30 @@ fn repair_disk(host: &mut Host) -> Result<()> {
     on_copy(host, "dmsetup load $data /run/table; dmsetup resume $data").map(drop)
 }
 
+/// Attaches the failed disk of a primary, as its agent does in a race after both disks have failed.
 /// Returns once DRBD has refused to connect again, which it does until the disk is attached.
 fn cut_link_after_a_failed_resync(host: &mut Host) -> Result<()> {
-    let wait_for = |command: &str, text: &str| {
-        format!("timeout 90 sh -c 'until {command} | grep -q \"{text}\"; do sleep 0.5; done'")
+    let wait_for = |text: &str| {
+        format!("timeout 60 sh -c 'until dmesg | grep -q \"{text}\"; do sleep 0.5; done'")
     };
-    host.run(&wait_for("dmesg", "Can not write resync data"))?;
+    let attach = "drbdmeta --force $minor v08 /dev/mapper/${data}_md flex-external apply-al
+        drbdsetup attach $minor /dev/mapper/$data /dev/mapper/${data}_md flexible
+        timeout 60 sh -c 'until grep -q ds:Diskless/ /proc/drbd; do sleep 0.5; done'";
+    on_copy(host, attach)?;
     host.drop_packets(REPLICATION_PACKETS)?;
-    host.run(&wait_for("drbdsetup events2 --now all", "connection:Connecting"))?;
+    host.run(&wait_for("PingAck did not arrive"))?;
     host.heal()?;
-    host.run(&wait_for("dmesg", "Can only connect to data with current UUID")).map(drop)
+    host.run(&wait_for("Can only connect to data with current UUID")).map(drop)
 }
 
 /// The space that the host's only copy takes.
 pub fn allocated_kib(host: &mut Host) -> Result<u64> {
     let status = on_copy(host, "dmsetup status $data")?;
     Ok(status.split(' ').nth(3).unwrap().parse::<u64>().unwrap() / 2)
+}
+
+fn has_current_copy(volume: &Value) -> bool {
+    items(&volume["status"]["replicas"]).iter().any(|replica| replica["state"] == "current")
 }
 
 fn fill_thin_pool(host: &mut Host) -> Result<()> {
@@ -134,18 +143,21 @@ fn a_guest_waits_while_both_thin_pools_are_full_and_loses_no_write() {
             writes.wait_for_more()?;
             fill_thin_pool(site.host(order[1])?)?;
             site.until(&["volume", "show", VOLUME], "no usable copy", |volume| {
-                let replicas = items(&volume["status"]["replicas"]);
-                replicas.iter().all(|replica| replica["state"] != "current")
+                !has_current_copy(volume)
             })?;
             for host in order {
                 free_thin_pool(site.host(host)?)?;
             }
-            site.wait_until_synced(VOLUME)?;
+            site.until(&["volume", "show", VOLUME], "a usable copy", has_current_copy)?;
             // DRBD either holds the write, or fails it, which pauses the guest.
             if site.json(&["vm", "show", "web"])?["status"]["state"] == "paused" {
                 site.run(&["resume", "web"])?;
             }
             writes.wait_for_more()?;
+            if order[0] == primary {
+                migrate(site, secondary)?;
+            }
+            site.wait_until_synced(VOLUME)?;
         }
         assert_eq!(site.verify(VOLUME)?, 0);
         assert_keeps_writes(site, writes)

@@ -74,7 +74,7 @@ impl State {
         Ok(())
     }
 
-    fn attach(&mut self, id: &CopyId, resync_rate: Bytes) -> Result<()> {
+    pub(super) fn attach(&mut self, id: &CopyId, resync_rate: Bytes) -> Result<()> {
         let is_broken = self.broken.contains(&id.1);
         let Some(copy) = self.copies.get_mut(id).filter(|copy| !copy.has_disk()) else {
             return Ok(());
@@ -94,7 +94,9 @@ impl State {
         let follows_resync = resource.connection().is_some_and(|connection| {
             connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
         });
-        if resource.is_primary && !is_connected && has_missed_writes || follows_resync {
+        let has_source =
+            resource.connection().is_some_and(|peer| peer.peer_disk == DiskState::UpToDate);
+        if resource.is_primary && !has_source && has_missed_writes || follows_resync {
             return refused("the disk has another generation than the device");
         }
         copy.has_failed = false;
@@ -201,6 +203,7 @@ impl State {
             [Some(id), peer.as_ref()].map(|id| id.is_some_and(|id| self.store(id, number)));
         if let Some(kernel) = self.copies.get_mut(id).and_then(|copy| copy.kernel.as_mut()) {
             kernel.has_written_without_disk |= stored == [false, true];
+            kernel.resource.is_suspended |= stored == [false, false] && peer.is_some();
         }
         // It waits for a peer that has become silent.
         stored.contains(&true) && (peer.is_some() || !is_connected)

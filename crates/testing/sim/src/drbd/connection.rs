@@ -189,7 +189,16 @@ impl State {
         let peer = self.connected_peer(id);
         let direction = peer.as_ref().map(|peer| compare([&self.copies[id], &self.copies[peer]]));
         match peer.zip(direction).filter(|(_, direction)| *direction != Direction::Refused) {
-            Some((peer, direction)) => self.establish([id, &peer], direction),
+            Some((peer, direction)) => {
+                let was_suspended = [id, &peer].map(|id| self.copies[id].is_suspended());
+                self.establish([id, &peer], direction);
+                // Held I/O is released only by the primary's own disk, if that is up to date.
+                for (side, was_suspended) in [id, &peer].into_iter().zip(was_suspended) {
+                    let Some(Kernel { resource, .. }) = self.kernel(side) else { continue };
+                    let is_released = side == id && resource.disk == DiskState::UpToDate;
+                    resource.is_suspended = was_suspended && !is_released;
+                }
+            }
             None => self
                 .kernel(id)
                 .into_iter()

@@ -109,6 +109,10 @@ impl Copy {
         }
     }
 
+    pub fn is_suspended(&self) -> bool {
+        self.resource().is_some_and(|resource| resource.is_suspended)
+    }
+
     pub fn has_disk(&self) -> bool {
         self.resource().is_some_and(|resource| resource.disk != DiskState::Diskless)
     }

@@ -1,8 +1,8 @@
 //! Replicated volumes in sequences of failures that the random simulation rarely or never reaches.
 
 mod crashes;
+mod disks;
 mod maintenance;
-mod resyncs;
 
 use std::time::Duration;
 
@@ -233,9 +233,7 @@ fn a_primary_that_is_not_back_in_the_set_holds_its_writes_when_it_is_cut_off() {
         site.write(site.primary, 2).await;
         site.cluster.wait_until("one copy", |cluster| current(cluster).len() == 1).await;
         drbd.break_disk(&primary, false);
-        site.cluster
-            .wait_until("the attach", |_| drbd.stored(site.volume, &primary).is_some())
-            .await;
+        drbd.attach(site.volume, &primary).unwrap();
         site.cluster.kill(site.primary).await;
         sleep(Duration::from_secs(5)).await;
         site.cluster.cut_replication(site.primary);

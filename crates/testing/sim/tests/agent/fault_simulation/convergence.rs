@@ -25,6 +25,7 @@ pub async fn heal(cluster: &mut TestCluster) -> Result<(), String> {
         cluster.heal().await;
         sleep(POLL_INTERVAL).await;
         super::replication::resolve_split_brains(cluster).await;
+        super::replication::free_failed_disks(cluster).await;
         passed = match check(cluster).await {
             Ok(()) => passed + 1,
             Err(why) if begun.elapsed() > TIMEOUT => return Err(why),

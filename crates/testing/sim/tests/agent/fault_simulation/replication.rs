@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_control::compute::vm;
 use novacron_control::storage::replication::verbs;
 use novacron_driver_sim::SimWorld;
-use novacron_model::storage::replication::ReplicaRequest;
-use novacron_model::{Name, Object, Volume};
+use novacron_model::request::{MigrateRequest, StopRequest};
+use novacron_model::storage::replication::{ReplicaRequest, ReplicaState};
+use novacron_model::{Name, Object, Seconds, Vm, Volume};
 use novacron_sim::SimDrbd;
 use novacron_store::{Store, object};
 use tokio::task::JoinSet;
@@ -15,6 +17,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::oracle::{Oracle, Property};
+use crate::failover::{get, is_up};
 use crate::test_cluster::{TestCluster, name};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(150);
@@ -117,6 +120,32 @@ pub async fn resolve_split_brains(cluster: &TestCluster) {
         let promotion =
             user.act::<Volume>(volume.name(), |request, old| verbs::promote(request, old, &body));
         println!("split brain of {}: {:?}", volume.name(), promotion.await);
+    }
+}
+
+/// Does what the manual asks of an operator if the disk under a running guest has failed: migrates
+/// the VM, or else restarts it.
+pub async fn free_failed_disks(cluster: &TestCluster) {
+    for volume in replicated_volumes(&*cluster.store) {
+        let [primary, secondary, ..] = &volume.status.replicas[..] else { continue };
+        let name = volume.status.attachment.as_ref().unwrap().vm.as_str();
+        let is_stuck = primary.state == ReplicaState::Failed
+            && secondary.state == ReplicaState::Current
+            && get(cluster, name).status.migration.is_none()
+            && is_up(cluster, &get(cluster, name));
+        if !is_stuck {
+            continue;
+        }
+        let user = &cluster.user;
+        // The leader's clock may have jumped ahead.
+        let deadline = Some(Seconds(24 * 3600));
+        let to = Some(secondary.node.clone());
+        let body = MigrateRequest { to, deadline, ..MigrateRequest::default() };
+        if user.act::<Vm>(name, |request, old| vm::migrate(request, old, &body)).await.is_err() {
+            let body = StopRequest { force: true, ..StopRequest::default() };
+            let restart = user.act::<Vm>(name, |request, old| vm::restart(request, old, &body));
+            println!("restart of {name}: {:?}", restart.await);
+        }
     }
 }
 

@@ -112,8 +112,12 @@ fn a_rebooted_member_lets_no_primary_outside_the_set_complete_a_write() {
         site.write(site.primary, 2).await;
         site.cluster.wait_until("one copy", |cluster| current(cluster).len() == 1).await;
         drbd.break_disk(&primary, false);
-        let is_attached = |_: &TestCluster| drbd.stored(site.volume, &primary).is_some();
-        site.cluster.wait_until("the attach", is_attached).await;
+        drbd.attach(site.volume, &primary).unwrap();
+        let is_syncing = |cluster: &TestCluster| {
+            let status = super::volume(cluster).status;
+            status.replica_report(&primary).is_some_and(|report| !report.has_failed())
+        };
+        site.cluster.wait_until("the report", is_syncing).await;
         site.cluster.kill(site.primary).await;
         sleep(Duration::from_secs(5)).await;
 
@@ -130,7 +134,7 @@ fn a_rebooted_member_lets_no_primary_outside_the_set_complete_a_write() {
 }
 
 #[test]
-fn a_stale_primary_takes_its_disk_back_only_while_it_is_connected() {
+fn a_stale_primary_does_not_take_its_disk_back_while_it_waits_for_its_peer() {
     run_simulated(async {
         let mut site = Site::start(5, Ha::None).await;
         let (drbd, primary) = (site.cluster.drbd(), name(site.primary));
@@ -148,6 +152,6 @@ fn a_stale_primary_takes_its_disk_back_only_while_it_is_connected() {
 
         site.cluster.heal_network();
         site.write(site.primary, 2).await;
-        site.assert_converges(&[1, 2]).await;
+        assert_eq!(drbd.stored(site.volume, &name(site.secondary)), Some([1, 2].into()));
     });
 }
