@@ -57,7 +57,7 @@ fn held_writes_continue_although_a_command_that_waits_for_them_blocks_all_others
         host.run(
             "minor=$(ls /var/lib/novacron/drbd/copies | sed -n s/minor-//p)
              sleep 0.5; setsid drbdsetup resize $minor > /dev/null 2>&1 &
-             sleep 15; grep -q '^State:.D' /proc/$(pidof drbdsetup-84)/status",
+             sleep 15; grep -q '^State:.D' /proc/$!/status",
         )?;
         host.start_daemon()?;
         writes.wait_for_more()?;

@@ -151,7 +151,7 @@ impl Host {
     /// The daemon's log, the state of DRBD and the end of the kernel's log.
     pub(super) fn diagnostics(&mut self) -> String {
         let log = fs::read_to_string(self.machine.shared_dir().join("daemon.log"));
-        let kernel = self.run("drbdsetup events2 --now --statistics all; dmesg | tail -150");
+        let kernel = self.run("cat /proc/drbd; dmesg | tail -150");
         format!("--- {}\n{}\n{}", self.name, log.unwrap_or_default(), kernel.unwrap_or_default())
     }
 }
