@@ -141,7 +141,9 @@ impl CopyDir {
         Err(Error::new(Code::Exhausted, message))
     }
 
+    /// The record goes first, so that it never names a minor that another copy has taken.
     pub fn remove(&self, record: &Record) -> Result<()> {
+        remove_any(&self.path().join(RECORD))?;
         remove_any(&self.link(record.minor))?;
         remove_any(&self.path())
     }
