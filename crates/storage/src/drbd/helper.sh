@@ -13,11 +13,13 @@ fence-peer)
         [ -e "$copy/peer-fenced" ] && exit 4
         sleep 0.1
     done
-    # The agent cannot resume them while another command waits for them, so this waits too.
+    # The agent cannot resume the writes while a blocked command has DRBD's lock, so the newest
+    # helper keeps waiting for the marker.
+    echo $$ > "$copy/helper-pid"
     for link in "$root"/copies/minor-*; do
         [ "$link" -ef "$copy" ] && break
     done
-    while grep -q "^${link##*-}: .* s.....$" /proc/drbd; do
+    while grep -q "^${link##*-}: .* s.....$" /proc/drbd && grep -qx $$ "$copy/helper-pid"; do
         [ -e "$copy/peer-fenced" ] && exit 4
         sleep 1
     done

@@ -12,6 +12,9 @@ use crate::block::tool;
 use crate::io_error;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
+/// For commands that wait for the guest's writes. If the peer is lost meanwhile, they end only
+/// after the agent has gone on to fence it.
+const SUSPENDING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const STATUS_FILE: &str = "/proc/drbd";
 pub(super) const PACKAGE: &str = "drbd-utils";
 
@@ -42,7 +45,9 @@ pub(super) async fn run(program: &str, args: &[&str]) -> Result<String> {
     command.args(args);
     let subcommand = if program == "drbdsetup" { args.first() } else { args.last() };
     let operation = format!("{program} {}", subcommand.unwrap_or(&""));
-    tool::run(command, &operation, PACKAGE, TIMEOUT).await?.text()
+    let suspends_io = matches!(subcommand, Some(&("resize" | "verify" | "disk-options")));
+    let timeout = if suspends_io { SUSPENDING_TIMEOUT } else { TIMEOUT };
+    tool::run(command, &operation, PACKAGE, timeout).await?.text()
 }
 
 async fn drbdsetup(args: &[&str]) -> Result<()> {

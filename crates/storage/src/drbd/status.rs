@@ -1,7 +1,7 @@
 //! Reads the state of a device from `/proc/drbd`.
 //!
-//! `drbdsetup` cannot be asked instead. A command that waits for a guest's held writes keeps a lock
-//! that all others need, and the writes stay held until the agent has seen that the peer is lost.
+//! `drbdsetup` can block. A command that waits for a guest's held writes keeps a lock that all
+//! others need, and the writes stay held until the agent has seen that the peer is lost.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -5,7 +5,7 @@ use novacron_storage::replica::{DiskState, LocalCopy, Resource};
 
 use super::decide::View;
 
-const IN_USE: &str = "it is repaired after the VM has been migrated or stopped";
+const IN_USE: &str = "migrate or restart the VM to repair this copy";
 
 pub(super) fn build(
     view: &View<'_>,

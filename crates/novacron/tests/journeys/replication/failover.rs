@@ -128,7 +128,7 @@ fn kill_daemon_after_each_step(host: &mut Host) -> Result<()> {
         r#"mkdir /run/killed
 cat > /usr/local/sbin/drbdsetup <<'END'
 #!/bin/sh
-case $1 in events2 | show | status | [0-9]*) exec /sbin/drbdsetup "$@" ;; esac
+case $1 in events2 | show | status | xml-help | [0-9]*) exec /sbin/drbdsetup "$@" ;; esac
 /sbin/drbdsetup "$@" || exit
 mkdir "/run/killed/$1" 2> /dev/null || exit 0
 setsid sh -c 'pid=$(cat /run/daemon.pid); kill -KILL $pid

@@ -82,7 +82,7 @@ fn a_disk_under_a_running_guest_is_repaired_only_after_the_guest_has_stopped() {
         sleep(LONG).await;
         let copy = &volume(&site.cluster).status.replicas[0];
         assert_eq!(copy.state, ReplicaState::Failed);
-        assert!(copy.error.as_ref().unwrap().contains("migrated or stopped"));
+        assert!(copy.error.as_ref().unwrap().contains("migrate or restart"));
 
         let (user, body) = (&site.cluster.user, StopRequest::default());
         user.act::<Vm>("db", |request, vm| vm::restart(request, vm, &body)).await.unwrap();
