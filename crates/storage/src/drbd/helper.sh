@@ -17,7 +17,7 @@ fence-peer)
     # helper keeps waiting for the marker.
     echo $$ > "$copy/helper-pid"
     for link in "$root"/copies/minor-*; do
-        [ "$link" -ef "$copy" ] && break
+        [ "$(readlink "$link")" = "$2" ] && break
     done
     while grep -q "^${link##*-}: .* s.....$" /proc/drbd && grep -qx $$ "$copy/helper-pid"; do
         [ -e "$copy/peer-fenced" ] && exit 4
