@@ -34,6 +34,7 @@ mod provenance;
 mod proxy;
 mod qmp;
 mod raft;
+mod replication;
 mod report;
 mod results;
 mod scale;
@@ -112,6 +113,8 @@ const BENCHMARKS: &[Benchmark] = &[
     ("containers", |report, _| containers::measure(report)),
     ("vsphere", |report, _| vsphere::measure(report)),
     ("volume-move", |report, _| volume_move::measure(report)),
+    ("replication-power-cuts", |report, _| replication::measure_power_cuts(report)),
+    ("replication-writes", |report, _| replication::measure_writes(report)),
     ("tsdb", |report, _| tsdb::measure(report)),
     ("proxy-load", |report, _| proxy::measure_load(report)),
     ("proxy-floods", |report, _| proxy::measure_floods(report)),
