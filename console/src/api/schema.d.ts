@@ -10453,7 +10453,7 @@ export interface components {
             cells?: components["schemas"]["CellShare"][];
             /** @description CPU reserved on the target until the VM is placed there. */
             cpu: components["schemas"]["MilliCpu"];
-            /** @description Timeout, counted from `began`. The migration is rolled back when it expires. */
+            /** @description Timeout, counted from `began`. The migration is rolled back when it expires. After the switch to the target, it is the end of the wait for the source node's cleanup. */
             deadline: components["schemas"]["Seconds"];
             /** @description The host devices that are reserved on the target, for a stopped VM. */
             devices?: components["schemas"]["AssignedDevice"][];

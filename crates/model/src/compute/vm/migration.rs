@@ -56,7 +56,8 @@ pub struct Migration {
     pub began: Time,
     /// Maximum downtime in milliseconds.
     pub max_downtime_ms: u64,
-    /// Timeout, counted from `began`. The migration is rolled back when it expires.
+    /// Timeout, counted from `began`. The migration is rolled back when it expires. After the
+    /// switch to the target, it is the end of the wait for the source node's cleanup.
     pub deadline: Seconds,
     /// The requested mode, as far as both nodes support it.
     #[serde(default)]
