@@ -71,7 +71,8 @@ pub async fn watch(
         if !lease.holds(since_boot()) && !guests.is_empty() {
             fence(&files, &guests, lease, host_reset).await;
         }
-        if tick % SLOW_CHECK_TICKS == 0 && !guests.is_empty() {
+        // Not at once: the daemon starts both watchdogs together.
+        if tick > 0 && tick % SLOW_CHECK_TICKS == 0 && !guests.is_empty() {
             remove_exited(&files, &guests);
             start_others(&files, slot, start);
         }
@@ -247,7 +248,7 @@ mod tests {
             Ok(())
         };
         let renewing = async {
-            for number in 0..20 {
+            for number in (0..).take_while(|_| started.load(Ordering::SeqCst) == 0) {
                 let until = since_boot() + KILL_MARGIN + Duration::from_millis(400);
                 files.set_lease(Lease { number, until }).unwrap();
                 sleep(Duration::from_millis(50)).await;
@@ -258,7 +259,7 @@ mod tests {
             () = renewing => {}
         }
         assert!(child.try_wait().unwrap().is_none());
-        assert!(started.load(Ordering::SeqCst) >= 2);
+        assert_eq!(started.load(Ordering::SeqCst), 2, "only the other slot");
         child.kill().unwrap();
         child.wait().unwrap();
     }
