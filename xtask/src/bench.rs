@@ -114,6 +114,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("vsphere", |report, _| vsphere::measure(report)),
     ("volume-move", |report, _| volume_move::measure(report)),
     ("replication-power-cuts", |report, _| replication::measure_power_cuts(report)),
+    ("replication-leader-cuts", |report, _| replication::measure_leader_cuts(report)),
     ("replication-writes", |report, _| replication::measure_writes(report)),
     ("tsdb", |report, _| tsdb::measure(report)),
     ("proxy-load", |report, _| proxy::measure_load(report)),

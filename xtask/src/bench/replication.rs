@@ -12,7 +12,10 @@ use crate::guest::{self, Guest};
 
 /// Power cuts of the primary. There are as many of the secondary.
 const POWER_CUTS: usize = 10;
-const LEASE_SECONDS: f64 = 5.0;
+/// Power cuts of a primary that is also the Raft leader.
+const LEADER_CUTS: usize = 3;
+/// The lease plus 5 s.
+const FAILOVER_GOAL_SECONDS: f64 = 10.0;
 /// The guest's pause between two writes, in ticks of 55 ms.
 const TICKS: u8 = 3;
 
@@ -36,13 +39,13 @@ END
     drbdadm up manual
 ";
 
-fn on_site(measure: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+fn on_site(layout: Layout, measure: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         println!("replication: skipped, because network namespaces need root");
         return Ok(());
     }
     let kernel = guest::path(Guest::HostKernel, false)?;
-    let config = SiteConfig { program: binary(), kernel, layout: Layout::TwoWorkers };
+    let config = SiteConfig { program: binary(), kernel, layout };
     let mut site = Site::start(&config)?;
     measure(&mut site).inspect_err(|_| eprintln!("{}", site.diagnostics()))
 }
@@ -57,7 +60,7 @@ struct PowerCuts {
 }
 
 pub fn measure_power_cuts(report: &mut Report) -> Result<()> {
-    on_site(|site| {
+    on_site(Layout::TwoWorkers, |site| {
         let mut primary = site.launch_writer(&writer::boot_sector(TICKS), &["--ha", "restart"])?;
         let mut writes = site.follow_writes()?;
         let mut cuts = PowerCuts::default();
@@ -71,6 +74,46 @@ pub fn measure_power_cuts(report: &mut Report) -> Result<()> {
         cuts.record(report, start);
         Ok(())
     })
+}
+
+/// Each cut has a new site, because the witness may stay the leader after the first.
+pub fn measure_leader_cuts(report: &mut Report) -> Result<()> {
+    let mut failover = Vec::new();
+    for _ in 0..LEADER_CUTS {
+        on_site(Layout::TwoVoters, |site| {
+            failover.push(cut_leader(site)?);
+            Ok(())
+        })?;
+    }
+    if failover.is_empty() {
+        return Ok(());
+    }
+    let worst = failover.iter().copied().fold(0.0, f64::max);
+    let details = format!("worst {worst:.1} s");
+    let title = "power cut of the leader → its VM running on the other host";
+    let time = median(&mut failover);
+    report.with_runs(LEADER_CUTS).at_most(title, time, FAILOVER_GOAL_SECONDS, "s", &details);
+    Ok(())
+}
+
+/// Returns the seconds until the VM runs again.
+fn cut_leader(site: &mut Site) -> Result<f64> {
+    const LEADER: &str = "a";
+    if site.launch_writer(&writer::boot_sector(TICKS), &["--ha", "restart"])? != LEADER {
+        site.run(&["migrate", VM, "--to", LEADER, "--max-downtime", "30s"])?;
+    }
+    let mut old = site.follow_writes()?;
+    old.wait_for_more()?;
+    let status = site.json(&["cluster", "status"])?;
+    ensure!(status["leader"] == LEADER, "the first voter is no longer the leader: {status}");
+    site.cut_link_and_power(LEADER)?;
+    let cut_at = Instant::now();
+    site.wait_until_running_on(other(LEADER))?;
+    let seconds = cut_at.elapsed().as_secs_f64();
+    old.stop();
+    let lost = site.follow_writes()?.count_lost(&old)?;
+    ensure!(lost == 0, "{lost} acknowledged writes were lost");
+    Ok(seconds)
 }
 
 fn bring_back(site: &mut Site, host: &str) -> Result<()> {
@@ -127,7 +170,7 @@ impl PowerCuts {
         let details = format!("worst {worst:.1} s; lease 5 s, a plain start takes {start:.1} s");
         let title = "power cut → VM running on the other host";
         let time = median(&mut self.failover);
-        report.with_runs(POWER_CUTS).at_most(title, time, LEASE_SECONDS + 5.0, "s", &details);
+        report.with_runs(POWER_CUTS).at_most(title, time, FAILOVER_GOAL_SECONDS, "s", &details);
 
         let hold = median(&mut self.hold);
         let detection = median(&mut self.detection);
@@ -138,7 +181,7 @@ impl PowerCuts {
 }
 
 pub fn measure_writes(report: &mut Report) -> Result<()> {
-    on_site(|site| {
+    on_site(Layout::TwoWorkers, |site| {
         let size = format!("{DATA_MIB}MiB");
         site.run(&["volume", "create", DATA, "--size", &size, "--pool", POOL])?;
         site.wait_until_synced(DATA)?;
