@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(starts.load(Ordering::SeqCst), 2);
 
         // Independent of how fast this test runs.
-        *watchdog.0.started_at() = Some(since_boot() + Duration::from_secs(600));
+        *watchdog.0.started_at() = Some(since_boot() + Duration::from_mins(10));
         watchdog.set(lease).await.unwrap();
         assert_eq!(starts.load(Ordering::SeqCst), 2);
 
