@@ -15,6 +15,7 @@ const PLURALS: Record<KindName, string> = {
   group: 'groups',
   task: 'tasks',
   node: 'nodes',
+  bmc: 'bmcs',
   pool: 'pools',
   profile: 'profiles',
   'device-class': 'device-classes',
@@ -52,6 +53,7 @@ const CLUSTER_WIDE: ReadonlySet<KindName> = new Set([
   'discovered-vm',
   'model',
   'node',
+  'bmc',
   'pool',
   'profile',
   'device-class',
@@ -99,6 +101,7 @@ export function readKind(text: string): KindName | undefined {
 /** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
   if (kind === 'dr-plan') return 'DR plan'
+  if (kind === 'bmc') return 'BMC'
   if (kind === 'bulk-import') return 'import plan'
   return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ').replace(/ ip$/, ' IP')
 }
@@ -110,5 +113,6 @@ export function called({ kind, name }: { kind: string; name: string }): string {
 
 export function displayPlural(kind: KindName): string {
   if (kind === 'bulk-import') return 'import plans'
+  if (kind === 'bmc') return 'BMCs'
   return kind === 'vm' ? 'VMs' : PLURALS[kind].replaceAll('-', ' ').replace(/ ips$/, ' IPs')
 }

@@ -151,6 +151,124 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/bmcs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists bmcs. */
+        get: operations["list_bmcs"];
+        put?: never;
+        /** Creates a BMC. */
+        post: operations["create_bmc"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/bmcs/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one BMC. */
+        get: operations["get_bmc"];
+        put?: never;
+        post?: never;
+        /** Deletes a BMC. */
+        delete: operations["delete_bmc"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a BMC.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_bmc"];
+        trace?: never;
+    };
+    "/v1/bmcs/{name}/check": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Reads the power state now, from every node that can become the leader. */
+        post: operations["check_bmc"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/bmcs/{name}/power-cycle": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Powers the node's machine off, as `power-off` does, and on again. */
+        post: operations["power_cycle_bmc"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/bmcs/{name}/power-off": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Cuts the power of the node's machine, without a shutdown. A lost node is then fenced. */
+        post: operations["power_off_bmc"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/bmcs/{name}/power-on": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Powers the node's machine on. */
+        post: operations["power_on_bmc"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/catalogue": {
         parameters: {
             query?: never;
@@ -4815,7 +4933,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback" | "check" | "power_on" | "power_off" | "power_cycle";
         /** @description Body of `add-disk`. */
         AddDiskRequest: {
             /** @description The disk's bus; defaults to that of the VM's `preset`. A SATA disk is attached at the next start. */
@@ -6820,6 +6938,158 @@ export interface components {
             /** @description The volume that cannot move. */
             volume: components["schemas"]["ObjectRef"];
         };
+        Bmc: {
+            /** @description The object's identity, labels and annotations. */
+            meta: components["schemas"]["Meta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["BmcSpec"];
+            /** @description The observed state. */
+            readonly status: components["schemas"]["BmcStatus"];
+        };
+        /** @description One node's latest attempt to read the power state. */
+        BmcCheck: {
+            /** @description When this result was first seen. A periodic check with the same result is not stored. */
+            changed_at: components["schemas"]["Time"];
+            /** @description Why the check failed; absent if it succeeded. */
+            error?: components["schemas"]["Error"] | null;
+            /**
+             * Format: int64
+             * @description The generation of the spec that was used.
+             */
+            generation: number;
+            /** @description The node that connected to the BMC. */
+            node: components["schemas"]["Name"];
+            /** @description The power state; `unknown` after an error. */
+            power: components["schemas"]["HostPowerState"];
+            /**
+             * Format: int64
+             * @description The value of `requested_checks` when the check began.
+             */
+            request: number;
+        };
+        BmcDraft: {
+            /** @description The new object's name, labels and annotations. */
+            meta: components["schemas"]["DraftMeta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["BmcSpecInput"];
+        };
+        BmcPage: {
+            /** @description The entries of this page. */
+            items: components["schemas"]["Bmc"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BmcPatch: {
+            /** @description The changes to labels and annotations. */
+            meta?: {
+                /** @description The entries to set. `null` removes one. */
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                /** @description The entries to set. `null` removes one. */
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            /** @description The changes to the desired state. */
+            spec?: components["schemas"]["BmcSpecPatch"];
+        };
+        BmcSpec: {
+            /** @description For Redfish: the CA certificates to trust instead of the host's, as PEM. */
+            ca?: string | null;
+            /**
+             * Format: int32
+             * @description For IPMI: the cipher suite, 3 or 17. By default `ipmitool` chooses the better one.
+             */
+            cipher_suite?: number | null;
+            /** @description Power the node off and fence it once it has been lost for `fencing_delay`. */
+            fencing?: boolean;
+            /** @description How long the node must be lost before it is powered off: 10 seconds to one day. */
+            fencing_delay?: components["schemas"]["Seconds"];
+            /** @description For Redfish: the SHA-256 fingerprint of the only certificate to accept. */
+            fingerprint?: string | null;
+            /** @description The user's password; required. It must be given again when the URL, the trusted certificate or the cipher suite changes. */
+            password?: components["schemas"]["Secret"] | null;
+            /** @description `redfish://HOST[:PORT][/PATH]` or `ipmi://HOST[:PORT]`. Redfish always uses TLS. Its path selects one of several systems, as in `/redfish/v1/Systems/2`. */
+            url: string;
+            /** @description The user name on the BMC. */
+            user: string;
+        };
+        BmcSpecInput: {
+            /** @description For Redfish: the CA certificates to trust instead of the host's, as PEM. */
+            ca?: string | null;
+            /**
+             * Format: int32
+             * @description For IPMI: the cipher suite, 3 or 17. By default `ipmitool` chooses the better one.
+             */
+            cipher_suite?: number | null;
+            /** @description Power the node off and fence it once it has been lost for `fencing_delay`. */
+            fencing?: boolean;
+            /** @description How long the node must be lost before it is powered off: 10 seconds to one day. */
+            fencing_delay?: components["schemas"]["SecondsInput"];
+            /** @description For Redfish: the SHA-256 fingerprint of the only certificate to accept. */
+            fingerprint?: string | null;
+            /** @description The user's password; required. It must be given again when the URL, the trusted certificate or the cipher suite changes. */
+            password?: components["schemas"]["Secret"] | null;
+            /** @description `redfish://HOST[:PORT][/PATH]` or `ipmi://HOST[:PORT]`. Redfish always uses TLS. Its path selects one of several systems, as in `/redfish/v1/Systems/2`. */
+            url: string;
+            /** @description The user name on the BMC. */
+            user: string;
+        };
+        BmcSpecPatch: {
+            /** @description For Redfish: the CA certificates to trust instead of the host's, as PEM. */
+            ca?: (string | null) | null;
+            /** @description For IPMI: the cipher suite, 3 or 17. By default `ipmitool` chooses the better one. */
+            cipher_suite?: (number | null) | null;
+            /** @description Power the node off and fence it once it has been lost for `fencing_delay`. */
+            fencing?: boolean | null;
+            /** @description How long the node must be lost before it is powered off: 10 seconds to one day. */
+            fencing_delay?: components["schemas"]["SecondsInput"] | null;
+            /** @description For Redfish: the SHA-256 fingerprint of the only certificate to accept. */
+            fingerprint?: (string | null) | null;
+            /** @description The user's password; required. It must be given again when the URL, the trusted certificate or the cipher suite changes. */
+            password?: components["schemas"]["Secret"] | null;
+            /** @description `redfish://HOST[:PORT][/PATH]` or `ipmi://HOST[:PORT]`. Redfish always uses TLS. Its path selects one of several systems, as in `/redfish/v1/Systems/2`. */
+            url?: string;
+            /** @description The user name on the BMC. */
+            user?: string;
+        };
+        /** @enum {string} */
+        BmcState: "connecting" | "ready" | "error";
+        BmcStatus: {
+            /** @description The latest check by each responding node that can become the leader. */
+            checks?: components["schemas"]["BmcCheck"][];
+            /** @description Why the node would not be powered off now, although `fencing` is on. Derived when read. */
+            fencing_suspended?: string | null;
+            /**
+             * Format: int64
+             * @description The number of the node's member when the password was given. Another machine that takes the node's name gets another number, and does not inherit the BMC.
+             */
+            member_number?: number | null;
+            /** @description The latest change of the power state that was requested. */
+            operation?: components["schemas"]["PowerOperation"] | null;
+            /** @description The machine's power state at the latest check. Derived when read. */
+            power?: components["schemas"]["HostPowerState"];
+            /** @description The latest time that the machine was off and was powered on. */
+            power_on?: components["schemas"]["PowerOn"] | null;
+            /** @description Why the state is `error`. Derived when read. */
+            reason?: string | null;
+            /**
+             * Format: int64
+             * @description The number of `check` requests so far.
+             */
+            requested_checks?: number;
+            /** @description The result of the latest finished operation. */
+            result?: components["schemas"]["PowerResult"] | null;
+            /** @description The overall state. Derived when read. */
+            state?: components["schemas"]["BmcState"];
+            /** @description When the BMC first reported `on` while the node was responding. Until then its `off` fences nothing. */
+            verified_at?: components["schemas"]["Time"] | null;
+        };
         /** @description A node's observations of a booting guest. */
         BootProbe: {
             /**
@@ -8315,14 +8585,14 @@ export interface components {
              */
             last: number;
         };
-        /** @description An operator's confirmation that a lost node is powered off, so the cluster need not wait for it. */
+        /** @description The confirmation that a lost node is powered off, so the cluster need not wait for it. */
         Fence: {
             /**
              * Format: int64
              * @description The loss (`health.losses`) that the confirmation applies to. It is void once the node has responded again.
              */
             loss: number;
-            /** @description When the operator confirmed that the node is powered off. */
+            /** @description When an operator or the BMC confirmed that the node is powered off. */
             since: components["schemas"]["Time"];
         };
         /** @description A metrics sample: current usage, or the mean over one step. */
@@ -8999,6 +9269,8 @@ export interface components {
              */
             tenant_ports: string[] | null;
         };
+        /** @enum {string} */
+        HostPowerState: "on" | "off" | "unknown";
         Hypervisor: {
             /** @description The object's identity, labels and annotations. */
             meta: components["schemas"]["Meta"];
@@ -11050,7 +11322,7 @@ export interface components {
             allocated?: components["schemas"]["Allocation"];
             /** @description Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived when read. */
             cells?: components["schemas"]["CellUse"][];
-            /** @description An operator has confirmed that the host is powered off. */
+            /** @description An operator or the BMC has confirmed that the host is powered off. */
             fence?: components["schemas"]["Fence"] | null;
             /** @description The node's health. */
             health?: components["schemas"]["Health"] | null;
@@ -11634,6 +11906,54 @@ export interface components {
         PortStatus: {
             /** @description Where the port is connected. */
             binding?: components["schemas"]["PortBinding"];
+        };
+        /** @enum {string} */
+        PowerAction: "on" | "off" | "cycle" | "fence";
+        /** @description Body of `power-off` and `power-cycle`. */
+        PowerOffRequest: {
+            /** @description Also if the node is not lost and has running guests, which lose their unsaved data. */
+            force?: boolean;
+        };
+        /** @description Marks a machine that is booting. It is not fenced before its daemon has started again. */
+        PowerOn: {
+            /** @description When the node's previous daemon had started. */
+            daemon_started_at?: components["schemas"]["Time"] | null;
+            /**
+             * Format: int64
+             * @description The number of the operation that found the machine off, and powers it on.
+             */
+            operation: number;
+        };
+        /** @description A requested change of the power state. */
+        PowerOperation: {
+            /** @description What the BMC is to do. */
+            action: components["schemas"]["PowerAction"];
+            /** @description When the node's daemon had started. A node that has restarted since is not powered off. */
+            daemon_started_at?: components["schemas"]["Time"] | null;
+            /**
+             * Format: int64
+             * @description The node's `health.losses`, if it was lost then. It is fenced only during that loss.
+             */
+            loss?: number | null;
+            /**
+             * Format: int64
+             * @description Incremented with every operation.
+             */
+            number: number;
+            /** @description When it was requested. */
+            requested_at: components["schemas"]["Time"];
+        };
+        /** @description How a power operation ended. */
+        PowerResult: {
+            /** @description Why it failed; absent if the BMC has reported the requested state. */
+            error?: components["schemas"]["Error"] | null;
+            /** @description When it ended. */
+            finished_at: components["schemas"]["Time"];
+            /**
+             * Format: int64
+             * @description The number of the operation.
+             */
+            operation: number;
         };
         /** @enum {string} */
         PredictiveMode: "off" | "forecast_only" | "on";
@@ -16404,6 +16724,388 @@ export interface operations {
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_bmcs: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Respond with `text/event-stream` instead of a page: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BmcPage"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_bmc: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BmcDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Bmc"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Bmc"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_bmc: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Bmc"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_bmc: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_bmc: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BmcPatch"];
+                "application/merge-patch+json": components["schemas"]["BmcPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Bmc"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    check_bmc: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    power_cycle_bmc: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["PowerOffRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    power_off_bmc: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["PowerOffRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    power_on_bmc: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     get_catalogue: {

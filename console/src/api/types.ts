@@ -43,6 +43,7 @@ export type KindName =
   | 'silence'
   | 'dashboard'
   | 'model'
+  | 'bmc'
   | 'hypervisor'
   | 'bulk-import'
   | 'discovered-vm'
@@ -114,6 +115,7 @@ export type Project = Obj<Sent<S['ProjectSpec']>>
 export type Model = Obj<Sent<S['ModelSpec']>, Sent<S['ModelStatus']>>
 export type Profile = Obj<Sent<S['ProfileSpec']>, Sent<S['ProfileStatus']>>
 export type DeviceClass = Obj<Sent<S['DeviceClassSpec']>, Sent<S['DeviceClassStatus']>>
+export type Bmc = Obj<Sent<S['BmcSpec']>, Sent<S['BmcStatus']>>
 export type Hypervisor = Obj<Sent<S['HypervisorSpec']>, Sent<S['HypervisorStatus']>>
 export type DiscoveredVm = Obj<Sent<S['DiscoveredVmSpec']>, Sent<S['DiscoveredVmStatus']>>
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
@@ -242,6 +244,7 @@ export interface Kinds {
   node: Node
   pool: Pool
   model: Model
+  bmc: Bmc
   hypervisor: Hypervisor
   'bulk-import': BulkImport
   'discovered-vm': DiscoveredVm

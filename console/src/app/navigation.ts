@@ -233,7 +233,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
           label: 'Nodes',
           key: 'n',
           system: true,
-          keywords: 'hosts drain maintenance fence metrics',
+          keywords: 'hosts drain maintenance fence power bmc ipmi redfish metrics',
         },
         {
           to: '/hypervisors',

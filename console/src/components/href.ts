@@ -33,6 +33,8 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/scaling-groups/${ref.name}`
     case 'node':
       return `/nodes/${ref.name}`
+    case 'bmc':
+      return `/nodes/${ref.name}/power`
     case 'hypervisor':
       return `/hypervisors/${ref.name}`
     case 'pool':

@@ -3,6 +3,7 @@
 use novacron_access::AccessScope;
 use novacron_control::autoscaling::template;
 use novacron_control::backup::{dr_plan, pin, policy, restore};
+use novacron_control::cluster::bmc::{checks, power};
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::import::bulk;
 use novacron_control::compute::{hypervisor, vm};
@@ -15,6 +16,7 @@ use novacron_model::Volume;
 use novacron_model::autoscaling::template::LaunchRequest;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
+use novacron_model::cluster::bmc::power::PowerOffRequest;
 use novacron_model::compute::bulk_import::{
     CutoverRequest, ImportStartRequest, ImportTestRequest, RollbackRequest,
 };
@@ -24,8 +26,8 @@ use novacron_model::request::{DrainRequest, RenameRequest, RestoreRequest, StopR
 use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
-    Backup, BackupKey, BackupPolicy, BulkImport, DrPlan, Error, Kind, KindId, Member, Name, Node,
-    Object, Project, Snapshot, Task, User, Vm, standard_names,
+    Backup, BackupKey, BackupPolicy, Bmc, BulkImport, DrPlan, Error, Kind, KindId, Member, Name,
+    Node, Object, Project, Snapshot, Task, User, Vm, standard_names,
 };
 use novacron_store::object::{self, expect};
 use serde::de::DeserializeOwned;
@@ -145,6 +147,9 @@ type MemberVerb = fn(&mut Request<'_>, &Object<Member>) -> novacron_model::Resul
 type NodeVerb =
     dyn Fn(&mut Request<'_>, &Object<Node>) -> novacron_model::Result<Admitted> + Send + Sync;
 
+type BmcVerb =
+    dyn Fn(&mut Request<'_>, &Object<Bmc>) -> novacron_model::Result<Admitted> + Send + Sync;
+
 type VolumeVerb =
     dyn Fn(&mut Request<'_>, &Object<Volume>) -> novacron_model::Result<Admitted> + Send + Sync;
 
@@ -155,6 +160,7 @@ type VmVerb =
 enum VerbCommand {
     Vm(Box<VmVerb>),
     Node(Box<NodeVerb>),
+    Bmc(Box<BmcVerb>),
     Member(MemberVerb),
     /// Its response holds a secret that admission never sees.
     ResetPassword(ResetPassword),
@@ -214,6 +220,10 @@ impl ImportVerb {
     }
 }
 
+fn no_handler(kind: &str, verb: &str) -> Error {
+    Error::internal(format!("verb {verb} of {kind} has no handler"))
+}
+
 impl VerbCommand {
     fn read(kind: &str, verb: &str, body: &Value) -> ApiResult<Self> {
         let plain =
@@ -239,21 +249,7 @@ impl VerbCommand {
             (Vm::KIND, "add-disk") => Self::with(body, vm::add_disk),
             (novacron_model::Template::KIND, "launch") => Ok(Self::Launch(body::strict(body)?)),
             (Vm::KIND, "detach") => Self::with(body, vm::detach),
-            (Node::KIND, "stop-guests") => {
-                let body: StopRequest = body::strict(body)?;
-                Ok(Self::Node(Box::new(move |request, node| {
-                    node::stop_guests(request, node, &body)
-                })))
-            }
-            (Node::KIND, "drain") => {
-                let body: DrainRequest = body::strict(body)?;
-                Ok(Self::Node(Box::new(move |request, node| {
-                    maintenance::drain(request, node, &body)
-                })))
-            }
-            (Node::KIND, "restore") => Ok(Self::Node(Box::new(maintenance::restore))),
-            (Node::KIND, "fence") => Ok(Self::Node(Box::new(fence::fence))),
-            (Node::KIND, "start-guests") => Ok(Self::Node(Box::new(node::start_guests))),
+            (Node::KIND | Bmc::KIND, _) => Self::read_for_host(kind, verb, body),
             (Member::KIND, "promote") => Ok(Self::Member(member::promote)),
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
@@ -282,7 +278,33 @@ impl VerbCommand {
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             (Hypervisor::KIND, "adopt") => Ok(Self::Adopt(body::strict(body)?)),
             (Hypervisor::KIND, "release") => Ok(Self::Release(body::strict(body)?)),
-            _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
+            _ => Err(no_handler(kind, verb).into()),
+        }
+    }
+
+    /// The verbs of a node and of its BMC.
+    fn read_for_host(kind: &str, verb: &str, body: &Value) -> ApiResult<Self> {
+        match (kind, verb) {
+            (Node::KIND, "stop-guests") => {
+                let body: StopRequest = body::strict(body)?;
+                Ok(Self::Node(Box::new(move |request, node| {
+                    node::stop_guests(request, node, &body)
+                })))
+            }
+            (Node::KIND, "drain") => {
+                let body: DrainRequest = body::strict(body)?;
+                Ok(Self::Node(Box::new(move |request, node| {
+                    maintenance::drain(request, node, &body)
+                })))
+            }
+            (Node::KIND, "restore") => Ok(Self::Node(Box::new(maintenance::restore))),
+            (Node::KIND, "fence") => Ok(Self::Node(Box::new(fence::fence))),
+            (Node::KIND, "start-guests") => Ok(Self::Node(Box::new(node::start_guests))),
+            (Bmc::KIND, "check") => Ok(Self::Bmc(Box::new(checks::request_check))),
+            (Bmc::KIND, "power-on") => Ok(Self::Bmc(Box::new(power::power_on))),
+            (Bmc::KIND, "power-off") => Self::on_bmc(body, power::power_off),
+            (Bmc::KIND, "power-cycle") => Self::on_bmc(body, power::power_cycle),
+            _ => Err(no_handler(kind, verb).into()),
         }
     }
 
@@ -300,6 +322,18 @@ impl VerbCommand {
     ) -> ApiResult<Self> {
         let body: T = body::strict(body)?;
         Ok(Self::Volume(Box::new(move |request, volume| verb(request, volume, &body))))
+    }
+
+    fn on_bmc(
+        body: &Value,
+        verb: fn(
+            &mut Request<'_>,
+            &Object<Bmc>,
+            PowerOffRequest,
+        ) -> novacron_model::Result<Admitted>,
+    ) -> ApiResult<Self> {
+        let body = body::strict(body)?;
+        Ok(Self::Bmc(Box::new(move |request, bmc| verb(request, bmc, body))))
     }
 
     /// The project that a verb of a cluster-scoped object changes.
@@ -323,6 +357,7 @@ impl VerbCommand {
                 hypervisor::check_local(&node)?;
                 Ok(verb(request, &node)?)
             }
+            Self::Bmc(verb) => Ok(verb(request, &expect(state, None, name)?)?),
             Self::Member(verb) => Ok(verb(request, &object::expect(state, None, name)?)?),
             Self::Import(verb) => verb.admit(request, &expect(state, scope, name)?),
             Self::Adopt(body) => Ok(vm::remote::adopt(request, name, body)?),

@@ -7,7 +7,7 @@ mod files;
 mod job;
 pub(crate) mod key;
 mod pin;
-mod policy;
+pub mod policy;
 pub mod repository;
 pub(crate) mod restore;
 

@@ -1,5 +1,6 @@
 //! Nodes, cluster membership and leases.
 
+pub mod bmc;
 pub mod bootstrap;
 pub mod data_key;
 pub mod fence;

@@ -51,6 +51,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Silence => V::visit::<model::Silence>(),
         KindId::Dashboard => V::visit::<model::Dashboard>(),
         KindId::Node => V::visit::<model::Node>(),
+        KindId::Bmc => V::visit::<model::Bmc>(),
         KindId::Member => V::visit::<model::Member>(),
         KindId::JoinToken => V::visit::<model::JoinToken>(),
         KindId::Model => V::visit::<model::Model>(),

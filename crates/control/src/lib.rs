@@ -72,6 +72,7 @@ pub mod rename;
 pub mod storage;
 pub mod task;
 pub mod tenancy;
+mod tls_trust;
 
 pub use admission::{Admitted, DeleteOptions, Request, Resource, commit_error};
 pub use cluster::bootstrap::bootstrap;

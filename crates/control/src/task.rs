@@ -74,10 +74,13 @@ pub(crate) fn start_watching<K: Kind>(
     watched: Watched,
 ) -> Result<Uuid> {
     let Watched { order, also } = watched;
-    let generation = target.meta.generation;
-    let spec = TaskSpec { action, target: target.reference(), generation, order, cancel: false };
     let target_key = key::object::<K>(request.scope::<K>(), target.name());
-    create(request, txn, spec, std::iter::once(target_key).chain(also))
+    create(request, txn, spec(action, target, order), std::iter::once(target_key).chain(also))
+}
+
+pub(crate) fn spec<K: Kind>(action: Action, target: &Object<K>, order: u64) -> TaskSpec {
+    let generation = target.meta.generation;
+    TaskSpec { action, target: target.reference(), generation, order, cancel: false }
 }
 
 /// Creates a task that is woken by changes to the `watched` objects.

@@ -6,6 +6,7 @@
 pub mod address;
 mod policy;
 mod response;
+pub mod tls;
 
 pub use policy::{Addresses, Options, Policy, Proxy, Redirect, Redirects, Timeouts, Trust};
 pub use response::{BodyError, parse_retry_after, read_body, root_cause};

@@ -54,6 +54,11 @@ impl Leases {
         self.clocks.clone()
     }
 
+    /// The wall clock and the monotonic clock of this member.
+    pub fn clocks(&self) -> Arc<dyn Clocks> {
+        self.clocks.clone()
+    }
+
     /// Renews this node's lease. If another member is the leader, `call_leader` calls
     /// [`Leases::handle_renewal`] on that member.
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(

@@ -10,7 +10,7 @@
 //! The daemon supervises the others as separate services on every replica. [`Autoscaler`],
 //! [`Models`], [`Tiering`] and [`HistoryMirror`] act only while their replica is the leader. So do
 //! [`run_alerting`] and the sources in [`series`], except that every replica reports a lost quorum
-//! and its own Raft series.
+//! and its own Raft series, and [`PowerControl`], except that every possible leader checks BMCs.
 //!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.
@@ -24,6 +24,7 @@ mod leases;
 mod membership;
 mod meters;
 mod models;
+mod power;
 pub mod series;
 mod term;
 mod tiering;
@@ -35,5 +36,6 @@ pub use leadership::{LeaderFlag, leader_flag};
 pub use leases::{Clocks, LeaseResponse, Leases};
 pub use membership::accepts_raft_from;
 pub use models::Models;
+pub use power::PowerControl;
 pub use term::lead;
 pub use tiering::Tiering;

@@ -1,5 +1,6 @@
 //! Cluster status: members, leader, quorum and failure tolerance.
 
+pub mod bmc;
 pub mod join_string;
 pub mod join_token;
 pub mod keyring;

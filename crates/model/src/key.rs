@@ -71,6 +71,7 @@ pub fn list_command(kind: &str) -> String {
         "backup-job" => "task",
         "backup-key" => "backup key",
         "backup-policy" => "backup policy",
+        "bmc" => "node power",
         "boot-test" => "backup boot-test",
         "bulk-import" => "import-plan",
         "discovered-vm" => "hypervisor",

@@ -40,6 +40,7 @@ pub use backup::key::BackupKey;
 pub use backup::policy::BackupPolicy;
 pub use backup::repository::Repository;
 pub use cluster::ClusterView;
+pub use cluster::bmc::Bmc;
 pub use cluster::join_string::JoinString;
 pub use cluster::join_token::JoinToken;
 pub use cluster::keyring::Keyring;

@@ -126,6 +126,14 @@ pub enum Action {
     Cutover,
     /// Replaces the copies of an import plan with their sources.
     Rollback,
+    /// Reads the power state from a BMC.
+    Check,
+    /// Powers a node's machine on.
+    PowerOn,
+    /// Cuts the power of a node's machine.
+    PowerOff,
+    /// Powers a node's machine off and on.
+    PowerCycle,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

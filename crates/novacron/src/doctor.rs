@@ -48,6 +48,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     .await;
     findings.extend(crate::network::findings(&config, &data_dir));
     findings.extend(replication::findings(&data_dir).await);
+    findings.extend(ipmi_finding().await);
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {
@@ -56,6 +57,13 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     }
     let failed = findings.iter().any(|finding| finding.verdict == Verdict::Fail);
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Only on hosts that have `ipmitool`. A voter that needs it fails the check of each IPMI BMC.
+async fn ipmi_finding() -> Option<Finding> {
+    let version = novacron_bmc::ipmitool_version().await.ok()?;
+    let sentence = format!("ipmitool {version} can power nodes on and off");
+    Some(Finding { check: "ipmi", verdict: Verdict::Ok, sentence, todo: None })
 }
 
 fn print_findings(format: Format, findings: &[Finding]) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ mod leader;
 mod load_balancers;
 mod metrics;
 mod models;
+mod power;
 mod removal;
 mod state_backup;
 mod store;
@@ -58,6 +59,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, alerts::service),
     (Stage::AgentsStarted, models::service),
     (Stage::AgentsStarted, tiering::service),
+    (Stage::AgentsStarted, power::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, hypervisors::service),
     (Stage::AgentsStarted, load_balancers::register),

@@ -1,147 +1,16 @@
-//! Verifies a hypervisor's certificate: against a pinned fingerprint, given CAs, or the host's CAs.
+//! The TLS settings for a hypervisor.
 
-use std::sync::Arc;
-
+use novacron_http::tls::{self, ServerTrust};
 use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::{Error, Result};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
-use sha2::{Digest, Sha256};
+use rustls::ClientConfig;
 
 /// Accepts the certificates that the spec trusts.
 pub fn client_config(spec: &HypervisorSpec) -> Result<ClientConfig> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let trust = match &spec.fingerprint {
-        Some(fingerprint) => Trust::Pinned(fingerprint.clone()),
-        None => Trust::Authorities(authorities(spec.ca.as_deref(), &provider)?),
+    let trust = ServerTrust {
+        fingerprint: spec.fingerprint.as_deref(),
+        ca: spec.ca.as_deref(),
+        flag_prefix: "--",
     };
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| Error::internal(error.to_string()))?;
-    let verifier = Arc::new(Verifier { trust, provider });
-    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
-}
-
-fn authorities(
-    pem: Option<&str>,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<WebPkiServerVerifier>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match pem {
-        Some(pem) => CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect(),
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    verifier.build().map_err(|_| {
-        Error::invalid("spec.ca", "there is no usable CA certificate")
-            .hint("give one with --ca, or pin the certificate with --fingerprint")
-    })
-}
-
-#[derive(Debug)]
-enum Trust {
-    /// Lower-case hex digits. The certificate's names and dates are not checked.
-    Pinned(String),
-    Authorities(Arc<WebPkiServerVerifier>),
-}
-
-#[derive(Debug)]
-struct Verifier {
-    trust: Trust,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
-        let digest = Sha256::digest(end_entity);
-        let bytes: Vec<String> = digest.iter().map(|byte| format!("{byte:02X}")).collect();
-        let problem = match &self.trust {
-            Trust::Pinned(pinned) if pinned.eq_ignore_ascii_case(&bytes.concat()) => {
-                return Ok(ServerCertVerified::assertion());
-            }
-            Trust::Pinned(_) => "is not the pinned one".to_owned(),
-            Trust::Authorities(verifier) => {
-                let (chain, name) = (intermediates, server_name);
-                match verifier.verify_server_cert(end_entity, chain, name, ocsp_response, now) {
-                    Ok(proof) => return Ok(proof),
-                    Err(rustls::Error::InvalidCertificate(
-                        CertificateError::UnknownIssuer | CertificateError::Other(_),
-                    )) => "is not issued by a trusted CA".to_owned(),
-                    Err(error) => format!("is not trusted ({error})"),
-                }
-            }
-        };
-        Err(rustls::Error::General(format!(
-            "its certificate {problem}; if its fingerprint {} is the right one, give that with \
-             --fingerprint",
-            bytes.join(":")
-        )))
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-
-    use super::*;
-
-    /// A CA as PEM, and its certificate for `vc.example.com`.
-    fn issue() -> (String, CertificateDer<'static>) {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let server = CertificateParams::new(vec!["vc.example.com".to_owned()]).unwrap();
-        let certificate = server.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
-        (issuer.pem(), certificate.der().clone())
-    }
-
-    #[test]
-    fn a_ca_is_trusted_only_for_its_own_certificates_and_their_names() {
-        let ((ca, own), (_, foreign)) = (issue(), issue());
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let trust = Trust::Authorities(authorities(Some(&ca), &provider).unwrap());
-        let verifier = Verifier { trust, provider };
-        let accepts = |certificate: &CertificateDer<'_>, host: &str| {
-            let name = ServerName::try_from(host).unwrap();
-            verifier.verify_server_cert(certificate, &[], &name, &[], UnixTime::now()).is_ok()
-        };
-        assert!(accepts(&own, "vc.example.com"));
-        assert!(!accepts(&own, "other.example.com"));
-        assert!(!accepts(&foreign, "vc.example.com"));
-    }
+    tls::client_config(&trust).map_err(|message| Error::invalid("spec.ca", message))
 }

@@ -98,6 +98,8 @@ pub const POLICY_VMS: u32 = 5;
 pub const BULK_IMPORTS: u32 = 5;
 /// Added replicated pools, and the reservations of VMs on the nodes of their other copies.
 pub const REPLICATED_POOLS: u32 = 5;
+/// Added BMCs and power fencing.
+pub const POWER_FENCING: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -64,8 +64,9 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "cluster",
-        covers: "Raft, membership, workers, partitions, failover and power cuts",
+        covers: "Raft, membership, workers, partitions, failover, power cuts and power fencing",
         packages: &[
+            "novacron-bmc",
             "novacron-cluster",
             "novacron-leader",
             "novacron-pki",
@@ -73,6 +74,7 @@ pub const AREAS: &[Area] = &[
             "novacron-raft-sim",
             "novacron-store",
         ],
+        before: &[phases::REDFISH_TESTS],
         ..DEFAULTS
     },
     Area {

@@ -85,6 +85,11 @@ pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     minio.run_with(shell, &ignored_tests("test(/minio/)"))
 });
 
+pub const REDFISH_TESTS: Phase = Phase::new("Redfish emulator", |shell| {
+    shell.export_last_line("NOVACRON_REDFISH_SIMULATOR", &["setup/redfish-simulator"])?;
+    shell.run(&ignored_tests("package(novacron-bmc)"))
+});
+
 pub const BUILD_PYTHON_CLIENTS: Phase = Phase::new("build the Python package", |shell| {
     shell.export_last_line("NOVACRON_PYTHON_CLIENTS", &["setup/python-clients"])
 });

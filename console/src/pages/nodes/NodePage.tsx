@@ -22,12 +22,16 @@ import { NodeVms } from './NodeVms'
 const NodeFailureImpact = lazy(() =>
   import('./NodeFailureImpact').then((module) => ({ default: module.NodeFailureImpact })),
 )
+const NodePower = lazy(() =>
+  import('./NodePower').then((module) => ({ default: module.NodePower })),
+)
 const NodeSpec = lazy(() => import('./NodeSpec').then((module) => ({ default: module.NodeSpec })))
 
 const TABS: [string, string][] = [
   ['overview', 'Overview'],
   ['vms', 'VMs'],
   ['hardware', 'Hardware'],
+  ['power', 'Power'],
   ['without', 'Failure impact'],
   ['logs', 'Logs'],
   ['spec', 'Spec'],
@@ -85,6 +89,8 @@ function Tab({ tab, node }: { tab: string; node: Node }) {
       return <NodeVms node={node} />
     case 'hardware':
       return <Hardware node={node} />
+    case 'power':
+      return <NodePower node={node} />
     case 'without':
       return <NodeFailureImpact node={node} />
     case 'logs':

@@ -19,7 +19,7 @@ use novacron_driver::Handle;
 use novacron_host::watchdog::FencingWatchdog;
 use novacron_model::cluster::lease::{Lease, RENEWAL, RESTART_GRACE};
 use novacron_model::cluster::node::PlannedRestart;
-use novacron_model::{Error, Node as NodeKind, Result, key};
+use novacron_model::{Error, Node as NodeKind, Result, Seconds, key};
 use novacron_store::{CommitError, Key, Txn, object};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -150,8 +150,12 @@ pub(crate) async fn run(node: Arc<Node>) {
     if node.is_killed() {
         return;
     }
-    if let Err(error) = extend_for_restart(&node, &leasing).await {
-        tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
+    match announce_restart(&node, &leasing).await {
+        Err(error) if leasing.watchdog.is_needed() => {
+            tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
+        }
+        Err(error) => tracing::info!(%error, "the cluster does not know that this stop is planned"),
+        Ok(()) => {}
     }
 }
 
@@ -193,27 +197,28 @@ async fn clear_absence(node: &Node) {
     }
 }
 
-/// Extends a valid lease, so that guests keep running until the next daemon starts.
-async fn extend_for_restart(node: &Node, leasing: &LeaseConfig) -> Result<()> {
+/// Records that this stop is planned, which suspends power fencing. If guests depend on the lease,
+/// it is extended, so that they keep running until the next daemon starts.
+async fn announce_restart(node: &Node, leasing: &LeaseConfig) -> Result<()> {
     let LeaseState::Leased(lease) = node.leases.now() else { return Ok(()) };
-    if !leasing.watchdog.is_needed() {
-        return Ok(());
-    }
+    let seconds = if leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
     let (requested_at, state) = (leasing.watchdog.now(), node.store.snapshot());
     let key = Key::from(key::object::<NodeKind>(None, node.name()));
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
     if own.status.is_lost() {
         return Err(Error::unavailable("the node is marked as lost"));
     }
-    let mut txn =
-        report::section(&state, &key, ABSENT, &PlannedRestart { seconds: RESTART_GRACE })?;
+    let mut txn = report::section(&state, &key, ABSENT, &PlannedRestart { seconds })?;
     // If the leader is marking the node lost right now, only one of the two commits succeeds.
     txn.preconditions.push(report::unchanged(&state, &key::section(key.as_str(), "health")));
     let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;
     let timed_out = |_| CommitError::Unknown("the commit timed out".to_owned());
     let committed = committed.map_err(timed_out).flatten();
     committed.map_err(|error| Error::unavailable(error.to_string()))?;
-    let until = requested_at + Duration::from_secs(RESTART_GRACE.0);
+    if seconds == Seconds(0) {
+        return Ok(());
+    }
+    let until = requested_at + Duration::from_secs(seconds.0);
     // A lease that expired meanwhile must not be revived: its guests have been killed.
     node.leases.check(lease.number)?;
     leasing.watchdog.set(Lease { until, ..lease }).await

@@ -319,7 +319,7 @@ fn schedule(spec: &BackupPolicySpec) -> String {
 }
 
 /// A duration in the largest unit that divides it.
-pub(super) fn interval(time: Seconds) -> String {
+pub(crate) fn interval(time: Seconds) -> String {
     let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
     let (factor, unit) = units.find(|unit| time.0.is_multiple_of(unit.0)).unwrap_or((1, 's'));
     format!("{}{unit}", time.0 / factor)

@@ -1,9 +1,11 @@
 //! `novacron node …`
 
+mod bmc;
 mod capacity;
 mod fence;
 mod guests;
 mod maintenance;
+mod power;
 
 use clap::{Args, Subcommand};
 use novacron_model::cluster::node::HypervisorReport;
@@ -11,7 +13,7 @@ use novacron_model::{Bytes, Node, Object};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, memory_size, put};
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::monitoring::metrics;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
@@ -92,8 +94,8 @@ pub enum NodeCommand {
         #[command(flatten)]
         log: LogArgs,
     },
-    /// Change a node's overcommit, reserved memory, zone or labels
-    Set(SetArgs),
+    /// Change a node's overcommit, reserved memory, zone, labels, BMC or power fencing
+    Set(Box<SetArgs>),
     /// Shut down all guests on a node until the host's next boot
     StopGuests(guests::StopGuests),
     /// Start the guests that stop-guests shut down
@@ -108,6 +110,9 @@ pub enum NodeCommand {
     Restore(maintenance::RestoreArgs),
     /// Fence a lost node: confirm that it is powered off, so that its VMs can restart elsewhere
     Fence(fence::FenceArgs),
+    /// Read or change a node's power state through its BMC
+    #[command(subcommand)]
+    Power(power::PowerCommand),
     /// Edit a node in your text editor
     Edit {
         /// Name of the node
@@ -135,6 +140,8 @@ pub struct SetArgs {
     zone: Option<String>,
     #[command(flatten)]
     labels: LabelArgs,
+    #[command(flatten)]
+    bmc: bmc::BmcArgs,
 }
 
 pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
@@ -146,23 +153,32 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
         NodeCommand::Logs { name, log } => {
             logs::print(session, &NOUN.path(&session.project, &name), None, &log).await
         }
-        NodeCommand::Set(args) => {
-            let mut spec = json!({});
-            put(&mut spec, "cpu_overcommit", args.cpu_overcommit);
-            put(&mut spec, "memory_overcommit", args.memory_overcommit);
-            put(&mut spec, "memory_reserved", args.memory_reserved.map(|bytes| bytes.0));
-            let zone =
-                args.zone.map(|zone| if zone.is_empty() { Value::Null } else { zone.into() });
-            put(&mut spec, "zone", zone);
-            set::set(session, &NOUN, &args.name, &args.labels, spec).await
-        }
+        NodeCommand::Set(args) => set_node(session, *args).await,
         NodeCommand::StopGuests(args) => guests::stop(session, args).await,
         NodeCommand::StartGuests { name } => guests::start(session, name).await,
         NodeCommand::Drain(args) => maintenance::drain(session, &args).await,
         NodeCommand::Restore(args) => maintenance::restore(session, &args).await,
         NodeCommand::Fence(args) => fence::fence(session, &args).await,
+        NodeCommand::Power(command) => power::run(session, command).await,
         NodeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
     }
+}
+
+async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
+    let mut spec = json!({});
+    put(&mut spec, "cpu_overcommit", args.cpu_overcommit);
+    put(&mut spec, "memory_overcommit", args.memory_overcommit);
+    put(&mut spec, "memory_reserved", args.memory_reserved.map(|bytes| bytes.0));
+    let zone = args.zone.map(|zone| if zone.is_empty() { Value::Null } else { zone.into() });
+    put(&mut spec, "zone", zone);
+    if args.bmc.is_empty() {
+        return set::set(session, &NOUN, &args.name, &args.labels, spec).await;
+    }
+    // They are two objects, so one change could fail after the other has been made.
+    if spec != json!({}) || args.labels.patch().is_some() {
+        return Err(Failure::usage("set the BMC in a command of its own"));
+    }
+    bmc::set(session, &args.name, &args.bmc).await
 }
 
 fn guest_hold(node: &Object<Node>) -> String {

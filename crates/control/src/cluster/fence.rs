@@ -1,4 +1,4 @@
-//! Manual fencing: an operator confirms that the machine of a lost node is powered off.
+//! Fencing: an operator or the BMC confirms that the machine of a lost node is powered off.
 //!
 //! ```text
 //!  lost ── fence ──▶ fenced: its VMs start elsewhere regardless of `ha`, or can be deleted
@@ -12,7 +12,7 @@
 //! applies to one loss only: if the node returns and is lost again, its power state is unknown.
 
 use novacron_model::cluster::node::{Fence, NodeState};
-use novacron_model::{Error, Level, Name, Node, Object, Result, key};
+use novacron_model::{Error, Level, Name, Node, Object, Result, Time, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, require_unchanged_record};
@@ -20,7 +20,7 @@ use crate::cluster::health::HEALTH;
 use crate::cluster::member;
 use crate::events::{self, EventDraft};
 
-/// Status section that records the operator's confirmation.
+/// Status section that records the confirmation.
 const FENCE: &str = "fence";
 
 /// Records the operator's confirmation that the machine of a lost node is off.
@@ -30,23 +30,48 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
     }
     let health = node.status.health.as_ref().filter(|health| health.state == NodeState::Lost);
     let health = health.ok_or_else(|| not_lost_error(node))?;
-    let (name, object_key) = (node.name(), key::object::<Node>(None, node.name()));
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&object_key)));
-    require_still_lost(&mut txn, request.state, name);
-    require_unchanged_record(&mut txn, request.state, &key::section(&object_key, FENCE));
-    let fence = Fence { since: request.now, loss: health.losses };
-    object::put_section(&mut txn, request.state, &object_key, FENCE, &fence, Vec::new())?;
-    // After a cluster recovery, VMs no longer need to wait for this node to report.
-    member::stop_awaiting(&mut txn, request.state, name);
-    let text =
-        format!("node \"{name}\" is fenced: {} confirmed that its machine is off", request.actor);
-    let (level, kind, object) = (Level::Warning, "node.fenced", Some(node.reference()));
-    events::note(
-        &mut txn,
-        request.now,
-        EventDraft { actor: request.actor, level, kind, object, text },
-    )?;
+    let actor = request.actor;
+    let confirmation = Confirmation { actor, source: actor, loss: health.losses };
+    let mut txn = Txn::new();
+    record(&mut txn, request.state, node, &confirmation, request.now)?;
     Ok(Admitted::done(txn))
+}
+
+/// The statement that the machine of a lost node is off.
+pub(super) struct Confirmation<'a> {
+    /// The actor of the event.
+    pub actor: &'a str,
+    /// Who or what has seen that the machine is off.
+    pub source: &'a str,
+    /// The node's current loss.
+    pub loss: u64,
+}
+
+/// Marks a lost node as fenced.
+pub(super) fn record(
+    txn: &mut Txn,
+    state: &Snapshot,
+    node: &Object<Node>,
+    confirmation: &Confirmation<'_>,
+    now: Time,
+) -> Result<()> {
+    let Confirmation { actor, source, loss } = *confirmation;
+    let name = node.name();
+    let node_key = key::object::<Node>(None, name);
+    txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
+    require_still_lost(txn, state, name);
+    require_unchanged_record(txn, state, &key::section(&node_key, FENCE));
+    object::put_section(txn, state, &node_key, FENCE, &Fence { since: now, loss }, Vec::new())?;
+    // After a cluster recovery, VMs no longer need to wait for this node to report.
+    member::stop_awaiting(txn, state, name);
+    let draft = EventDraft {
+        actor,
+        level: Level::Warning,
+        kind: "node.fenced",
+        object: Some(node.reference()),
+        text: format!("node \"{name}\" is fenced: {source} confirmed that its machine is off"),
+    };
+    events::note(txn, now, draft)
 }
 
 fn not_lost_error(node: &Object<Node>) -> Error {

@@ -7,7 +7,7 @@ use novacron_model::{Error, Level, Meta, Node, Object, Result, Time, key, name::
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
 use crate::compute::{capacity, vm};
 use crate::events::{self, EventDraft};
 
@@ -91,6 +91,7 @@ fn put_hold(
 ) -> Result<Admitted> {
     let node_key = key::object::<Node>(None, node.name());
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&node_key)));
+    require_unchanged_record(&mut txn, request.state, &key::section(&node_key, HOLD));
     object::put_section(&mut txn, request.state, &node_key, HOLD, hold, Vec::new())?;
     let text = format!("node \"{}\" {description}", node.name());
     request.record_event(&mut txn, kind, &node.reference(), text)?;

@@ -16,8 +16,6 @@ use novacron_model::{
     DiscoveredVm, Error, Hypervisor, Level, Name, Node, Object, Result, Seconds, Time, Vm, key,
 };
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_immutable, display_keys, first_name,
@@ -28,6 +26,7 @@ use crate::cluster::health::HEALTH;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::plan::Plan;
 use crate::storage::storage_placement::{is_awaited, is_witness};
+use crate::tls_trust;
 
 /// Status section with the gateway node.
 pub const GATEWAY: &str = "gateway";
@@ -44,7 +43,6 @@ const HOSTS_INDEX: &str = "host-of";
 
 const TEXT_BYTES_MAX: usize = 256;
 const LIST_MAX: usize = 256;
-const CA_BYTES_MAX: usize = 64 << 10;
 /// How often a hypervisor without a usable gateway is reconsidered.
 const NO_NODE_RETRY: Seconds = Seconds(5);
 
@@ -125,7 +123,7 @@ fn check_spec(
         let message = format!("a hypervisor has at most {LIST_MAX} networks and projects");
         return Err(Error::invalid("spec", message));
     }
-    check_trust(spec)?;
+    tls_trust::check(spec.fingerprint.as_mut(), spec.ca.as_deref())?;
     // Otherwise a stored password could be sent to another server.
     let same_server = |old: &&HypervisorSpec| {
         (&old.url, &old.fingerprint, &old.ca) == (&spec.url, &spec.fingerprint, &spec.ca)
@@ -159,31 +157,6 @@ fn check_text(field: &str, text: &str) -> Result<()> {
     }
     let message = format!("{field} must be 1 to {TEXT_BYTES_MAX} bytes without control characters");
     Err(Error::invalid(field, message))
-}
-
-/// Checks the CA certificates, and normalizes the fingerprint to lower-case hex digits.
-fn check_trust(spec: &mut HypervisorSpec) -> Result<()> {
-    if spec.ca.is_some() && spec.fingerprint.is_some() {
-        return Err(Error::invalid("spec.ca", "give either a CA or a fingerprint, not both"));
-    }
-    if let Some(fingerprint) = &mut spec.fingerprint {
-        *fingerprint = fingerprint.trim().replace(':', "").to_ascii_lowercase();
-        if fingerprint.len() != 64 || !fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            let message = "the fingerprint must be a SHA-256 hash: 64 hexadecimal digits";
-            return Err(Error::invalid("spec.fingerprint", message)
-                .hint("`openssl x509 -noout -fingerprint -sha256 -in FILE` prints it"));
-        }
-    }
-    let is_pem = |ca: &str| {
-        ca.len() <= CA_BYTES_MAX
-            && !ca.contains("PRIVATE KEY")
-            && CertificateDer::from_pem_slice(ca.as_bytes()).is_ok()
-    };
-    if spec.ca.as_deref().is_some_and(|ca| !is_pem(ca)) {
-        let message = "the CA must be at most 64 KiB of PEM certificates, without a private key";
-        return Err(Error::invalid("spec.ca", message));
-    }
-    Ok(())
 }
 
 /// Refuses an operation that needs the node's daemon.

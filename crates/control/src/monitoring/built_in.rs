@@ -11,6 +11,7 @@ use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
 use super::{Finding, checks, predictions};
+use crate::cluster::bmc;
 use crate::cluster::member::version::require;
 use crate::storage::replication::monitoring as replication;
 
@@ -41,6 +42,7 @@ pub enum Check {
 pub const ALL: &[BuiltIn] = &[
     checks::NODE_DOWN,
     checks::QUORUM_AT_RISK,
+    bmc::checks::UNREACHABLE,
     super::quorum_loss::RULE,
     checks::POOL_FILLING,
     replication::DEGRADED,
@@ -66,10 +68,19 @@ pub const ALL: &[BuiltIn] = &[
     },
 ];
 
-/// Whether every cluster has a built-in rule of this name. Users may take the name of the rule for
-/// replicated volumes, as earlier releases have allowed.
+type FeatureTest = fn(&Snapshot) -> bool;
+
+/// The rules that are stored only once their feature is in use. Users may take their names, as
+/// earlier releases have allowed.
+const OPTIONAL: &[(&str, FeatureTest)] = &[
+    (replication::DEGRADED.name, replication::has_pool),
+    (bmc::checks::UNREACHABLE.name, bmc::checks::has_bmc),
+];
+
+/// Whether every cluster has a built-in rule of this name.
 pub(super) fn is_reserved(name: &str) -> bool {
-    name != replication::DEGRADED.name && ALL.iter().any(|rule| rule.name == name)
+    OPTIONAL.iter().all(|(optional, _)| *optional != name)
+        && ALL.iter().any(|rule| rule.name == name)
 }
 
 /// The definition of a stored rule, if it is built in.
@@ -89,7 +100,7 @@ fn missing_name(state: &Snapshot, scope: Option<Uuid>, rule: &BuiltIn) -> Option
     if is_reserved(rule.name) {
         return Some(rule.name.to_owned()).filter(is_free);
     }
-    if !replication::has_pool(state) {
+    if !OPTIONAL.iter().any(|(name, is_in_use)| *name == rule.name && is_in_use(state)) {
         return None;
     }
     let stored = object::list::<AlertRule>(state, scope);

@@ -3,8 +3,8 @@
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::task::Action;
 use novacron_model::{
-    Backup, BackupJob, BootTest, BulkImport, Error, Image, Kind, Node, Object, Result, Snapshot,
-    Task, Vm, Volume, key,
+    Backup, BackupJob, Bmc, BootTest, BulkImport, Error, Image, Kind, Node, Object, Result,
+    Snapshot, Task, Vm, Volume, key,
 };
 use novacron_store::{Key, Precondition, Txn, object};
 
@@ -43,8 +43,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
         (Action::Run, BootTest::KIND) => delete_target::<BootTest>(request, txn, task),
-        // The import controller undoes the work.
-        (Action::Import | Action::Cutover, BulkImport::KIND) => Ok(()),
+        // The import controller undoes the work, and a check changes nothing.
+        (Action::Import | Action::Cutover, BulkImport::KIND) | (Action::Check, Bmc::KIND) => Ok(()),
         // Running migrations, backups, restores and trainings finish; no new ones start.
         (Action::Balance | Action::Train | Action::Run | Action::Test | Action::Failover, _) => {
             Ok(())

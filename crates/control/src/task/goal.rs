@@ -156,6 +156,10 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Recall => "recall",
         Action::Cutover => "cutover",
         Action::Rollback => "rollback",
+        Action::Check => "check",
+        Action::PowerOn => "power-on",
+        Action::PowerOff => "power-off",
+        Action::PowerCycle => "power cycle",
     }
 }
 

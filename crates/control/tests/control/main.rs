@@ -38,6 +38,7 @@ mod network_settings;
 mod networks;
 mod numa;
 mod placement;
+mod power_fencing;
 mod profiles;
 mod properties;
 mod providers;

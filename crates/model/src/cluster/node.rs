@@ -149,8 +149,9 @@ pub struct NodeStatus {
     /// record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// An operator has confirmed that the host is powered off. Writer: admission of `fence`; the
-    /// node's agent removes it after it has returned and stopped the guests that it no longer owns.
+    /// An operator or the BMC has confirmed that the host is powered off. Writers: admission of
+    /// `fence`, and the leader. The node's agent removes it after it has returned and stopped the
+    /// guests that it no longer owns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
     /// The node's daemon is restarting. Writer: the node's agent.
@@ -185,10 +186,10 @@ pub struct Health {
     pub losses: u64,
 }
 
-/// An operator's confirmation that a lost node is powered off, so the cluster need not wait for it.
+/// The confirmation that a lost node is powered off, so the cluster need not wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Fence {
-    /// When the operator confirmed that the node is powered off.
+    /// When an operator or the BMC confirmed that the node is powered off.
     pub since: Time,
     /// The loss (`health.losses`) that the confirmation applies to. It is void once the node has
     /// responded again.
@@ -281,8 +282,8 @@ pub enum NodeState {
     Suspect,
     /// The node has not responded for longer than its lease.
     Lost,
-    /// The node is lost and an operator has confirmed that it is powered off, so its VMs start
-    /// elsewhere. When it returns, it first stops the guests that it no longer owns.
+    /// The node is lost and confirmed to be powered off, so its VMs start elsewhere. When it
+    /// returns, it first stops the guests that it no longer owns.
     Fenced,
     /// The node is reachable but in maintenance: its VMs are drained and no new ones are placed.
     Maintenance,

@@ -7,6 +7,7 @@ pub mod join;
 pub mod membership;
 pub mod partitions;
 pub mod power_cuts;
+pub mod power_fencing;
 pub mod restarts;
 pub mod stolen_worker;
 pub mod three_machines;

@@ -1,5 +1,6 @@
 //! Fixtures that journeys of several areas share.
 
+pub mod bmc;
 pub mod boot_sector;
 pub mod cluster;
 pub mod daemon;

@@ -5,11 +5,14 @@
 //! release their allocation one by one.
 
 use novacron_model::storage::{image, pool};
-use novacron_model::{Error, Image, Member, Network, Node, Object, Pool, Result, Vm, key, network};
+use novacron_model::{
+    Bmc, Error, Image, Member, Network, Node, Object, Pool, Result, Vm, key, network,
+};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::{check_other_voters, numbers};
 use crate::admission::{Admitted, DeleteOptions, Request, display_keys};
+use crate::cluster::bmc;
 use crate::events::display_ref;
 use crate::index::{self, row};
 
@@ -29,6 +32,7 @@ pub(super) fn remove(
     if let Some(node) = object::get::<Node>(state, None, name)? {
         object::remove(&mut txn, state, None, &node);
     }
+    bmc::remove_with_node(&mut txn, state, name)?;
     delete_node_reports(&mut txn, state, name);
     let member_ref = member.reference();
     let text = format!("{} was removed with its node", display_ref(&member_ref));
@@ -61,12 +65,13 @@ pub(super) fn vms_on(state: &Snapshot, node: &str) -> Vec<Object<Vm>> {
     object::indexed::<Vm>(state, index::NODE, node)
 }
 
-/// Deletes the node's status sections on networks, pools and image copies.
+/// Deletes the node's status sections on networks, pools, image copies and BMCs.
 fn delete_node_reports(txn: &mut Txn, state: &Snapshot, node: &str) {
     let report_lists = [
         (network::NODES, key::prefix::<Network>(None)),
         (pool::NODES, key::prefix::<Pool>(None)),
         (image::COPIES, key::prefix::<Image>(None)),
+        (bmc::checks::CHECKS, key::prefix::<Bmc>(None)),
     ];
     for (list, prefix) in report_lists {
         let section = format!("{list}/{node}");

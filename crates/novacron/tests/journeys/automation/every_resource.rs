@@ -11,8 +11,14 @@ use crate::support::cluster::{curl, read};
 use crate::support::daemon::Daemon;
 
 /// An import cannot read a secret or the path of a local file, so it plans to set them.
-const WITH_UNREADABLE_VALUES: [KindId; 5] =
-    [KindId::Vm, KindId::Image, KindId::AlertRoute, KindId::Hypervisor, KindId::Provider];
+const WITH_UNREADABLE_VALUES: [KindId; 6] = [
+    KindId::Vm,
+    KindId::Image,
+    KindId::AlertRoute,
+    KindId::Hypervisor,
+    KindId::Bmc,
+    KindId::Provider,
+];
 
 /// These stay in the state after the server has removed them.
 const ONE_OFF: [KindId; 3] = [KindId::BackupJob, KindId::BootTest, KindId::JoinToken];

@@ -102,6 +102,15 @@ resource "novacron_hypervisor" "main" {
   password = "sesame"
 }
 
+resource "novacron_bmc" "main" {
+  name          = "n1"
+  labels        = local.labels
+  url           = "redfish://127.0.0.1:1"
+  user          = "admin"
+  password      = "sesame"
+  fencing_delay = var.second ? "5m" : "120s"
+}
+
 resource "novacron_address_pool" "main" {
   name   = "lan"
   labels = local.labels

@@ -1,0 +1,226 @@
+//! The checks of BMCs, and the alert about those that fail.
+//!
+//! Every node that can become the leader checks every BMC, because the node to be fenced is often
+//! the previous leader.
+
+use novacron_model::cluster::bmc::power::PowerState;
+use novacron_model::cluster::bmc::{BmcCheck, BmcState};
+use novacron_model::cluster::node::{Health, NodeState};
+use novacron_model::monitoring::alert::Severity;
+use novacron_model::task::Action;
+use novacron_model::{Bmc, Error, Member, Name, Node, Object, Result, Seconds, Task, Time, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{VERIFIED_AT, check_member, section_key};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::cluster::data_key::key_holders;
+use crate::cluster::health::HEALTH;
+use crate::monitoring::Finding;
+use crate::monitoring::built_in::{BuiltIn, Check};
+use crate::task::{self, Verdict};
+
+/// The status list with one section for each checking node.
+pub(crate) const CHECKS: &str = "checks";
+const REQUESTED_CHECKS: &str = "requested_checks";
+/// Much longer than a machine that has lost its power counts as responding.
+const MISMATCH_TIME: Seconds = Seconds(30);
+
+pub(crate) const UNREACHABLE: BuiltIn = BuiltIn {
+    name: "bmc-unreachable",
+    description: "A node that can become the leader cannot read the power state from a BMC.",
+    severity: Severity::Warning,
+    // A BMC restarts in two or three minutes.
+    pending: Seconds(300),
+    check: Check::State(failing),
+};
+
+pub(crate) fn has_bmc(state: &Snapshot) -> bool {
+    let prefix = key::prefix::<Bmc>(None);
+    state.scan(&prefix, &prefix).next().is_some()
+}
+
+fn failing(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let finding = |mut bmc: Object<Bmc>| {
+        summarize(state, &mut bmc);
+        let reason = bmc.status.reason.as_ref()?;
+        let summary = format!("the BMC of node \"{}\" is not usable: {reason}", bmc.name());
+        Some(Finding::new(summary).label("node", bmc.name()))
+    };
+    object::list::<Bmc>(state, None).into_iter().filter_map(finding).collect()
+}
+
+/// Whether the node renews its lease.
+pub(super) fn is_responding(state: &Snapshot, node: &str) -> bool {
+    let health = object::section::<Health>(state, &node_key(node), HEALTH);
+    health.is_ok_and(|health| health.is_none_or(|health| health.state == NodeState::Ready))
+}
+
+fn can_lead(member: &Object<Member>) -> bool {
+    member.spec.replica && member.spec.role.may_vote()
+}
+
+/// Whether this node's checks count.
+pub fn is_checker(state: &Snapshot, node: &str) -> bool {
+    let member = object::get::<Member>(state, None, node).ok().flatten();
+    member.as_ref().is_some_and(can_lead) && is_responding(state, node)
+}
+
+/// What a check is based on. Another check is due as soon as it changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CheckBasis {
+    uid: Uuid,
+    generation: u64,
+    request: u64,
+    finished_operation: u64,
+    is_node_responding: bool,
+}
+
+impl CheckBasis {
+    /// Whether a result calls for an early repetition.
+    pub fn is_suspicious(self, read: &Result<PowerState>) -> bool {
+        read.is_err() || (self.is_node_responding && *read == Ok(PowerState::Off))
+    }
+
+    /// `None` if the BMC must not be contacted.
+    pub fn of_bmc(state: &Snapshot, bmc: &Object<Bmc>) -> Option<Self> {
+        check_member(state, bmc).ok()?;
+        Some(Self {
+            uid: bmc.meta.uid,
+            generation: bmc.meta.generation,
+            request: bmc.status.requested_checks,
+            finished_operation: bmc.status.result.as_ref().map_or(0, |result| result.operation),
+            is_node_responding: is_responding(state, bmc.name()),
+        })
+    }
+}
+
+/// Stores what `checker` has read from the BMC of `node`, if that is new and still applies.
+pub fn record(
+    state: &Snapshot,
+    node: &str,
+    checker: &Name,
+    basis: CheckBasis,
+    read: &Result<PowerState>,
+    now: Time,
+) -> Result<Txn> {
+    let mut txn = Txn::new();
+    let bmc = object::get::<Bmc>(state, None, node)?;
+    let Some(bmc) = bmc.filter(|bmc| CheckBasis::of_bmc(state, bmc) == Some(basis)) else {
+        return Ok(txn);
+    };
+    let check = BmcCheck {
+        node: checker.clone(),
+        generation: basis.generation,
+        request: basis.request,
+        changed_at: now,
+        power: read.clone().unwrap_or_default(),
+        error: read.clone().err(),
+    };
+    let bmc_key = key::object::<Bmc>(None, node);
+    let is_same = |old: &BmcCheck| *old == BmcCheck { changed_at: old.changed_at, ..check.clone() };
+    let stored = bmc.status.checks.iter().find(|old| is_same(old));
+    if stored.is_none() {
+        let section = format!("{CHECKS}/{checker}");
+        object::put_section(&mut txn, state, &bmc_key, &section, &check, Vec::new())?;
+    }
+    let is_consistent = check.power == PowerState::On && basis.is_node_responding;
+    if is_consistent && bmc.status.verified_at.is_none() {
+        object::put_section(&mut txn, state, &bmc_key, VERIFIED_AT, &now, Vec::new())?;
+    }
+    if bmc.status.verified_at.is_some()
+        && stored.is_some_and(|old| disproves(state, node, old, now))
+    {
+        txn.deletes.push(Key::from(section_key(node, VERIFIED_AT)));
+        require_unchanged_record(&mut txn, state, &key::section(&node_key(node), HEALTH));
+    }
+    if !txn.is_empty() {
+        require_unchanged(&mut txn, None, &bmc);
+    }
+    Ok(txn)
+}
+
+/// Whether the node has kept responding for long while the BMC has reported `off`. Then it runs on
+/// another machine, as after a move of its disk.
+fn disproves(state: &Snapshot, node: &str, check: &BmcCheck, now: Time) -> bool {
+    let health = object::section::<Health>(state, &node_key(node), HEALTH).ok().flatten();
+    check.power == PowerState::Off
+        && now >= check.changed_at.plus(MISMATCH_TIME)
+        && is_responding(state, node)
+        && health.is_none_or(|health| health.since <= check.changed_at)
+}
+
+fn node_key(node: &str) -> String {
+    key::object::<Node>(None, node)
+}
+
+/// Drops the checks that no longer count, and derives the state from the others.
+pub(super) fn summarize(state: &Snapshot, bmc: &mut Object<Bmc>) {
+    let generation = bmc.meta.generation;
+    let counts =
+        |check: &BmcCheck| check.generation == generation && is_checker(state, check.node.as_str());
+    bmc.status.checks.retain(counts);
+    let successful = bmc.status.checks.iter().filter(|check| check.error.is_none());
+    let latest = successful.max_by_key(|check| (check.request, check.changed_at));
+    bmc.status.power = latest.map(|check| check.power).unwrap_or_default();
+    bmc.status.reason = problem(state, bmc).map(|error| error.with_hint());
+    bmc.status.state = match &bmc.status.reason {
+        Some(_) => BmcState::Error,
+        None if bmc.status.checks.is_empty() => BmcState::Connecting,
+        None => BmcState::Ready,
+    };
+}
+
+fn problem(state: &Snapshot, bmc: &Object<Bmc>) -> Option<Error> {
+    let failure = |check: &BmcCheck| {
+        let error = check.error.clone()?;
+        Some(Error { message: format!("from node \"{}\": {}", check.node, error.message), ..error })
+    };
+    let mismatch = || {
+        let message = "it reports that the machine is off, but the node is responding";
+        let is_wrong = bmc.status.power == PowerState::Off
+            && bmc.status.verified_at.is_none()
+            && is_responding(state, bmc.name());
+        is_wrong.then(|| Error::conflict(message).hint("check that the URL is this machine's"))
+    };
+    let rejoined = check_member(state, bmc).err();
+    rejoined.or_else(|| bmc.status.checks.iter().find_map(failure)).or_else(mismatch)
+}
+
+/// Asks every checking node to read the power state now.
+pub fn request_check(request: &mut Request<'_>, bmc: &Object<Bmc>) -> Result<Admitted> {
+    let state = request.state;
+    check_member(state, bmc)?;
+    let bmc_key = key::object::<Bmc>(None, bmc.name());
+    let mut txn = Txn::new().require(Precondition::Present(Key::new(&bmc_key)));
+    require_unchanged_record(&mut txn, state, &section_key(bmc.name(), REQUESTED_CHECKS));
+    let number = bmc.status.requested_checks + 1;
+    object::put_section(&mut txn, state, &bmc_key, REQUESTED_CHECKS, &number, Vec::new())?;
+    // The task stops waiting for a checking node that fails meanwhile.
+    let checkers = checkers(state).into_iter().map(|name| node_key(&name));
+    let spec = task::spec(Action::Check, bmc, number);
+    let task = task::create(request, &mut txn, spec, checkers.chain([bmc_key]))?;
+    Ok(Admitted::task(txn, task))
+}
+
+fn checkers(state: &Snapshot) -> Vec<String> {
+    let names = key_holders(state).into_iter().map(|member| member.meta.name);
+    names.filter(|name| is_checker(state, name)).collect()
+}
+
+/// A check ends when every checking node has answered, and fails if any of them has.
+pub(super) fn evaluate(state: &Snapshot, bmc: &Object<Bmc>, task: &Object<Task>) -> Verdict {
+    if task.spec.cancel {
+        return Verdict::Cancelled(None);
+    }
+    let mut bmc = bmc.clone();
+    summarize(state, &mut bmc);
+    let has_answered = |name: &String| {
+        let mut checks = bmc.status.checks.iter();
+        checks.any(|check| check.node.as_str() == name && check.request >= task.spec.order)
+    };
+    if check_member(state, &bmc).is_ok() && !checkers(state).iter().all(has_answered) {
+        return Verdict::Wait;
+    }
+    problem(state, &bmc).map_or(Verdict::Done, Verdict::Failed)
+}

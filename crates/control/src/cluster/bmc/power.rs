@@ -1,0 +1,302 @@
+//! Power operations: their admission, the conditions for cutting the power, and their results.
+//!
+//! ```text
+//!  operation ─▶ the leader powers off, and waits for `off` ─▶ a lost node is fenced ─▶ result
+//!                    cycle ─▶ `power_on` is stored ─▶ the leader powers on ─────────────▶ result
+//! ```
+//!
+//! Each step can be repeated, so a new leader continues an operation, also one that has powered off
+//! its predecessor. A node is fenced only if it was lost before the BMC was asked, and has been
+//! lost ever since: otherwise its machine may be running again.
+
+use std::collections::BTreeSet;
+
+use novacron_model::cluster::bmc::power::{
+    PowerAction, PowerOffRequest, PowerOn, PowerOperation, PowerResult,
+};
+use novacron_model::task::Action;
+use novacron_model::{
+    Bmc, Error, Level, Member, Node, Object, Result, Seconds, Task, Time, Vm, key,
+};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::checks::is_responding;
+use super::{check_member, fencing, section_key};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::cluster::data_key::key_holders;
+use crate::cluster::fence;
+use crate::compute::vm::is_live;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index;
+use crate::task::{self, Verdict};
+
+const OPERATION: &str = "operation";
+const RESULT: &str = "result";
+pub(super) const POWER_ON: &str = "power_on";
+
+/// A request that has waited this long for a leader no longer cuts the power.
+const EXPIRY: Seconds = Seconds(300);
+/// How long a node may count as responding after it has lost its power, with an election.
+const DETECTION_TIME: Seconds = Seconds(15);
+
+pub fn power_on(request: &mut Request<'_>, bmc: &Object<Bmc>) -> Result<Admitted> {
+    admit(request, bmc, PowerAction::On, false)
+}
+
+pub fn power_off(
+    request: &mut Request<'_>,
+    bmc: &Object<Bmc>,
+    body: PowerOffRequest,
+) -> Result<Admitted> {
+    admit(request, bmc, PowerAction::Off, body.force)
+}
+
+pub fn power_cycle(
+    request: &mut Request<'_>,
+    bmc: &Object<Bmc>,
+    body: PowerOffRequest,
+) -> Result<Admitted> {
+    admit(request, bmc, PowerAction::Cycle, body.force)
+}
+
+fn admit(
+    request: &mut Request<'_>,
+    bmc: &Object<Bmc>,
+    action: PowerAction,
+    force: bool,
+) -> Result<Admitted> {
+    let state = request.state;
+    let name = bmc.name();
+    check_member(state, bmc)?;
+    if bmc.status.pending().is_some() {
+        let message = format!("node \"{name}\" is being powered on or off");
+        return Err(Error::conflict(message).hint("try again when that has finished"));
+    }
+    let node = object::expect::<Node>(state, None, name)?;
+    if action != PowerAction::On && !force && !node.status.is_lost() {
+        check_no_guests(state, name)?;
+    }
+    let mut txn = Txn::new();
+    let number = put_operation(&mut txn, state, bmc, &node, action, request.now)?;
+    let (task_action, verb) = match action {
+        PowerAction::On => (Action::PowerOn, "powered on"),
+        PowerAction::Off | PowerAction::Fence => (Action::PowerOff, "powered off"),
+        PowerAction::Cycle => (Action::PowerCycle, "power-cycled"),
+    };
+    let text = format!("node \"{name}\" is being {verb}");
+    request.record_event(&mut txn, "node.power_requested", &node.reference(), text)?;
+    let task = task::start(request, &mut txn, task_action, bmc, number)?;
+    Ok(Admitted::task(txn, task))
+}
+
+fn check_no_guests(state: &Snapshot, node: &str) -> Result<()> {
+    let vms = object::indexed::<Vm>(state, index::NODE, node);
+    let message = match vms.iter().filter(|vm| is_live(vm)).count() {
+        0 => return Ok(()),
+        1 => format!("node \"{node}\" runs 1 VM, which would lose its unsaved data"),
+        count => format!("node \"{node}\" runs {count} VMs, which would lose their unsaved data"),
+    };
+    Err(Error::conflict(message).hint(format!("run `novacron node drain {node}`, or add --force")))
+}
+
+/// Stores the next operation, and returns its number.
+pub(super) fn put_operation(
+    txn: &mut Txn,
+    state: &Snapshot,
+    bmc: &Object<Bmc>,
+    node: &Object<Node>,
+    action: PowerAction,
+    now: Time,
+) -> Result<u64> {
+    let operation = PowerOperation {
+        number: bmc.status.operation.map_or(0, |last| last.number) + 1,
+        action,
+        requested_at: now,
+        loss: current_loss(node),
+        daemon_started_at: daemon_started_at(node),
+    };
+    require_unchanged(txn, None, bmc);
+    require_unchanged_record(txn, state, &section_key(bmc.name(), OPERATION));
+    fence::require_still_lost(txn, state, node.name());
+    let bmc_key = key::object::<Bmc>(None, bmc.name());
+    object::put_section(txn, state, &bmc_key, OPERATION, &operation, Vec::new())?;
+    Ok(operation.number)
+}
+
+pub(super) fn current_loss(node: &Object<Node>) -> Option<u64> {
+    node.status.health.as_ref().filter(|_| node.status.is_lost()).map(|health| health.losses)
+}
+
+pub(super) fn daemon_started_at(node: &Object<Node>) -> Option<Time> {
+    node.status.report.as_ref().map(|report| report.started)
+}
+
+/// An operation that the leader is carrying out.
+#[derive(Debug, Clone)]
+pub struct PendingOperation {
+    /// The BMC as it was when the leader began.
+    pub bmc: Object<Bmc>,
+    pub operation: PowerOperation,
+}
+
+impl PendingOperation {
+    pub fn list(state: &Snapshot) -> Vec<Self> {
+        let pending = |bmc: Object<Bmc>| Some(Self { operation: *bmc.status.pending()?, bmc });
+        object::list::<Bmc>(state, None).into_iter().filter_map(pending).collect()
+    }
+
+    /// Whether the machine is still to be powered off.
+    pub fn needs_power_off(&self) -> bool {
+        let number = self.operation.number;
+        let was_off = self.bmc.status.power_on.is_some_and(|marker| marker.operation == number);
+        self.operation.action != PowerAction::On && !was_off
+    }
+
+    /// The BMC, unless it was replaced or the operation has ended.
+    fn current(&self, state: &Snapshot) -> Result<Option<Object<Bmc>>> {
+        let is_same = |bmc: &Object<Bmc>| {
+            bmc.meta.uid == self.bmc.meta.uid && bmc.status.pending() == Some(&self.operation)
+        };
+        Ok(object::get::<Bmc>(state, None, self.bmc.name())?.filter(is_same))
+    }
+
+    /// Fails if the BMC is no longer the one for which the operation was requested.
+    pub fn check_current(&self, state: &Snapshot) -> Result<Object<Bmc>> {
+        let changed = || Error::conflict("the BMC was changed or removed meanwhile");
+        let bmc = self.current(state)?.filter(|bmc| bmc.spec.url == self.bmc.spec.url);
+        let bmc = bmc.ok_or_else(changed)?;
+        check_member(state, &bmc)?;
+        Ok(bmc)
+    }
+
+    /// The last check before the power is cut. `voters` are the numbers of Raft's voters.
+    pub fn check_power_off(
+        &self,
+        state: &Snapshot,
+        voters: &BTreeSet<u64>,
+        now: Time,
+    ) -> Result<()> {
+        let bmc = self.check_current(state)?;
+        let node = object::expect::<Node>(state, None, bmc.name())?;
+        let operation = &self.operation;
+        let is_back = operation.loss.is_some() && operation.loss != current_loss(&node);
+        if is_back || operation.daemon_started_at != daemon_started_at(&node) {
+            return Err(Error::conflict("the node has come back meanwhile, and was left on"));
+        }
+        if now > operation.requested_at.plus(EXPIRY) {
+            return Err(Error::conflict("the request expired while the cluster had no leader"));
+        }
+        if operation.action != PowerAction::Fence {
+            return check_quorum(state, voters, bmc.name(), now);
+        }
+        let disabled = (!bmc.spec.fencing).then(|| "power fencing was turned off".to_owned());
+        let reason = disabled.or_else(|| fencing::suspension(state, &bmc, &node));
+        reason.map_or(Ok(()), |reason| Err(Error::conflict(reason)))
+    }
+
+    /// Records that the BMC has reported `off`. That fences a lost node, and ends the operation
+    /// unless the machine is to be powered on.
+    pub fn record_off(&self, state: &Snapshot, now: Time) -> Result<Txn> {
+        let bmc = self.check_current(state)?;
+        let node = object::expect::<Node>(state, None, bmc.name())?;
+        let mut txn = if matches!(self.operation.action, PowerAction::On | PowerAction::Cycle) {
+            let mut txn = require_pending(state, &bmc);
+            let operation = self.operation.number;
+            let marker = PowerOn { operation, daemon_started_at: daemon_started_at(&node) };
+            let bmc_key = key::object::<Bmc>(None, bmc.name());
+            object::put_section(&mut txn, state, &bmc_key, POWER_ON, &marker, Vec::new())?;
+            txn
+        } else {
+            self.finish(state, Ok(()), now)?
+        };
+        let loss = self.operation.loss.filter(|loss| Some(*loss) == current_loss(&node));
+        let is_trusted =
+            bmc.status.verified_at.is_some() && self.operation.action != PowerAction::On;
+        if let Some(loss) = loss.filter(|_| is_trusted && !node.status.is_off()) {
+            let confirmation = fence::Confirmation { actor: CONTROL, source: "its BMC", loss };
+            fence::record(&mut txn, state, &node, &confirmation, now)?;
+        }
+        Ok(txn)
+    }
+
+    /// Ends the operation. The transaction is empty if it has ended already.
+    pub fn finish(&self, state: &Snapshot, outcome: Result<()>, now: Time) -> Result<Txn> {
+        let Some(bmc) = self.current(state)? else { return Ok(Txn::new()) };
+        let mut txn = require_pending(state, &bmc);
+        let error = outcome.err();
+        // A user's operation has a task that reports its failure. Fencing is retried without end.
+        let node = object::expect::<Node>(state, None, bmc.name())?;
+        let is_fencing = self.operation.action == PowerAction::Fence;
+        if let Some(error) =
+            error.as_ref().filter(|error| is_fencing && !is_repeated(&bmc, &node, error))
+        {
+            let draft = EventDraft {
+                actor: CONTROL,
+                level: Level::Error,
+                kind: "node.fencing_failed",
+                object: Some(node.reference()),
+                text: format!("node \"{}\" was not fenced: {}", bmc.name(), error.with_hint()),
+            };
+            events::note(&mut txn, now, draft)?;
+        }
+        let result = PowerResult { operation: self.operation.number, finished_at: now, error };
+        let bmc_key = key::object::<Bmc>(None, bmc.name());
+        object::put_section(&mut txn, state, &bmc_key, RESULT, &result, Vec::new())?;
+        Ok(txn)
+    }
+}
+
+fn require_pending(state: &Snapshot, bmc: &Object<Bmc>) -> Txn {
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, None, bmc);
+    require_unchanged_record(&mut txn, state, &section_key(bmc.name(), RESULT));
+    txn
+}
+
+/// Without a quorum, nothing could record the result or power the machine on again.
+fn check_quorum(state: &Snapshot, voters: &BTreeSet<u64>, node: &str, now: Time) -> Result<()> {
+    let mut members = key_holders(state);
+    members.retain(|member| voters.contains(&member.spec.number));
+    let stays = |member: &&Object<Member>| {
+        let name = member.name();
+        name != node && is_responding(state, name) && !is_going_down(state, name, now)
+    };
+    let is_voter = members.iter().any(|member| member.name() == node);
+    let is_needed = is_voter && members.iter().filter(stays).count() <= voters.len() / 2;
+    if is_needed && is_responding(state, node) {
+        let message = format!("the cluster would lose its quorum without node \"{node}\"");
+        return Err(Error::conflict(message).hint("shut the host down from its own shell"));
+    }
+    Ok(())
+}
+
+/// Whether the node is being powered off, or was so recently that it still counts as responding.
+fn is_going_down(state: &Snapshot, node: &str, now: Time) -> bool {
+    let Ok(Some(bmc)) = object::get::<Bmc>(state, None, node) else { return false };
+    let is_recent = |result: &PowerResult| {
+        result.error.is_none() && now < result.finished_at.plus(DETECTION_TIME)
+    };
+    let cuts_power = bmc.status.operation.is_some_and(|last| last.action != PowerAction::On);
+    cuts_power
+        && (bmc.status.pending().is_some() || bmc.status.result.as_ref().is_some_and(is_recent))
+}
+
+/// Whether the previous operation has failed alike while the node was lost this time.
+fn is_repeated(bmc: &Object<Bmc>, node: &Object<Node>, error: &Error) -> bool {
+    let previous = bmc.status.result.as_ref().zip(node.status.health.as_ref());
+    previous.is_some_and(|(result, health)| {
+        result.error.as_ref() == Some(error) && result.finished_at >= health.since
+    })
+}
+
+pub(super) fn evaluate(bmc: &Object<Bmc>, task: &Object<Task>) -> Verdict {
+    match &bmc.status.result {
+        Some(result) if result.operation == task.spec.order => {
+            result.error.clone().map_or(Verdict::Done, Verdict::Failed)
+        }
+        Some(result) if result.operation > task.spec.order => {
+            Verdict::Cancelled(Some(Error::conflict("a later power operation has replaced it")))
+        }
+        _ => Verdict::Wait,
+    }
+}
