@@ -23,6 +23,7 @@ pub use self::lvm::LvmThin;
 pub use self::rbd::Rbd;
 use crate::dir::{migration_owner, records, volume_size};
 use crate::qemu_img::DiskCopy;
+use crate::staging::Staging;
 use crate::{BackingImage, Claim, CopySource, QemuImg, Usage, VolumeRequest};
 
 /// Keys of [`Sharing::read_metadata`]: the latest claim, the task that created the volume here, and
@@ -95,6 +96,7 @@ pub struct BlockPool {
     prefix: String,
     /// A local directory for staged files and for the records of incoming volumes.
     state_dir: PathBuf,
+    staging: Staging,
     qemu_img: QemuImg,
 }
 
@@ -106,9 +108,8 @@ impl BlockPool {
         state_dir: PathBuf,
         qemu_img: QemuImg,
     ) -> Result<Self> {
-        let pool = Self { backend, prefix: volume_prefix(uid), state_dir, qemu_img };
-        pool.clear_staging().await?;
-        Ok(pool)
+        let staging = Staging::clear(&state_dir).await?;
+        Ok(Self { backend, prefix: volume_prefix(uid), state_dir, staging, qemu_img })
     }
 
     pub fn location(&self) -> String {

@@ -28,6 +28,7 @@ use self::events::Events;
 use crate::replica::{
     Action, AttachCondition, DiskState, InitialContent, LocalCopy, Peer, Settings,
 };
+use crate::staging::Staging;
 use crate::{QemuImg, Usage};
 
 /// The subdirectory of a node's data directory that describes its copies.
@@ -40,6 +41,7 @@ pub struct DrbdPool {
     root: PathBuf,
     /// The pool's own directory, for staged exports and the records of volumes.
     state_dir: PathBuf,
+    staging: Staging,
     qemu_img: QemuImg,
     events: Events,
 }
@@ -58,9 +60,8 @@ impl DrbdPool {
             helper::install(&root)?;
         }
         let backing = Backing::new(lvm, uid);
-        let pool = Self { backing, root, state_dir, qemu_img, events: Events::start() };
-        pool.clear_staging().await?;
-        Ok(pool)
+        let staging = Staging::clear(&state_dir).await?;
+        Ok(Self { backing, root, state_dir, staging, qemu_img, events: Events::start() })
     }
 
     pub fn location(&self) -> String {

@@ -1,6 +1,6 @@
 //! Storage on one node: pools of volumes and images ([`dir`]), pools of block volumes ([`block`]),
-//! replicated pools ([`drbd`], [`replica`]), image import ([`image`], [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats
-//! ([`qcow2`], [`qemu_img`]).
+//! replicated pools ([`drbd`], [`replica`]), pools on a SAN ([`san`]), image import ([`image`],
+//! [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats ([`qcow2`], [`qemu_img`]).
 //!
 //! A pool has few methods, each an idempotent `ensure` or delete of an object named by its uid.
 //! [`crate::image`] imports image data. The agent decides which volumes are needed, and its `Pool`
@@ -21,6 +21,8 @@ pub mod layers;
 pub mod qcow2;
 pub mod qemu_img;
 pub mod replica;
+pub mod san;
+mod staging;
 
 use std::path::PathBuf;
 

@@ -185,7 +185,7 @@ pub const AREAS: &[Area] = &[
         name: "storage",
         covers: "Images, volumes, snapshots, clones, exports, moves, tiering, Ceph and LVM",
         packages: &["novacron-storage"],
-        before: &[phases::INSTALL_STORAGE],
+        before: &[phases::INSTALL_STORAGE, phases::SAN_TESTS],
         ..DEFAULTS
     },
     Area {

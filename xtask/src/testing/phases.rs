@@ -80,6 +80,11 @@ pub const INSTALL_STORAGE: Phase =
 pub const INSTALL_REPLICATION: Phase =
     Phase::new("install DRBD", |shell| shell.run(&["setup/install", "replication"]));
 
+pub const SAN_TESTS: Phase = Phase::new("SAN pools", |shell| {
+    shell.run(&["setup/install", "san"])?;
+    shell.run(&ignored_tests("package(novacron-storage) & binary(san)"))
+});
+
 pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     let minio = CondaProgram { name: "minio", package: "minio-server", folder: "minio" };
     minio.run_with(shell, &ignored_tests("test(/minio/)"))

@@ -2,7 +2,6 @@
 //! files are staged sparsely in the pool's local directory.
 
 use std::fs::{self, File};
-use std::os::unix::fs::DirBuilderExt;
 
 use futures::StreamExt;
 use novacron_model::Result;
@@ -12,29 +11,12 @@ use novacron_model::units::Bytes;
 use uuid::Uuid;
 
 use super::{BlockPool, raw};
-use crate::dir::files::remove_any;
-use crate::dir::{WorkDir, blocking};
+use crate::dir::WorkDir;
 use crate::image::transfer;
 use crate::qemu_img::DiskCopy;
 use crate::{BackingImage, ExportRequest, Exported, FileStream, VolumeRequest, io_error, qcow2};
 
-const STAGING: &str = "staging";
-
 impl BlockPool {
-    pub(super) async fn clear_staging(&self) -> Result<()> {
-        let staging = self.state_dir.join(STAGING);
-        blocking(move || {
-            remove_any(&staging)?;
-            let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&staging);
-            made.map_err(io_error::at(&staging, "create"))
-        })
-        .await
-    }
-
-    fn work_dir(&self) -> Result<WorkDir> {
-        WorkDir::new(self.state_dir.join(STAGING).join(Uuid::now_v7().to_string()))
-    }
-
     /// The name of the clone through which a volume's snapshot is read.
     pub(super) fn export_name(&self, uid: Uuid) -> String {
         format!("{}_export", self.name(uid))
@@ -42,7 +24,7 @@ impl BlockPool {
 
     async fn stage(&self, name: &str, format: DiskFormat) -> Result<WorkDir> {
         let size = self.backend.size(name).await?.ok_or_else(|| self.missing(name))?;
-        let work_dir = self.work_dir()?;
+        let work_dir = self.staging.work_dir()?;
         let path = work_dir.file();
         let created = File::create_new(&path).and_then(|file| match format {
             DiskFormat::Raw => file.set_len(size.0),
@@ -85,7 +67,7 @@ impl BlockPool {
 
     /// Creates or replaces a volume from the stream of a raw file.
     pub async fn receive_volume(&self, wanted: &VolumeRequest, file: FileStream) -> Result<()> {
-        let work_dir = self.work_dir()?;
+        let work_dir = self.staging.work_dir()?;
         transfer::take(&work_dir.0, wanted.size, file, &|_| ()).await?;
         let base = BackingImage { path: work_dir.file(), format: DiskFormat::Raw };
         let received = fs::metadata(&base.path).map_err(io_error::at(&base.path, "read"))?.len();

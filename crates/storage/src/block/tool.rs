@@ -1,5 +1,6 @@
 //! Runs the command-line tools of LVM, Ceph and DRBD, with a time limit.
 
+use std::fs::File;
 use std::time::Duration;
 
 use novacron_base::tool::{self, Kill};
@@ -38,6 +39,27 @@ pub(crate) async fn run_to_completion(
     capture(command, Kill::Never, operation, package, limit).await
 }
 
+/// Runs a command that keeps `lock` for as long as it lives, and waits for it without a limit.
+pub(crate) async fn run_holding(
+    mut command: Command,
+    lock: &File,
+    operation: &str,
+    package: &str,
+) -> Result<ToolOutput> {
+    let output = async { command.env("LC_ALL", "C").stdin(lock.try_clone()?).output().await };
+    let output = output.await.map_err(|error| cannot_run(operation, package, &error))?;
+    Ok(ToolOutput {
+        operation: operation.to_owned(),
+        code: output.status.code(),
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+    })
+}
+
+fn cannot_run(operation: &str, package: &str, error: &std::io::Error) -> Error {
+    Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
+}
+
 async fn capture(
     mut command: Command,
     kill: Kill,
@@ -50,9 +72,7 @@ async fn capture(
         tool::Error::Timeout(_) => {
             Error::unavailable(format!("`{operation}` did not finish in {} s", limit.as_secs()))
         }
-        tool::Error::Io(error) => {
-            Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
-        }
+        tool::Error::Io(error) => cannot_run(operation, package, &error),
     })?;
     Ok(ToolOutput {
         operation: operation.to_owned(),

@@ -1,9 +1,8 @@
 //! The volumes of a replicated pool: qcow2 images on the devices of which this node is the primary.
 //! Their snapshots and dirty bitmaps are inside the image, so both copies have them.
 
-use std::fs::{self, File};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
@@ -14,36 +13,16 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::{DrbdPool, status};
-use crate::dir::files::remove_any;
-use crate::dir::{WorkDir, blocking, migration_owner, records, volume_size};
-use crate::qcow2::device;
-use crate::qemu_img::{Copy, DiskCopy, Layers};
-use crate::{BackingImage, CopySource, ExportRequest, Exported, Percent, VolumeRequest, io_error};
+use crate::dir::{migration_owner, records, volume_size};
+use crate::qcow2::device::{self, on_device};
+use crate::qemu_img::{Copy, DiskCopy};
+use crate::{CopySource, ExportRequest, Exported, Percent, VolumeRequest};
 
-const STAGING: &str = "staging";
 /// How long the volume's other actor may take to create, promote or enlarge the device.
 const DEVICE_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-async fn on_device<T: Send + 'static>(
-    path: &Path,
-    work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
-) -> Result<T> {
-    let path = path.to_owned();
-    blocking(move || work(&path).map_err(io_error::at(&path, "access"))).await
-}
-
 impl DrbdPool {
-    pub(super) async fn clear_staging(&self) -> Result<()> {
-        let staging = self.state_dir.join(STAGING);
-        blocking(move || {
-            remove_any(&staging)?;
-            let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&staging);
-            made.map_err(io_error::at(&staging, "create"))
-        })
-        .await
-    }
-
     pub(super) fn forget_volume(&self, uid: Uuid) -> Result<()> {
         migration_owner::forget(&self.state_dir, uid)?;
         records::write(&self.state_dir, uid, None)
@@ -90,11 +69,6 @@ impl DrbdPool {
         on_device(&self.device(uid)?, device::image_end).await
     }
 
-    async fn virtual_size(&self, path: &Path) -> Result<Bytes> {
-        let missing = || Error::unavailable(format!("{} has no complete image", path.display()));
-        on_device(path, device::virtual_size).await?.ok_or_else(missing)
-    }
-
     /// Returns the device with a new, empty image; `None` if it has a complete one.
     async fn begin_image(&self, uid: Uuid, size: Bytes) -> Result<Option<PathBuf>> {
         let path = self.wait_for_device(uid, size).await?;
@@ -129,7 +103,7 @@ impl DrbdPool {
         progress: Percent<'_>,
     ) -> Result<()> {
         let from = self.device(original.uid)?;
-        let size = wanted.size.max(self.virtual_size(&from).await?);
+        let size = wanted.size.max(device::required_size(&from).await?);
         let Some(to) = self.begin_image(wanted.uid, size).await? else { return Ok(()) };
         let snapshot = original.snapshot;
         let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size };
@@ -142,7 +116,7 @@ impl DrbdPool {
 
     /// Grows a volume that no guest uses to at least `size`, and returns its size.
     pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
-        let current = self.virtual_size(&self.device(uid)?).await?;
+        let current = device::required_size(&self.device(uid)?).await?;
         if current >= size {
             return Ok(current);
         }
@@ -157,15 +131,7 @@ impl DrbdPool {
 
     /// See [`crate::DirPool::export_volume`].
     pub async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
-        let top = BackingImage { path: self.device(wanted.volume)?, format: Qcow2 };
-        let size = self.virtual_size(&top.path).await?;
-        let work_dir = WorkDir::new(self.state_dir.join(STAGING).join(Uuid::now_v7().to_string()))?;
-        let path = work_dir.file();
-        let from = Layers { top: &top, backing: None, snapshot: wanted.snapshot };
-        self.qemu_img.flatten(from, (&path, wanted.into.into()), size).await?;
-        let file = File::open(&path).map_err(io_error::at(&path, "read"))?;
-        let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
-        Ok(Exported { file, size: Bytes(size) })
+        self.staging.export_device(&self.qemu_img, self.device(wanted.volume)?, wanted).await
     }
 
     pub fn read_record(&self, uid: Uuid) -> Result<Option<String>> {

@@ -6,11 +6,14 @@ use std::io::{ErrorKind, Read, Result, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 
+use novacron_model::Error;
 use novacron_model::units::Bytes;
 use rustix::fs::{Advice, MemfdFlags};
 
 use super::MAGIC;
 use super::snapshot_size::{u32_at, u64_at};
+use crate::dir::blocking;
+use crate::io_error;
 
 /// The offset of the byte with the highest compatible feature bit.
 const INCOMPLETE_AT: usize = 80;
@@ -18,6 +21,21 @@ const INCOMPLETE: u8 = 0x80;
 const SECTOR: usize = 512;
 /// QEMU's limit for the refcount table.
 const REFCOUNT_TABLE_MAX: u64 = 8 << 20;
+
+/// Runs one of this module's functions on a blocking thread.
+pub(crate) async fn on_device<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce(&Path) -> Result<T> + Send + 'static,
+) -> novacron_model::Result<T> {
+    let path = path.to_owned();
+    blocking(move || work(&path).map_err(io_error::at(&path, "access"))).await
+}
+
+/// The virtual size of the device's image, which must be complete.
+pub(crate) async fn required_size(path: &Path) -> novacron_model::Result<Bytes> {
+    let missing = || Error::unavailable(format!("{} has no complete image", path.display()));
+    on_device(path, virtual_size).await?.ok_or_else(missing)
+}
 
 /// Opens an image for reading. For a device, it drops what the page cache has of it, because a guest
 /// writes past the cache.

@@ -1,0 +1,231 @@
+//! SAN pools: one LVM volume group on a LUN that every node sees.
+//!
+//! ```text
+//!  LUN (multipath) ─▶ logical volume ─▶ this node's device-mapper device ─▶ qcow2 image
+//!  [`lun`]            [`group`]         [`mapping`]                         [`volumes`]
+//! ```
+//!
+//! LVM only allocates extents, and never activates anything. Three rules keep the nodes apart; see
+//! `docs/decisions/0036-san-metadata-lock.md`.
+//!
+//! * One node at a time changes the metadata, under a lock in the cluster's store.
+//! * A node maps a logical volume only after it has tagged that volume as its *holder*, and removes
+//!   the tag only after the mapping. There is one holder, except during a live migration.
+//! * Extents are freed only when no other node may still map them.
+
+mod access;
+mod group;
+mod growth;
+mod layout;
+mod lun;
+mod mapping;
+mod reclaim;
+mod volumes;
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use novacron_model::Result;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+pub use self::group::Initialization;
+use self::group::VolumeGroup;
+pub use self::layout::Holder;
+use self::lun::Lun;
+use self::mapping::Mapping;
+use crate::block::volume_prefix;
+use crate::staging::Staging;
+use crate::{QemuImg, Usage};
+
+/// How a node reaches the LUN.
+#[derive(Clone)]
+pub enum Connection {
+    Iscsi {
+        portals: Vec<SocketAddr>,
+        target: String,
+        lun: u16,
+        chap: Option<Chap>,
+    },
+    NvmeTcp {
+        portals: Vec<SocketAddr>,
+        subsystem: String,
+        namespace: u32,
+    },
+    /// A device that the host provides, as with Fibre Channel.
+    Device(PathBuf),
+}
+
+/// The credentials with which an iSCSI initiator logs in.
+#[derive(Clone)]
+pub struct Chap {
+    pub user: String,
+    pub password: String,
+}
+
+/// One way from this node to the LUN.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PathState {
+    /// The portal, or the name of the path's device.
+    pub name: String,
+    /// Why it carries no I/O.
+    pub problem: Option<String>,
+}
+
+/// What another node's hold on a volume means for this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Conflict {
+    /// The other node must release the volume first.
+    Wait,
+    /// Both map it, because its guest is migrating between them.
+    Share,
+    /// The volume's guest has failed over from that node, which can no longer write to it.
+    TakeOver,
+}
+
+/// The cluster, as one node's pool needs it.
+#[async_trait]
+pub trait Coordinator: Send + Sync + 'static {
+    /// Waits until a commit has made this node the owner of the metadata lock. That commit voids
+    /// every earlier [`Self::unlock`] that is still on its way, and has the effect of
+    /// [`Self::catch_up`]. Otherwise the lock may leave a node only once it [is gone](Self::is_gone).
+    async fn lock(&self) -> Result<()>;
+
+    /// Does nothing unless this node owns the lock.
+    async fn unlock(&self) -> Result<()>;
+
+    fn owns_lock(&self) -> bool;
+
+    /// Fails unless the answers below now reflect everything that the cluster has committed.
+    async fn catch_up(&self) -> Result<()>;
+
+    /// Whether that boot of that node has ended: it is fenced or removed, or has booted again.
+    fn is_gone(&self, holder: &Holder) -> bool;
+
+    /// Whether the volume is on this node, or is migrating to it.
+    fn is_assigned(&self, volume: Uuid) -> bool;
+
+    fn conflict(&self, volume: Uuid, other: &Holder) -> Conflict;
+}
+
+/// The parameters of [`SanPool::open`].
+pub struct SanConfig {
+    pub uid: Uuid,
+    pub connection: Connection,
+    /// This node, in its current boot.
+    pub holder: Holder,
+    pub initialization: Initialization,
+    /// A local directory for staged files and for the records of absent volumes.
+    pub state_dir: PathBuf,
+    pub qemu_img: QemuImg,
+    pub coordinator: Arc<dyn Coordinator>,
+}
+
+/// One SAN pool on this node. Its owner must call [`Self::grow_ahead`] several times a second, and
+/// [`Self::release_idle`] and [`Self::maintain`] periodically, each from its own task.
+pub struct SanPool {
+    lun: Lun,
+    group: VolumeGroup,
+    holder: Holder,
+    coordinator: Arc<dyn Coordinator>,
+    /// The start of the names of this node's mappings. Several nodes may share a kernel.
+    prefix: String,
+    state_dir: PathBuf,
+    staging: Staging,
+    qemu_img: QemuImg,
+    volumes: Mutex<HashMap<Uuid, Arc<tokio::sync::Mutex<LocalVolume>>>>,
+}
+
+/// What this process knows about a volume. Its lock serializes the changes of its mappings.
+struct LocalVolume {
+    /// When its device was last handed out, or was seen open.
+    used_at: Instant,
+    /// Its unused extents have been returned since then.
+    is_trimmed: bool,
+    /// The device's count of written sectors when its threshold was last read.
+    checked_at_sectors: Option<u64>,
+    /// When it may try to grow again after a failure.
+    grow_at: Instant,
+}
+
+impl LocalVolume {
+    fn touch(&mut self) {
+        self.used_at = Instant::now();
+        self.is_trimmed = false;
+        self.checked_at_sectors = None;
+    }
+}
+
+impl SanPool {
+    /// Connects to the LUN, and finds or creates the pool's volume group.
+    pub async fn open(config: SanConfig) -> Result<Self> {
+        let SanConfig { uid, holder, state_dir, qemu_img, coordinator, .. } = config;
+        let staging = Staging::clear(&state_dir).await?;
+        let lun = Lun::connect(config.connection).await?;
+        let prefix = format!("{}_{}", volume_prefix(uid), holder.node);
+        mapping::hide_from_udev().await?;
+        let group = VolumeGroup::new(uid, lun.device(), &state_dir, coordinator.clone());
+        group.ensure(lun.size()?, config.initialization).await?;
+        let volumes = Mutex::default();
+        Ok(Self { lun, group, holder, coordinator, prefix, state_dir, staging, qemu_img, volumes })
+    }
+
+    /// The LUN's device, for display.
+    pub fn location(&self) -> String {
+        self.lun.display_name()
+    }
+
+    pub async fn usage(&self) -> Result<Usage> {
+        Ok(self.group.read().await?.usage())
+    }
+
+    /// Does not wait for the LUN.
+    pub async fn paths(&self) -> Vec<PathState> {
+        self.lun.paths().await
+    }
+
+    /// Logs in through the portals that have no session.
+    pub async fn reconnect(&self) -> Result<()> {
+        self.lun.log_in().await
+    }
+
+    /// Takes the space of an enlarged LUN, and finishes what crashes and absent nodes have left.
+    pub async fn maintain(&self) -> Result<()> {
+        let unlocked = self.group.release_stale_lock().await;
+        let enlarged = async {
+            self.lun.rescan().await?;
+            self.group.enlarge(self.lun.size()?).await
+        };
+        let enlarged = enlarged.await;
+        let reclaimed = self.reclaim().await;
+        self.forget_unmapped_volumes();
+        unlocked.and(enlarged).and(reclaimed)
+    }
+
+    async fn lock_volume(&self, uid: Uuid) -> OwnedMutexGuard<LocalVolume> {
+        self.volume_state(uid).lock_owned().await
+    }
+
+    fn volume_state(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<LocalVolume>> {
+        let now = Instant::now();
+        let new = || LocalVolume {
+            used_at: now,
+            is_trimmed: false,
+            checked_at_sectors: None,
+            grow_at: now,
+        };
+        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        volumes.entry(uid).or_insert_with(|| Arc::new(new().into())).clone()
+    }
+
+    fn forget_unmapped_volumes(&self) {
+        let mapped: Vec<Uuid> =
+            Mapping::list(&self.prefix).iter().map(|found| found.volume).collect();
+        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        volumes.retain(|uid, state| Arc::strong_count(state) > 1 || mapped.contains(uid));
+    }
+}

@@ -1,0 +1,364 @@
+//! Reads and changes the volume group with the `lvm` tool, under the cluster's lock.
+//!
+//! The group has a system ID that no host has, so the hosts' own LVM commands and boot scripts leave
+//! it alone.
+
+use std::fs::File;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_model::{Bytes, Error, Result};
+use tokio::process::Command;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::Coordinator;
+use super::layout::{COLUMNS, Layout, LogicalVolume};
+use crate::block::{tool, volume_prefix};
+use crate::dir::blocking;
+use crate::io_error;
+
+const TIMEOUT: Duration = Duration::from_mins(2);
+/// How long the owner of the cluster's lock waits for its own [`PinnedLayout`]s.
+const PIN_TIMEOUT: Duration = Duration::from_secs(15);
+const EXTENT: &str = "32m";
+/// Half of it can be in use, which is about 400,000 segments.
+const METADATA: &str = "128m";
+/// The end of the LUN has no extents. A host would take a guest's data there for a RAID
+/// superblock or a partition table of its own.
+const UNUSED_END: u64 = 16 * Bytes::MIB;
+const LUN_MIN: Bytes = Bytes::gib(1);
+/// A read without the lock can meet another node's write.
+const READ_ATTEMPTS: u32 = 3;
+const READ_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// What may be done with a LUN that lacks the pool's volume group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Initialization {
+    /// Nothing: the pool has existed, so this is another LUN, or a damaged one.
+    Never,
+    /// The group is created if the LUN has no signature.
+    IfEmpty,
+    /// The group is created after all signatures have been erased.
+    Wipe,
+}
+
+/// A change of the metadata. Each is one LVM command, and so atomic.
+#[derive(Debug)]
+pub(super) enum Change {
+    Create {
+        name: String,
+        size: Bytes,
+        tags: Vec<String>,
+    },
+    Retag {
+        name: String,
+        remove: Vec<String>,
+        add: Vec<String>,
+    },
+    Extend {
+        name: String,
+        size: Bytes,
+    },
+    Reduce {
+        name: String,
+        size: Bytes,
+    },
+    Remove {
+        name: String,
+    },
+    /// Takes the space of an enlarged LUN.
+    Enlarge {
+        usable: u64,
+    },
+}
+
+impl Change {
+    /// `None` if nothing would change.
+    pub fn retag(
+        volume: &LogicalVolume,
+        mut remove: Vec<String>,
+        mut add: Vec<String>,
+    ) -> Option<Self> {
+        remove.retain(|tag| volume.has(tag) && !add.contains(tag));
+        add.retain(|tag| !volume.has(tag));
+        let is_empty = remove.is_empty() && add.is_empty();
+        (!is_empty).then(|| Self::Retag { name: volume.name.clone(), remove, add })
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct VolumeGroup {
+    pool: Uuid,
+    name: String,
+    device: String,
+    /// Each command that writes holds a lock on this file, also after the daemon has died.
+    lock_file: PathBuf,
+    /// Held for as long as this process may own the cluster's lock.
+    busy: Arc<tokio::sync::Mutex<()>>,
+    /// Held for writing from the decision on a change until it has been made.
+    changing: Arc<RwLock<()>>,
+    coordinator: Arc<dyn Coordinator>,
+}
+
+/// Metadata that this node does not change while the value exists. A change outlives a caller that
+/// gives up, so it could otherwise remove the tag or the extents that are just being mapped.
+pub(super) struct PinnedLayout {
+    layout: Layout,
+    _guard: OwnedRwLockReadGuard<()>,
+}
+
+impl Deref for PinnedLayout {
+    type Target = Layout;
+
+    fn deref(&self) -> &Layout {
+        &self.layout
+    }
+}
+
+impl VolumeGroup {
+    pub fn new(
+        pool: Uuid,
+        device: &Path,
+        state_dir: &Path,
+        coordinator: Arc<dyn Coordinator>,
+    ) -> Self {
+        Self {
+            pool,
+            name: volume_prefix(pool),
+            device: device.display().to_string(),
+            lock_file: state_dir.join("metadata.lock"),
+            busy: Arc::default(),
+            changing: Arc::default(),
+            coordinator,
+        }
+    }
+
+    fn lvm(&self, args: &[&str]) -> Command {
+        let filter = format!(r#"["a|^{}$|","r|.*|"]"#, self.device);
+        let config = format!(
+            "devices {{ filter={filter} global_filter={filter} use_devicesfile=0 hints=\"none\" \
+                        obtain_device_list_from_udev=0 issue_discards=0 }} \
+             global {{ activation=0 use_lvmlockd=0 system_id_source=\"lvmlocal\" }} \
+             local {{ system_id=\"{}\" }} backup {{ archive=0 }} log {{ report_command_log=0 }}",
+            self.name
+        );
+        let mut command = Command::new("lvm");
+        command.env("LVM_SUPPRESS_FD_WARNINGS", "1").args(args).args(["--config", &config]);
+        command
+    }
+
+    async fn read_once(&self) -> Result<Layout> {
+        let format = ["--noheadings", "--units", "b", "--nosuffix", "--separator", "|"];
+        let args = [&["pvs", "--segments", "-o", COLUMNS, &self.device], &format[..]].concat();
+        let report = tool::run(self.lvm(&args), "pvs", "lvm2", TIMEOUT).await?.text()?;
+        Layout::parse(&report, &self.name)
+    }
+
+    /// Reads the metadata without the lock, so it may be outdated at once.
+    pub async fn read(&self) -> Result<Layout> {
+        for _ in 1..READ_ATTEMPTS {
+            match self.read_once().await {
+                Ok(layout) => return Ok(layout),
+                Err(_) => sleep(READ_RETRY_DELAY).await,
+            }
+        }
+        self.read_once().await
+    }
+
+    pub async fn read_pinned(&self) -> Result<PinnedLayout> {
+        let guard = self.changing.clone().read_owned().await;
+        Ok(PinnedLayout { layout: self.read().await?, _guard: guard })
+    }
+
+    /// Makes the change that `decide` derives from the current metadata, if there is one. It asks
+    /// first without the lock, which a node that cannot reach the LUN must not take from the others.
+    pub async fn change(
+        &self,
+        decide: impl Fn(&Layout) -> Result<Option<Change>> + Send + Sync + 'static,
+    ) -> Result<()> {
+        if decide(&self.read().await?)?.is_none() {
+            return Ok(());
+        }
+        self.exclusively(|group, lock| async move {
+            let pinned = |_| Error::unavailable(format!("{} is not responding", group.device));
+            let _changing = timeout(PIN_TIMEOUT, group.changing.write()).await.map_err(pinned)?;
+            match decide(&group.read_once().await?)? {
+                Some(change) => group.apply(&change, &lock).await,
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Runs `work` under the cluster's lock. It continues if the caller gives up, because the lock
+    /// must not be released while a command may still write.
+    async fn exclusively<F: Future<Output = Result<()>> + Send>(
+        &self,
+        work: impl FnOnce(Self, File) -> F + Send + 'static,
+    ) -> Result<()> {
+        let group = self.clone();
+        let locked = async move {
+            let busy = group.busy.clone().lock_owned().await;
+            let run = async move {
+                let _busy = busy;
+                let lock = group.wait_for_earlier_commands().await?;
+                // The original is kept until the unlock, in case the pool has been opened again.
+                let inherited = lock.try_clone().map_err(io_error::at(&group.lock_file, "lock"))?;
+                let coordinator = group.coordinator.clone();
+                coordinator.lock().await?;
+                let result = work(group, inherited).await;
+                if let Err(error) = coordinator.unlock().await {
+                    tracing::warn!(%error, "cannot release the lock of a SAN pool; retrying later");
+                }
+                result
+            };
+            tokio::spawn(run).await.map_err(|error| Error::internal(error.to_string()))?
+        };
+        let waited = |_| {
+            Error::unavailable(format!("the metadata of {} cannot be changed now", self.device))
+                .hint("the LUN is not responding, or another node holds the pool's lock")
+        };
+        timeout(TIMEOUT, locked).await.map_err(waited)?
+    }
+
+    async fn wait_for_earlier_commands(&self) -> Result<File> {
+        let path = self.lock_file.clone();
+        blocking(move || {
+            let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+            locked.map_err(io_error::at(&path, "lock"))
+        })
+        .await
+    }
+
+    /// Releases the cluster's lock after a crash or a failed commit has left it with this node.
+    pub async fn release_stale_lock(&self) -> Result<()> {
+        let Ok(_busy) = self.busy.try_lock() else { return Ok(()) };
+        if self.coordinator.owns_lock() {
+            let _lock = self.wait_for_earlier_commands().await?;
+            self.coordinator.unlock().await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, args: &[&str], lock: &File) -> Result<()> {
+        let operation = args.first().unwrap_or(&"lvm");
+        tool::run_holding(self.lvm(args), lock, operation, "lvm2").await?.text().map(drop)
+    }
+
+    async fn apply(&self, change: &Change, lock: &File) -> Result<()> {
+        let path = |name: &str| format!("{}/{name}", self.name);
+        let bytes = |size: &Bytes| format!("{}b", size.0);
+        match change {
+            Change::Create { name, size, tags } => {
+                let size = bytes(size);
+                let mut args = vec!["lvcreate", "--activate", "n", "--zero", "n", "--size", &size];
+                args.extend(["--wipesignatures", "n", "--name", name, &self.name]);
+                args.extend(tags.iter().flat_map(|tag| ["--addtag", tag]));
+                self.write(&args, lock).await
+            }
+            Change::Retag { name, remove, add } => {
+                let path = path(name);
+                let mut args = vec!["lvchange", &path];
+                args.extend(remove.iter().flat_map(|tag| ["--deltag", tag]));
+                args.extend(add.iter().flat_map(|tag| ["--addtag", tag]));
+                self.write(&args, lock).await
+            }
+            Change::Extend { name, size } => {
+                self.write(&["lvextend", "--size", &bytes(size), &path(name)], lock).await
+            }
+            Change::Reduce { name, size } => {
+                // LVM 2.03.17 added the option, and refuses an inactive volume without it.
+                let args = ["lvreduce", "--force", "--size", &bytes(size), &path(name)];
+                match self.write(&[&args[..], &["--fs", "ignore"]].concat(), lock).await {
+                    Err(error) if error.message.contains("unrecognized option") => {
+                        self.write(&args, lock).await
+                    }
+                    result => result,
+                }
+            }
+            Change::Remove { name } => self.write(&["lvremove", "--yes", &path(name)], lock).await,
+            Change::Enlarge { usable } => {
+                let size = format!("--setphysicalvolumesize={usable}b");
+                self.write(&["pvresize", "--yes", &size, &self.device], lock).await
+            }
+        }
+    }
+
+    /// Adds extents if the LUN has room for more.
+    pub async fn enlarge(&self, lun: Bytes) -> Result<()> {
+        let usable = lun.0.saturating_sub(UNUSED_END);
+        let has_room = move |layout: &Layout| usable >= layout.data.end + layout.extent.0;
+        self.change(move |layout| Ok(has_room(layout).then_some(Change::Enlarge { usable }))).await
+    }
+
+    /// Checks that the LUN has the pool's volume group, and otherwise creates it if that is allowed.
+    pub async fn ensure(&self, lun: Bytes, initialization: Initialization) -> Result<()> {
+        drop(self.wait_for_earlier_commands().await?);
+        let Err(error) = self.read().await else { return Ok(()) };
+        if initialization == Initialization::Never {
+            return Err(error);
+        }
+        if lun < LUN_MIN {
+            return Err(Error::unavailable(format!("the LUN has {lun}; a pool needs {LUN_MIN}")));
+        }
+        self.exclusively(move |group, lock| async move {
+            if group.read_once().await.is_ok() {
+                return Ok(());
+            }
+            group.create(lun, initialization, &lock).await
+        })
+        .await
+    }
+
+    /// The physical volume gets the pool's uid, so a repetition recognizes its own signature.
+    async fn create(&self, lun: Bytes, initialization: Initialization, lock: &File) -> Result<()> {
+        let id = self.pool.simple().to_string();
+        let signatures = self.signatures().await?;
+        let is_ours = |(_, uuid): &(String, String)| uuid.replace('-', "") == id;
+        if !signatures.iter().any(is_ours) {
+            match signatures.first() {
+                Some(_) if initialization == Initialization::Wipe => {
+                    let mut wipe = Command::new("wipefs");
+                    wipe.args(["--all", &self.device]);
+                    tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;
+                }
+                Some((kind, _)) => {
+                    let message = format!("{} has a signature of the type {kind}", self.device);
+                    return Err(Error::conflict(message)
+                        .hint("choose an empty LUN, or create the pool with --wipe to erase it"));
+                }
+                None => {}
+            }
+            let size = format!("--setphysicalvolumesize={}b", lun.0 - UNUSED_END);
+            let create = ["pvcreate", "--yes", "--norestorefile", "--uuid", &id, &size];
+            self.write(&[&create[..], &["--metadatasize", METADATA, &self.device]].concat(), lock)
+                .await?;
+        }
+        let name = self.name.as_str();
+        self.write(&["vgcreate", "--physicalextentsize", EXTENT, name, &self.device], lock).await
+    }
+
+    /// The type and the UUID of each file system, partition table or RAID member on the LUN.
+    async fn signatures(&self) -> Result<Vec<(String, String)>> {
+        let device = PathBuf::from(&self.device);
+        // Another host may have written the LUN. And `wipefs` reports no error for one that it
+        // cannot read.
+        blocking(move || {
+            let read = crate::qcow2::device::virtual_size(&device);
+            read.map_err(io_error::at(&device, "read"))
+        })
+        .await?;
+        let mut list = Command::new("wipefs");
+        list.args(["--no-act", "--noheadings", "--output", "TYPE,UUID", &self.device]);
+        let text = tool::run(list, "wipefs", "util-linux", TIMEOUT).await?.text()?;
+        let parse = |line: &str| {
+            let mut words = line.split_whitespace().map(str::to_owned);
+            Some((words.next()?, words.next().unwrap_or_default()))
+        };
+        Ok(text.lines().filter_map(parse).collect())
+    }
+}

@@ -1,0 +1,224 @@
+//! Grows logical volumes ahead of their images, and returns the extents that idle ones do not use.
+//!
+//! qcow2 allocates from the start of its device. A write within the last *margin* of the device
+//! makes it grow, so a writer has that much room while LVM works. One that still reaches the end
+//! gets `ENOSPC`, on which QEMU pauses its guest.
+
+use std::time::Duration;
+
+use novacron_model::storage::replication::full_image_size;
+use novacron_model::{Bytes, Code, Error, Result};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::SanPool;
+use super::group::Change;
+use super::layout::{EVICTED, HOLDER, Holder, Layout, LogicalVolume};
+use super::mapping::{Mapping, SECTOR};
+use crate::qcow2::device::{self, on_device};
+
+const MARGIN_MIN: Bytes = Bytes::mib(64);
+const MARGIN_MAX: Bytes = Bytes::gib(1);
+/// Between those limits, the margin is this part of the virtual size.
+const MARGIN_DIVISOR: u64 = 8;
+/// A large volume grows by this part of its size, which keeps the number of its segments low.
+const GROWTH_DIVISOR: u64 = 32;
+/// The threshold is read whenever this much has been written anywhere.
+const CHECK_INTERVAL: Bytes = Bytes::mib(32);
+/// The time until a volume that could not grow tries again.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a volume must have been closed before it is trimmed.
+pub(super) const TRIM_DELAY: Duration = Duration::from_mins(1);
+
+pub(super) fn margin(virtual_size: Bytes) -> Bytes {
+    Bytes(virtual_size.0 / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX)
+}
+
+/// The size for an image that ends here, and that nothing is about to fill.
+pub(super) fn resting_size(image_end: Bytes, virtual_size: Bytes) -> Bytes {
+    Bytes(image_end.0 + 2 * margin(virtual_size).0)
+}
+
+/// The size with room for `wanted` more bytes. It takes at most half of the free space, which
+/// running guests need too; a writer that needs more makes the volume grow as a guest does.
+pub(super) fn reserved_size(current: Bytes, wanted: Bytes, layout: &Layout) -> Bytes {
+    let limit = (current.0 + layout.free.0 / 2) / layout.extent.0 * layout.extent.0;
+    Bytes(wanted.round_up(layout.extent.0).0.min(limit)).max(current)
+}
+
+pub(super) fn full() -> Error {
+    Error::new(Code::StorageFull, "the SAN pool is full").hint("enlarge the LUN, or delete volumes")
+}
+
+fn held<'a>(layout: &'a Layout, id: &str, own: &Holder) -> Result<&'a LogicalVolume> {
+    let volume = layout.with_id(id).filter(|volume| volume.nodes(HOLDER).contains(own));
+    volume.ok_or_else(|| {
+        Error::unavailable("the volume was deleted, or another node has taken it over")
+    })
+}
+
+async fn virtual_size(mapping: &Mapping) -> Result<Bytes> {
+    Ok(on_device(&mapping.path(), device::virtual_size).await?.unwrap_or_default())
+}
+
+impl SanPool {
+    /// An image that reaches into the margin gets no threshold, which counts as a crossed one.
+    pub(super) async fn set_threshold(&self, mapping: &Mapping) -> Result<()> {
+        mapping.clear_threshold().await?;
+        let margin = margin(virtual_size(mapping).await?);
+        let end = on_device(&mapping.path(), device::image_end).await?;
+        if end.0 + margin.0 > mapping.size().0 {
+            return Ok(());
+        }
+        mapping.set_threshold(margin).await
+    }
+
+    /// Grows each volume whose writer has crossed its threshold. It returns the first error, after
+    /// it has tried all of them.
+    pub async fn grow_ahead(&self) -> Result<()> {
+        let mut result = Ok(());
+        for mapping in Mapping::list(&self.prefix) {
+            let state = self.volume_state(mapping.volume);
+            let Ok(mut local) = state.try_lock() else { continue };
+            let written = mapping.sectors_written();
+            let is_due = |last: u64| written.abs_diff(last) >= CHECK_INTERVAL.0 / SECTOR;
+            if Instant::now() < local.grow_at || !local.checked_at_sectors.is_none_or(is_due) {
+                continue;
+            }
+            local.checked_at_sectors = None;
+            match self.grow_if_crossed(&mapping).await {
+                Ok(false) => local.checked_at_sectors = Some(written),
+                Ok(true) => {}
+                Err(error) => {
+                    local.grow_at = Instant::now() + RETRY_DELAY;
+                    result = result.and(Err(error));
+                }
+            }
+        }
+        result
+    }
+
+    /// Whether a guest that an I/O error has paused can continue with this volume. If it lacks room,
+    /// the next [`Self::grow_ahead`] grows it.
+    pub async fn is_writable(&self, uid: Uuid) -> bool {
+        let Some(mapping) = self.mapping(uid) else { return false };
+        let has_room = mapping.current_threshold().await.is_some_and(|found| !found.is_crossed);
+        if !has_room && let Ok(mut local) = self.volume_state(uid).try_lock() {
+            local.checked_at_sectors = None;
+        }
+        has_room && self.paths().await.iter().any(|path| path.problem.is_none())
+    }
+
+    /// Returns whether it has grown.
+    async fn grow_if_crossed(&self, mapping: &Mapping) -> Result<bool> {
+        let margin = match mapping.current_threshold().await {
+            Some(threshold) if !threshold.is_crossed => return Ok(false),
+            Some(threshold) => threshold.margin,
+            None if mapping.is_partial() && !mapping.is_open().await? => return Ok(false),
+            None => margin(virtual_size(mapping).await?),
+        };
+        let mapped = mapping.size();
+        let wanted = Bytes(mapped.0 + margin.0.max(mapped.0 / GROWTH_DIVISOR));
+        let decide = move |current: Bytes, layout: &Layout| {
+            let size = wanted.round_up(layout.extent.0).min(Bytes(current.0 + layout.free.0));
+            if size > mapped { Ok(size) } else { Err(full()) }
+        };
+        self.extend(mapping, decide).await.map(|()| true)
+    }
+
+    /// Extends the logical volume to the size that `decide` derives from its current one.
+    async fn extend(
+        &self,
+        mapping: &Mapping,
+        decide: impl Fn(Bytes, &Layout) -> Result<Bytes> + Send + Sync + 'static,
+    ) -> Result<()> {
+        let id = mapping.id.clone();
+        let own = self.holder.clone();
+        let plan = move |layout: &Layout| {
+            let volume = held(layout, &id, &own)?;
+            let size = decide(volume.size(), layout)?;
+            Ok((size > volume.size()).then(|| Change::Extend { name: volume.name.clone(), size }))
+        };
+        self.group.change(plan).await?;
+        let layout = self.group.read_pinned().await?;
+        self.map(held(&layout, &mapping.id, &self.holder)?).await.map(drop)
+    }
+
+    /// Makes room for a writer that cannot pause, and writes at most `data` bytes of the disk, as far
+    /// as half of the free space allows. Call [`Self::release_reservation`] afterwards.
+    pub async fn reserve(&self, uid: Uuid, data: Bytes) -> Result<()> {
+        let mut local = self.lock_volume(uid).await;
+        let mapping = self.hold(uid).await?;
+        local.touch();
+        let end = on_device(&mapping.path(), device::image_end).await?;
+        let filled = Bytes(end.0 + full_image_size(data).0);
+        let wanted = Bytes(filled.0 + margin(virtual_size(&mapping).await?).0);
+        if wanted <= mapping.size() {
+            return Ok(());
+        }
+        self.extend(&mapping, move |current, layout| Ok(reserved_size(current, wanted, layout)))
+            .await
+    }
+
+    /// Returns what a writer has left of its reservation, unless the volume is open.
+    pub async fn release_reservation(&self, uid: Uuid) -> Result<()> {
+        let _local = self.lock_volume(uid).await;
+        match self.mapping(uid) {
+            Some(mapping) if !mapping.is_open().await? => self.trim(&mapping).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Shrinks a closed volume to its image and two margins. The caller has locked the volume.
+    pub(super) async fn trim(&self, mapping: &Mapping) -> Result<()> {
+        let layout = self.group.read_pinned().await?;
+        // Another node may be writing to the extents, or may still map them.
+        let is_alone = |volume: &&LogicalVolume| {
+            volume.nodes(HOLDER) == [self.holder.clone()] && volume.nodes(EVICTED).is_empty()
+        };
+        let Some(volume) = layout.with_id(&mapping.id).filter(is_alone).cloned() else {
+            return Ok(());
+        };
+        let mapping = self.map(&volume).await?;
+        let extent = layout.extent;
+        drop(layout);
+        let written = mapping.sectors_written();
+        let virtual_size = device::required_size(&mapping.path()).await?;
+        let resting =
+            resting_size(on_device(&mapping.path(), device::image_end).await?, virtual_size);
+        if volume.size().0 <= resting.0 + margin(virtual_size).0 {
+            return Ok(());
+        }
+        let size = resting.round_up(extent.0);
+        self.load(&mapping, &volume, size).await?;
+        if mapping.sectors_written() != written {
+            return self.load(&mapping, &volume, volume.size()).await;
+        }
+        let plan = move |layout: &Layout| {
+            let is_unchanged =
+                layout.with_id(&volume.id) == Some(&volume) && mapping.size() == size;
+            Ok(is_unchanged.then(|| Change::Reduce { name: volume.name.clone(), size }))
+        };
+        self.group.change(plan).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_volume_takes_a_quarter_of_its_size_within_limits() {
+        let sizes = [Bytes::mib(8), Bytes::gib(4), Bytes::gib(100), Bytes::gib(100_000)];
+        let expected = [Bytes::mib(128), Bytes::gib(1), Bytes::gib(2), Bytes::gib(2)];
+        assert_eq!(sizes.map(|size| resting_size(Bytes(0), size)), expected);
+    }
+
+    #[test]
+    fn a_reservation_leaves_half_of_the_free_space() {
+        let layout = Layout { extent: Bytes(10), free: Bytes(90), ..Layout::default() };
+        let reserved =
+            [5, 41, 1000].map(|wanted| reserved_size(Bytes(20), Bytes(wanted), &layout).0);
+        assert_eq!(reserved, [20, 50, 60]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Logs in to an iSCSI target with open-iscsi. Its daemon restores a session that has failed.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use futures::future::join_all;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use super::{Disk, entries, read, run};
+use crate::io_error;
+use crate::san::Chap;
+
+const PACKAGE: &str = "open-iscsi";
+/// Where the distributions keep open-iscsi's records.
+const DATABASES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
+const SETTINGS: [(&str, &str); 2] = [
+    // The daemon logs in after each boot, so a host boots without waiting for the array.
+    ("node.startup", "manual"),
+    // A portal that is down must not delay the others for minutes.
+    ("node.session.initial_login_retry_max", "1"),
+];
+
+/// The session's directory in sysfs.
+pub(super) fn session(portal: SocketAddr, target: &str) -> Option<PathBuf> {
+    let has_portal = |connection: &PathBuf| {
+        let attributes =
+            connection.join("iscsi_connection").join(connection.file_name().unwrap_or_default());
+        read(&attributes.join("persistent_address")).parse() == Ok(portal.ip())
+            && read(&attributes.join("persistent_port")).parse() == Ok(portal.port())
+    };
+    entries(Path::new("/sys/class/iscsi_session"), "session").into_iter().find(|session| {
+        read(&session.join("targetname")) == target
+            && entries(&session.join("device"), "connection").iter().any(has_portal)
+    })
+}
+
+pub(super) fn disk(portal: SocketAddr, target: &str, lun: u16) -> Option<Disk> {
+    let targets = entries(&session(portal, target)?.join("device"), "target");
+    let mut units = targets.iter().flat_map(|target| entries(target, ""));
+    let unit = units.find(|unit| unit.to_string_lossy().ends_with(&format!(":{lun}")))?;
+    let disk = Disk::from_path(entries(&unit.join("block"), "").first()?);
+    disk.node().exists().then_some(disk)
+}
+
+/// Leaves existing sessions alone, also those of the operator.
+pub(super) async fn log_in(
+    portals: &[SocketAddr],
+    target: &str,
+    chap: Option<&Chap>,
+) -> Result<()> {
+    let missing: Vec<SocketAddr> =
+        portals.iter().copied().filter(|portal| session(*portal, target).is_none()).collect();
+    for portal in &missing {
+        configure(*portal, target, chap).await?;
+    }
+    let logins = missing.iter().map(|portal| async move {
+        let result = iscsiadm(*portal, target, &["--login"]).await;
+        result.map_err(|error| Error {
+            message: format!("portal {portal}: {}", error.message),
+            ..error
+        })
+    });
+    join_all(logins).await.into_iter().collect()
+}
+
+/// Finds a LUN that the array has mapped since the login.
+pub(super) async fn scan(portals: &[SocketAddr], target: &str, lun: u16) -> Result<()> {
+    let lacking = portals.iter().filter(|portal| disk(**portal, target, lun).is_none());
+    for session in lacking.filter_map(|portal| session(*portal, target)) {
+        let name = session.file_name().unwrap_or_default().to_string_lossy();
+        let id = name.trim_start_matches("session");
+        run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, "--rescan"]).await?;
+    }
+    Ok(())
+}
+
+async fn iscsiadm(portal: SocketAddr, target: &str, args: &[&str]) -> Result<()> {
+    let portal = portal.to_string();
+    let node = ["iscsiadm", "--mode", "node", "--targetname", target, "--portal", &portal];
+    run(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await.map(drop)
+}
+
+async fn configure(portal: SocketAddr, target: &str, chap: Option<&Chap>) -> Result<()> {
+    // `iscsiadm` takes a password only on its command line, which every user can read.
+    let placeholder = Uuid::now_v7().simple().to_string();
+    let mut settings = SETTINGS.to_vec();
+    settings.push(("node.session.auth.authmethod", if chap.is_some() { "CHAP" } else { "None" }));
+    if let Some(chap) = chap {
+        settings.push(("node.session.auth.username", &chap.user));
+        settings.push(("node.session.auth.password", &placeholder));
+    }
+    let mut update = vec!["--op", "update"];
+    update.extend(settings.iter().flat_map(|(name, value)| ["--name", name, "--value", value]));
+    iscsiadm(portal, target, &["--op", "new"]).await?;
+    iscsiadm(portal, target, &update).await?;
+    chap.map_or(Ok(()), |chap| store_password(target, &placeholder, &chap.password))
+}
+
+/// A record is a file, or a directory with one file for each interface. Only root can read it.
+fn store_password(target: &str, placeholder: &str, password: &str) -> Result<()> {
+    let portals =
+        DATABASES.iter().flat_map(|database| entries(&Path::new(database).join(target), ""));
+    let files =
+        portals.flat_map(|path| if path.is_dir() { entries(&path, "") } else { vec![path] });
+    let mut is_stored = false;
+    for file in files {
+        let record = fs::read_to_string(&file).unwrap_or_default();
+        if record.contains(placeholder) {
+            fs::write(&file, record.replace(placeholder, password))
+                .map_err(io_error::at(&file, "write"))?;
+            is_stored = true;
+        }
+    }
+    let missing =
+        || Error::unavailable(format!("open-iscsi has no record in {}", DATABASES.join(" or ")));
+    is_stored.then_some(()).ok_or_else(missing)
+}

@@ -1,0 +1,64 @@
+//! Combines the SCSI paths to a LUN with the host's `multipathd`, whose settings stay the operator's.
+
+use std::path::Path;
+
+use novacron_model::{Error, Result};
+
+use super::{Disk, entries, run};
+use crate::san::mapping::dmsetup;
+
+const PACKAGE: &str = "multipath-tools";
+
+pub(super) fn is_map(disk: &Disk) -> bool {
+    disk.attribute("dm/uuid").starts_with("mpath-")
+}
+
+/// The LUN's worldwide identifier; empty for a device that has none.
+pub(super) fn wwid(disk: &Disk) -> String {
+    disk.attribute("device/wwid")
+}
+
+pub(super) fn has_other_paths(disk: &Disk) -> bool {
+    let own = wwid(disk);
+    let others = entries(Path::new("/sys/block"), "sd");
+    let is_same = |other: Disk| other != *disk && wwid(&other) == own;
+    !own.is_empty() && others.iter().map(|path| Disk::from_path(path)).any(is_same)
+}
+
+/// The map that contains this path, or else the path itself. With `is_required`, the map is created.
+pub(super) async fn resolve(path: &Disk, is_required: bool) -> Result<Disk> {
+    let find = || path.related("holders").into_iter().find(is_map);
+    if let Some(map) = find() {
+        return Ok(map);
+    }
+    if !is_required {
+        return Ok(path.clone());
+    }
+    let node = path.node().display().to_string();
+    run("udev", &["udevadm", "settle", "--timeout=20"]).await?;
+    // Debian's multipathd takes only the LUNs that have been registered.
+    run(PACKAGE, &["multipath", "-a", &node]).await?;
+    let created = run(PACKAGE, &["multipath", &node]).await;
+    find().ok_or_else(|| {
+        let reason = created.err().map(|error| format!(": {}", error.message)).unwrap_or_default();
+        Error::unavailable(format!("multipath has created no device for {node}{reason}"))
+            .hint("check that multipathd runs, and that its blacklist allows the LUN")
+    })
+}
+
+/// The paths of a map through which the kernel sends no I/O.
+pub(super) async fn failed_paths(map: &Disk) -> Vec<Disk> {
+    if !is_map(map) {
+        return Vec::new();
+    }
+    let status =
+        dmsetup(&["status", "--noflush", &map.attribute("dm/name")]).await.unwrap_or_default();
+    let words: Vec<&str> = status.split_whitespace().collect();
+    let has_failed =
+        |path: &Disk| words.windows(2).any(|pair| pair == [&path.attribute("dev"), "F"]);
+    map.related("slaves").into_iter().filter(has_failed).collect()
+}
+
+pub(super) async fn resize(map: &Disk) -> Result<()> {
+    run(PACKAGE, &["multipathd", "resize", "map", &map.attribute("dm/name")]).await.map(drop)
+}

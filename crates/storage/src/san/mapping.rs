@@ -1,0 +1,236 @@
+//! This node's device-mapper devices, one for each logical volume that it holds.
+//!
+//! Each has a *threshold*: a dm-stats region over its end, which counts the writes there. So the
+//! growth of an image is seen whichever program writes it.
+
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use novacron_base::file::AtomicFile;
+use novacron_model::{Bytes, Result};
+use tokio::process::Command;
+use uuid::Uuid;
+
+use super::layout::LogicalVolume;
+use crate::block::tool;
+use crate::dir::WorkDir;
+use crate::io_error;
+
+pub(super) const SECTOR: u64 = 512;
+const TIMEOUT: Duration = Duration::from_mins(2);
+/// A device's UUID is `NOVACRON-LV-NODE`, with the identifier of its logical volume.
+const UUID_PREFIX: &str = "NOVACRON-";
+const PARTIAL_SUFFIX: &str = "_new";
+/// The fifth counter after a region's range.
+const WRITES_FIELD: usize = 5;
+/// The seventh field of `/sys/block/*/stat`.
+const SECTORS_WRITTEN_FIELD: usize = 6;
+
+const UDEV_RULES: &str = "/run/udev/rules.d/09-novacron-san.rules";
+/// Otherwise the host would probe guests' data, and could assemble a RAID array from it.
+const UDEV_RULE: &str = "SUBSYSTEM==\"block\", ATTR{dm/uuid}==\"NOVACRON-*\", \
+    ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}=\"1\", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}=\"1\", \
+    ENV{SYSTEMD_READY}=\"0\", OPTIONS:=\"nowatch\"\n";
+
+pub(super) async fn hide_from_udev() -> Result<()> {
+    let path = Path::new(UDEV_RULES);
+    let is_running = Path::new("/run/udev/control").exists();
+    if !is_running || fs::read_to_string(path).is_ok_and(|text| text == UDEV_RULE) {
+        return Ok(());
+    }
+    let written = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let written = written.and_then(|()| AtomicFile::new(path).write(UDEV_RULE));
+    written.map_err(io_error::at(path, "write"))?;
+    let mut reload = Command::new("udevadm");
+    reload.args(["control", "--reload"]);
+    tool::run(reload, "udevadm control", "udev", TIMEOUT).await?.text().map(drop)
+}
+
+/// An interrupted command leaves no device suspended, because `resume` is a single system call.
+pub(super) async fn dmsetup(args: &[&str]) -> Result<String> {
+    let mut command = Command::new("dmsetup");
+    command.args(args);
+    let operation = format!("dmsetup {}", args.first().unwrap_or(&""));
+    tool::run_to_completion(command, &operation, "dmsetup", TIMEOUT).await?.text()
+}
+
+/// The device's name. That of a volume which is being filled differs, so that nothing else opens it.
+pub(super) fn name(prefix: &str, volume: Uuid, is_ready: bool) -> String {
+    format!("{prefix}_{}{}", volume.simple(), if is_ready { "" } else { PARTIAL_SUFFIX })
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Mapping {
+    pub name: String,
+    pub volume: Uuid,
+    /// The identifier of the logical volume.
+    pub id: String,
+    /// Its directory in `/sys/block`.
+    sysfs: PathBuf,
+}
+
+impl Mapping {
+    /// The pool's devices. This neither runs a program nor waits for the LUN.
+    pub fn list(prefix: &str) -> Vec<Self> {
+        let read = |sysfs: PathBuf| {
+            let name = fs::read_to_string(sysfs.join("dm/name")).ok()?.trim().to_owned();
+            let rest = name.strip_prefix(prefix)?.strip_prefix('_')?;
+            let volume = rest.trim_end_matches(PARTIAL_SUFFIX).parse().ok()?;
+            let uuid = fs::read_to_string(sysfs.join("dm/uuid")).ok()?;
+            let id = uuid.strip_prefix(UUID_PREFIX)?.split_once('-')?.0.to_owned();
+            Some(Self { name, volume, id, sysfs })
+        };
+        let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+        devices.map(|entry| entry.path()).filter_map(read).collect()
+    }
+
+    pub fn find(prefix: &str, name: &str) -> Option<Self> {
+        Self::list(prefix).into_iter().find(|mapping| mapping.name == name)
+    }
+
+    pub async fn create(name: &str, id: &str, node: &str, table: &Table) -> Result<()> {
+        let uuid = format!("{UUID_PREFIX}{id}-{node}");
+        dmsetup(&["create", name, "--uuid", &uuid, &table.path()]).await.map(drop)
+    }
+
+    pub fn is_partial(&self) -> bool {
+        self.name.ends_with(PARTIAL_SUFFIX)
+    }
+
+    pub fn path(&self) -> PathBuf {
+        Path::new("/dev/mapper").join(&self.name)
+    }
+
+    fn number(&self, attribute: &str, field: usize) -> u64 {
+        let text = fs::read_to_string(self.sysfs.join(attribute)).unwrap_or_default();
+        text.split_whitespace().nth(field).and_then(|word| word.parse().ok()).unwrap_or(0)
+    }
+
+    pub fn size(&self) -> Bytes {
+        Bytes(self.number("size", 0) * SECTOR)
+    }
+
+    pub fn sectors_written(&self) -> u64 {
+        self.number("stat", SECTORS_WRITTEN_FIELD)
+    }
+
+    pub async fn is_open(&self) -> Result<bool> {
+        let count =
+            dmsetup(&["info", "--columns", "--noheadings", "-o", "open", &self.name]).await?;
+        Ok(count.trim() != "0")
+    }
+
+    /// I/O waits while the table is replaced.
+    pub async fn load(&self, table: &Table) -> Result<()> {
+        dmsetup(&["load", &self.name, &table.path()]).await?;
+        dmsetup(&["resume", "--nolockfs", &self.name]).await.map(drop)
+    }
+
+    /// Fails while the device is open.
+    pub async fn remove(&self) -> Result<()> {
+        dmsetup(&["remove", &self.name]).await.map(drop)
+    }
+
+    pub async fn clear_threshold(&self) -> Result<()> {
+        if self.threshold().await.is_some() {
+            self.message("@stats_delete 0").await?;
+        }
+        Ok(())
+    }
+
+    /// Counts the writes to the last `margin` bytes from now on. The device must have no threshold.
+    pub async fn set_threshold(&self, margin: Bytes) -> Result<()> {
+        let length = margin.min(self.size()).0 / SECTOR;
+        let start = self.size().0 / SECTOR - length;
+        self.message(&format!("@stats_create {start}+{length} /1 novacron")).await.map(drop)
+    }
+
+    /// `None` if the device has none, or one that does not reach its end.
+    pub async fn current_threshold(&self) -> Option<Threshold> {
+        self.threshold().await.filter(|threshold| threshold.end == self.size())
+    }
+
+    async fn threshold(&self) -> Option<Threshold> {
+        Threshold::parse(&self.message("@stats_print 0").await.ok()?)
+    }
+
+    async fn message(&self, text: &str) -> Result<String> {
+        dmsetup(&["message", &self.name, "0", text]).await
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Threshold {
+    pub margin: Bytes,
+    end: Bytes,
+    /// Something has been written within the margin.
+    pub is_crossed: bool,
+}
+
+impl Threshold {
+    fn parse(text: &str) -> Option<Self> {
+        let fields: Vec<&str> = text.split_whitespace().collect();
+        let (start, length) = fields.first()?.split_once('+')?;
+        let margin = Bytes(length.parse::<u64>().ok()? * SECTOR);
+        let end = Bytes(start.parse::<u64>().ok()? * SECTOR + margin.0);
+        Some(Self { margin, end, is_crossed: *fields.get(WRITES_FIELD)? != "0" })
+    }
+}
+
+/// A device-mapper table in a temporary file, because a command line takes only one segment.
+pub(super) struct Table(WorkDir);
+
+impl Table {
+    /// Maps the first `size` bytes of the logical volume.
+    pub fn write(volume: &LogicalVolume, size: Bytes, lun: &Path, dir: WorkDir) -> Result<Self> {
+        let file = dir.file();
+        fs::write(&file, table(volume, size, lun)).map_err(io_error::at(&file, "write"))?;
+        Ok(Self(dir))
+    }
+
+    fn path(&self) -> String {
+        self.0.file().display().to_string()
+    }
+}
+
+fn table(volume: &LogicalVolume, size: Bytes, lun: &Path) -> String {
+    let mut table = String::new();
+    let mut mapped = 0;
+    for segment in &volume.segments {
+        let length = (segment.end - segment.start).min(size.0 - mapped);
+        if length > 0 {
+            let [start, length, offset] =
+                [mapped, length, segment.start].map(|bytes| bytes / SECTOR);
+            let _ = writeln!(table, "{start} {length} linear {} {offset}", lun.display());
+        }
+        mapped += length;
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_maps_the_start_of_a_volume() {
+        let volume = LogicalVolume {
+            name: String::new(),
+            id: String::new(),
+            volume: Uuid::nil(),
+            tags: Vec::new(),
+            segments: vec![8192..9216, 1024..3072, 4096..5120],
+        };
+        let table = table(&volume, Bytes(2048), Path::new("/dev/lun"));
+        assert_eq!(table, "0 2 linear /dev/lun 16\n2 2 linear /dev/lun 2\n");
+    }
+
+    #[test]
+    fn only_a_write_crosses_a_threshold() {
+        let read = Threshold::parse("6+2 9 0 72 1 0 0 0 0 0 1 1 1 0\n").unwrap();
+        assert_eq!(read, Threshold { margin: Bytes(1024), end: Bytes(4096), is_crossed: false });
+        assert!(Threshold::parse("6+2 0 0 0 0 1 0 8 0 0 0 0 0 0").unwrap().is_crossed);
+    }
+}

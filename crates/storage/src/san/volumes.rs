@@ -1,0 +1,272 @@
+//! The volumes of a SAN pool: qcow2 images, whose snapshots and dirty bitmaps are inside them.
+//!
+//! A new image refers to no cluster until it has written all of it, so it never shows what a
+//! deleted volume has left in its extents.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::replication::full_image_size;
+use novacron_model::storage::volume::DiskFormat::Qcow2;
+use novacron_model::{Bytes, Error, Result};
+use uuid::Uuid;
+
+use super::SanPool;
+use super::access::missing;
+use super::group::Change;
+use super::growth::{full, reserved_size, resting_size};
+use super::layout::{self, CLAIM, DELETED, HOLDER, INCOMING, Layout, READY, RECORD};
+use super::mapping::Mapping;
+use crate::dir::{migration_owner, records, volume_size};
+use crate::qcow2::device::{self, on_device};
+use crate::qemu_img::{Copy, DiskCopy};
+use crate::{Claim, CopySource, ExportRequest, Exported, Percent, VolumeRequest};
+
+/// A logical volume with an image that is being filled.
+struct PartialVolume {
+    mapping: Mapping,
+    /// An open device is not reclaimed. This descriptor also sees the errors of any writeback.
+    file: File,
+}
+
+/// How much will be written to a new volume.
+#[derive(Clone, Copy)]
+enum Content {
+    /// Usually far less.
+    AtMost(Bytes),
+    About(Bytes),
+}
+
+impl SanPool {
+    /// Fails if the LUN cannot be read.
+    pub async fn exists(&self, uid: Uuid) -> Result<bool> {
+        Ok(self.group.read().await?.ready(uid).is_some())
+    }
+
+    /// The size of the logical volume.
+    pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
+        if let Some(mapping) = self.mapping(uid) {
+            return Ok(mapping.size());
+        }
+        Ok(self.group.read().await?.ready(uid).map(layout::LogicalVolume::size).unwrap_or_default())
+    }
+
+    /// Creates the volume with a copy of its base, unless it exists.
+    pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
+        if wanted.format != Qcow2 {
+            return Err(Error::unsupported("volumes in a SAN pool are qcow2"));
+        }
+        let size = volume_size(wanted)?;
+        let of_base = |_| volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() });
+        let data = wanted.base.as_ref().map(of_base).transpose()?.map(full_image_size);
+        let Some(partial) =
+            self.begin(wanted.uid, size, Content::AtMost(data.unwrap_or_default())).await?
+        else {
+            return Ok(());
+        };
+        let filled = async {
+            let Some(base) = &wanted.base else { return Ok(()) };
+            let source = DiskSource::File(base.path.clone());
+            let from = DiskLayers { source, format: base.format, backing: None };
+            let source = DiskSource::Block(partial.mapping.path());
+            let to = DiskLayers { source, format: Qcow2, backing: None };
+            let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
+            self.qemu_img.write_disk(copy, &mut |_| ()).await
+        };
+        let filled = filled.await;
+        self.finish(partial, filled).await
+    }
+
+    /// Creates the volume as a full copy of another one on this node, unless it exists.
+    pub async fn ensure_copy(
+        &self,
+        wanted: &VolumeRequest,
+        original: &CopySource,
+        progress: Percent<'_>,
+    ) -> Result<()> {
+        if self.exists(wanted.uid).await? {
+            return Ok(());
+        }
+        let (from, _open) = self.open_device(original.uid).await?;
+        let size = wanted.size.max(device::required_size(&from).await?);
+        let data = on_device(&from, device::image_end).await?;
+        let Some(partial) = self.begin(wanted.uid, size, Content::About(data)).await? else {
+            return Ok(());
+        };
+        let to = partial.mapping.path();
+        let snapshot = original.snapshot;
+        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size };
+        let filled = self.qemu_img.copy(&copy, progress).await;
+        self.finish(partial, filled).await
+    }
+
+    /// The volume is neither released nor trimmed while the file is open.
+    async fn open_device(&self, uid: Uuid) -> Result<(PathBuf, File)> {
+        let path = self.device(uid).await?;
+        let file = on_device(&path, |path| File::open(path)).await?;
+        Ok((path, file))
+    }
+
+    /// Returns a new logical volume with an empty image; `None` if the volume exists.
+    async fn begin(
+        &self,
+        uid: Uuid,
+        size: Bytes,
+        content: Content,
+    ) -> Result<Option<PartialVolume>> {
+        let _local = self.lock_volume(uid).await;
+        let layout = self.group.read().await?;
+        if layout.ready(uid).is_some() {
+            return Ok(None);
+        }
+        for earlier in layout.volumes.iter().filter(|volume| volume.volume == uid) {
+            self.reclaim_volume(earlier).await?;
+        }
+        let name = layout::new_name(uid);
+        let mut tags = vec![format!("{HOLDER}{}", self.holder)];
+        tags.extend(
+            migration_owner::read(&self.state_dir, uid)?.map(|task| format!("{INCOMING}{task}")),
+        );
+        let new_name = name.clone();
+        let plan = move |layout: &Layout| {
+            let least = resting_size(Bytes(0), size).round_up(layout.extent.0);
+            if layout.free < least {
+                return Err(full());
+            }
+            let size = match content {
+                Content::AtMost(data) => reserved_size(Bytes(0), Bytes(least.0 + data.0), layout),
+                Content::About(data) => Bytes(least.0 + data.0).min(layout.free),
+            };
+            Ok(Some(Change::Create {
+                name: new_name.clone(),
+                size: size.max(least),
+                tags: tags.clone(),
+            }))
+        };
+        self.group.change(plan).await?;
+        let layout = self.group.read().await?;
+        let volume = layout.volumes.iter().find(|volume| volume.name == name);
+        let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
+        let path = mapping.path();
+        let file = on_device(&path, move |path| {
+            device::create_incomplete(path, size)?;
+            device::mark_complete(path)?;
+            File::open(path)
+        });
+        let file = file.await?;
+        self.set_threshold(&mapping).await?;
+        Ok(Some(PartialVolume { mapping, file }))
+    }
+
+    /// Tags the logical volume `ready`, or removes it if filling failed or another node was faster.
+    async fn finish(&self, partial: PartialVolume, filled: Result<()>) -> Result<()> {
+        let PartialVolume { mapping, file } = partial;
+        let mut local = self.lock_volume(mapping.volume).await;
+        let synced = on_device(&mapping.path(), move |_| file.sync_all()).await;
+        let completed = async {
+            filled.and(synced)?;
+            self.trim(&mapping).await?;
+            let id = mapping.id.clone();
+            let plan = move |layout: &Layout| {
+                let deleted =
+                    || Error::unavailable("the volume was deleted while it was being created");
+                let own = layout.with_id(&id).filter(|volume| !volume.has(DELETED));
+                let own = own.ok_or_else(deleted)?;
+                let tag = if layout.ready(own.volume).is_some() { DELETED } else { READY };
+                Ok(Change::retag(own, Vec::new(), vec![tag.to_owned()]))
+            };
+            self.group.change(plan).await
+        };
+        let completed = completed.await;
+        // The change may have been made despite an error, so the metadata decides.
+        let layout = self.group.read().await?;
+        match layout.with_id(&mapping.id) {
+            Some(volume) if volume.is_ready() => self.map(volume).await.map(|_| local.touch()),
+            Some(volume) => completed.and(self.reclaim_volume(volume).await),
+            None => completed,
+        }
+    }
+
+    /// Grows a volume that no guest uses to at least `size`, and returns its size.
+    pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+        let (path, file) = self.open_device(uid).await?;
+        let current = device::required_size(&path).await?;
+        if current >= size {
+            return Ok(current);
+        }
+        self.qemu_img.grow(&path, size).await?;
+        on_device(&path, move |_| file.sync_all()).await.map(|()| size)
+    }
+
+    /// See [`crate::DirPool::export_volume`].
+    pub async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
+        let (path, _open) = self.open_device(wanted.volume).await?;
+        self.staging.export_device(&self.qemu_img, path, wanted).await
+    }
+
+    /// See [`crate::DirPool::claim`].
+    pub async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
+        let claim = *claim;
+        self.group.change(move |layout| plan_claim(layout, uid, &claim)).await
+    }
+
+    pub async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
+        plan_claim(&self.group.read().await?, uid, claim).map(drop)
+    }
+
+    /// See [`crate::DirPool::read_record`].
+    pub async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        match self.group.read().await?.ready(uid) {
+            Some(volume) => Ok(volume.record()),
+            None => records::read(&self.state_dir, uid),
+        }
+    }
+
+    /// See [`crate::DirPool::write_record`]. Other nodes see it for as long as the volume exists.
+    pub async fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
+        let tags = text.map(layout::record_tags).unwrap_or_default();
+        let plan = move |layout: &Layout| {
+            Ok(layout
+                .ready(uid)
+                .and_then(|volume| Change::retag(volume, volume.tags_with(RECORD), tags.clone())))
+        };
+        self.group.change(plan).await?;
+        records::write(&self.state_dir, uid, text)
+    }
+
+    /// See [`crate::DirPool::prepare_incoming`].
+    pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        self.discard_incoming(uid, task).await?;
+        if self.exists(uid).await? {
+            return Err(Error::conflict("the SAN pool has a copy of the volume already")
+                .hint("keep it until you know that it holds no newer data"));
+        }
+        migration_owner::expect(&self.state_dir, uid, &[], task)
+    }
+
+    /// Removes what this task has created of the volume, on any node.
+    pub async fn discard_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        let _local = self.lock_volume(uid).await;
+        let tag = format!("{INCOMING}{task}");
+        let layout = self.group.read().await?;
+        for volume in
+            layout.volumes.iter().filter(|volume| volume.volume == uid && volume.has(&tag))
+        {
+            self.delete_logical_volume(&volume.id).await?;
+        }
+        migration_owner::forget(&self.state_dir, uid)
+    }
+}
+
+fn plan_claim(layout: &Layout, uid: Uuid, claim: &Claim) -> Result<Option<Change>> {
+    let volume = layout.ready(uid).ok_or_else(|| missing(uid))?;
+    let same_vm = format!("{CLAIM}{}.", claim.vm);
+    let stored = volume.value(&same_vm).and_then(|epoch| epoch.parse::<u64>().ok());
+    if stored.is_some_and(|epoch| epoch > claim.epoch) {
+        return Err(Error::conflict(
+            "the VM has been started elsewhere since: its disk was opened under a later epoch",
+        ));
+    }
+    Ok(Change::retag(volume, volume.tags_with(CLAIM), vec![format!("{same_vm}{}", claim.epoch)]))
+}
