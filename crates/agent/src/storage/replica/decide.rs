@@ -253,7 +253,9 @@ fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
 /// Steps down. A deposed primary first completes its held I/O, so that its killed guest can exit.
 fn release(view: &View<'_>, resource: &Resource) -> Option<Step> {
     let is_obsolete = view.is_stale() || !view.placement.nodes.contains(view.node);
-    let may_repair = view.is_stale() && view.depends_on_peer() && !view.has_guest;
+    // A migration waits for its target's copy, so the target cannot wait for the migration.
+    let is_unused = !view.has_guest || view.is_migration_target();
+    let may_repair = view.is_stale() && view.depends_on_peer() && is_unused;
     let action = match resource.link {
         _ if !view.must_release(resource) => return may_repair.then_some(Step::Do(Action::Demote)),
         Link::Connecting if is_obsolete => Action::Disconnect,

@@ -90,6 +90,15 @@ fn seeds() -> Vec<u64> {
     runs.map(|run| given("NOVACRON_SEED").unwrap_or(run)).collect()
 }
 
+/// In these runs, the target's copy of one volume fails while another volume is still being copied.
+#[test]
+fn a_migration_continues_after_its_targets_disk_has_failed() {
+    for seed in [630, 896] {
+        let oracle = run_seed(seed, None);
+        assert!(oracle.is_ok(), "seed {seed}:\n{}", oracle.report());
+    }
+}
+
 #[test]
 fn random_faults_violate_no_property() {
     let (mut counts, seeds) = (EventCounts::default(), seeds());
