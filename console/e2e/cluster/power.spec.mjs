@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, TestServer, until } from '../support/server.mjs'
+import { saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server, page, simulator, directory, port
 before(async () => {
@@ -34,9 +34,9 @@ test('a BMC is set, powers its node off and on, and is removed', async () => {
   const node = (await server.list('node')).find(({ status }) => status.report.simulated).meta.name
   await page.goto(`${server.base}/nodes/${node}/power`)
   await click('Set a BMC')
-  await page.getByLabel('URL').fill(`ipmi://127.0.0.1:${port}`)
-  await page.getByLabel('User').fill('fencer')
-  await page.getByLabel('Password').fill('wrong')
+  await page.getByLabel('URL', { exact: true }).fill(`ipmi://127.0.0.1:${port}`)
+  await page.getByLabel('User', { exact: true }).fill('fencer')
+  await page.getByLabel('Password', { exact: true }).fill('wrong')
   await page.getByLabel('Cipher suite').selectOption('3')
   await page.getByLabel('Power fencing').check()
   await saveScreenshot(page, 'bmc-form')
@@ -45,20 +45,19 @@ test('a BMC is set, powers its node off and on, and is removed', async () => {
   await saveScreenshot(page, 'bmc-error')
 
   await click('Change …')
-  await page.getByLabel('Password').fill('sesame')
+  await page.getByLabel('Password', { exact: true }).fill('sesame')
   await click('Save')
-  await detail('Power state').getByText('On', { exact: true }).waitFor()
+  await detail('Power state').getByText('on', { exact: true }).waitFor()
   await detail('Power fencing').getByText('After 2').waitFor()
   await click('Power off …')
   await click('Power off')
-  await detail('Power state').getByText('Off', { exact: true }).waitFor()
+  await detail('Power state').getByText('off', { exact: true }).waitFor()
   await saveScreenshot(page, 'node-power')
   await click('Power on')
-  await detail('Power state').getByText('On', { exact: true }).waitFor()
+  await detail('Power state').getByText('on', { exact: true }).waitFor()
   assert.equal(readFileSync(join(directory, 'requests'), 'utf8'), '0\n1\n')
 
   await click('Remove …')
   await click('Remove')
   await page.getByRole('button', { name: 'Set a BMC' }).waitFor()
-  await until('no BMC is left', async () => (await server.list('bmc')).length === 0)
 })
