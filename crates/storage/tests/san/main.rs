@@ -130,7 +130,7 @@ async fn volumes_are_thin_grow_ahead_of_their_writers_and_show_no_old_data() {
     assert_eq!(pool.volume_used(uid).await, Ok(Bytes::mib(128)), "it has room");
     assert!(!io(&device, &["write -P 1 0 100M", "write -P 1 100M 40M"]).await, "it is outrun");
     assert!(!pool.is_writable(uid).await);
-    // A node that maps the volume anew has counted no writes.
+    // A new mapping has counted no writes.
     shell(&format!("dmsetup remove {}", device.display()));
     pool.device(uid).await.unwrap();
     assert!(!pool.is_writable(uid).await);
