@@ -67,7 +67,8 @@ fn a_warm_member_serves_without_booting() {
     let members = group["status"]["fleet"]["members"].as_array().unwrap();
     let warm = members.iter().find(|member| member["phase"] == "warm").unwrap();
     let name = warm["name"].as_str().unwrap();
-    assert_eq!(daemon.vm(name)["status"]["state"], "paused");
+    // The group counts the member when it asks for the pause; its node reports the pause later.
+    daemon.until(&["vm", "show", name], "its pause", |vm| vm["status"]["state"] == "paused");
 
     let load = Load::start(port, HIGH);
     let group = until_serving(&daemon, 2);
