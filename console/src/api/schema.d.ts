@@ -242,7 +242,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Cuts the power of the node's machine, without a shutdown. A lost node is then fenced. */
+        /** Cuts the power of the node's machine, without a shutdown. A lost node is then fenced, if the BMC has ever reported it as on while it responded. */
         post: operations["power_off_bmc"];
         delete?: never;
         options?: never;
@@ -8887,7 +8887,7 @@ export interface components {
             /** @description The pool has no record that shows it to be complete. */
             unconfirmed?: boolean;
         };
-        /** @description The node that writes the marker file into a shared pool's directory. No other node writes one: a node that finds no marker does not have the shared storage mounted. */
+        /** @description The node that writes the marker file into a shared pool's directory, or the volume group to its LUN. No other node does: one that finds no marker does not have the shared storage. */
         Founder: {
             /** @description The marker has been written. */
             done?: boolean;
@@ -11667,7 +11667,7 @@ export interface components {
             spec: components["schemas"]["PoolSpecInput"];
         };
         /** @enum {string} */
-        PoolKind: "dir" | "lvm" | "rbd" | "drbd";
+        PoolKind: "dir" | "lvm" | "rbd" | "drbd" | "san";
         PoolMapping: {
             /** @description The name of a datastore. */
             from: string;
@@ -11729,7 +11729,9 @@ export interface components {
             rbd?: components["schemas"]["RbdPool"] | null;
             /** @description The settings of the kind `drbd`. */
             replication?: components["schemas"]["ReplicationSettings"] | null;
-            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
+            /** @description The LUN to use, and the access to it. Required for the kind `san`. */
+            san?: components["schemas"]["SanSettings"] | null;
+            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. RBD and SAN pools are always shared. */
             shared?: boolean;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
             tier?: components["schemas"]["PoolTier"] | null;
@@ -11750,7 +11752,9 @@ export interface components {
             rbd?: components["schemas"]["RbdPoolInput"] | null;
             /** @description The settings of the kind `drbd`. */
             replication?: components["schemas"]["ReplicationSettingsInput"] | null;
-            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
+            /** @description The LUN to use, and the access to it. Required for the kind `san`. */
+            san?: components["schemas"]["SanSettingsInput"] | null;
+            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. RBD and SAN pools are always shared. */
             shared?: boolean;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
             tier?: components["schemas"]["PoolTier"] | null;
@@ -11768,7 +11772,9 @@ export interface components {
             rbd?: components["schemas"]["RbdPoolPatch"] | null;
             /** @description The settings of the kind `drbd`. */
             replication?: components["schemas"]["ReplicationSettingsPatch"] | null;
-            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. An RBD pool is always shared. */
+            /** @description The LUN to use, and the access to it. Required for the kind `san`. */
+            san?: components["schemas"]["SanSettingsPatch"] | null;
+            /** @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools can run on any node that has access to them. RBD and SAN pools are always shared. */
             shared?: boolean | null;
             /** @description The speed class. Tiering moves volumes only between pools that have one. */
             tier?: components["schemas"]["PoolTier"] | null;
@@ -11801,8 +11807,10 @@ export interface components {
             free: components["schemas"]["Bytes"];
             /** @description The mount that holds the pool on a node; absent in the total over all nodes. */
             mount?: components["schemas"]["PoolMount"] | null;
-            /** @description The directory, thin pool or Ceph pool in use. In the total over several nodes, empty unless all use the same one. */
+            /** @description The directory, thin pool, Ceph pool or LUN in use. In the total over several nodes, empty unless all use the same one. */
             path: string;
+            /** @description A node's paths to the LUN of a SAN pool; absent in the total over all nodes. */
+            paths?: components["schemas"]["SanPath"][];
             /** @description The capacity; for a directory, the size of its file system. */
             total: components["schemas"]["Bytes"];
         };
@@ -13382,6 +13390,78 @@ export interface components {
             /** @description The first label of the host name is the bucket. Detected for well-known providers. */
             virtual_hosted?: boolean | null;
         };
+        /** @description One way from a node to a SAN pool's LUN. */
+        SanPath: {
+            /** @description Why the path carries no I/O; absent while it works. */
+            error?: string | null;
+            /** @description The portal, or the name of the path's device. */
+            name: string;
+        };
+        /** @description A LUN that every node of the pool can reach. */
+        SanSettings: {
+            /** @description That user's CHAP password. */
+            chap_password?: components["schemas"]["Secret"] | null;
+            /** @description The CHAP user name with which the nodes log in to the iSCSI target. */
+            chap_user?: string | null;
+            /** @description The LUN's path on every node, such as a link in `/dev/disk/by-id`. Required for `device`. */
+            device?: string | null;
+            /**
+             * Format: int32
+             * @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1.
+             */
+            lun?: number | null;
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            portals?: string[];
+            /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
+            target?: string | null;
+            /** @description How the nodes reach the LUN. */
+            transport: components["schemas"]["SanTransport"];
+            /** @description Erase the LUN if it has a file system, a partition table or another signature. It has no effect once the pool has been initialized. */
+            wipe?: boolean;
+        };
+        /** @description A LUN that every node of the pool can reach. */
+        SanSettingsInput: {
+            /** @description That user's CHAP password. */
+            chap_password?: components["schemas"]["Secret"] | null;
+            /** @description The CHAP user name with which the nodes log in to the iSCSI target. */
+            chap_user?: string | null;
+            /** @description The LUN's path on every node, such as a link in `/dev/disk/by-id`. Required for `device`. */
+            device?: string | null;
+            /**
+             * Format: int32
+             * @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1.
+             */
+            lun?: number | null;
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            portals?: string[];
+            /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
+            target?: string | null;
+            /** @description How the nodes reach the LUN. */
+            transport: components["schemas"]["SanTransport"];
+            /** @description Erase the LUN if it has a file system, a partition table or another signature. It has no effect once the pool has been initialized. */
+            wipe?: boolean;
+        };
+        /** @description A LUN that every node of the pool can reach. */
+        SanSettingsPatch: {
+            /** @description That user's CHAP password. */
+            chap_password?: components["schemas"]["Secret"] | null;
+            /** @description The CHAP user name with which the nodes log in to the iSCSI target. */
+            chap_user?: (string | null) | null;
+            /** @description The LUN's path on every node, such as a link in `/dev/disk/by-id`. Required for `device`. */
+            device?: (string | null) | null;
+            /** @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1. */
+            lun?: (number | null) | null;
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            portals?: string[] | null;
+            /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
+            target?: (string | null) | null;
+            /** @description How the nodes reach the LUN. */
+            transport?: components["schemas"]["SanTransport"];
+            /** @description Erase the LUN if it has a file system, a partition table or another signature. It has no effect once the pool has been initialized. */
+            wipe?: boolean | null;
+        };
+        /** @enum {string} */
+        SanTransport: "iscsi" | "nvme_tcp" | "device";
         /** @description The state of a guest's memory and devices, as its hypervisor wrote it to the start of a volume. */
         SavedMemory: {
             /** @description In lower-case hexadecimal. */
@@ -16072,7 +16152,7 @@ export interface components {
             volume?: components["schemas"]["Name"];
         };
         VolumeSpec: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;
@@ -16088,7 +16168,7 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecInput: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;
@@ -16104,7 +16184,7 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecPatch: {
-            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated pools always `qcow2`. */
+            /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"] | null;
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
             image?: components["schemas"]["ImageName"] | null;

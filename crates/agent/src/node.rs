@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use novacron_driver::Hypervisor;
-use novacron_model::storage::pool::RbdPool;
+use novacron_model::storage::pool::{RbdPool, SanSettings};
 use novacron_model::{
     Error, Kind, Object, Pool as PoolKind, Project, ProjectName, Result, Time, Vm, key,
 };
@@ -45,6 +45,9 @@ pub const NODE_SPAN: &str = "node";
 /// Each pool is opened separately, so that a hung mount blocks only the users of that pool.
 type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 
+/// The settings whose change makes a node open a pool again.
+type AccessSettings = (Option<RbdPool>, Option<SanSettings>);
+
 pub(crate) struct Node {
     pub config: AgentConfig,
     pub drivers: Drivers,
@@ -66,8 +69,8 @@ pub(crate) struct Node {
     pub file_readers: crate::backup::files::ReaderLimit,
     pub exports: Arc<Semaphore>,
     pub rejected_logins: crate::compute::import::RejectedLogins,
-    /// By uid, each with the Ceph settings that it was opened with.
-    pools: Mutex<HashMap<Uuid, (Option<RbdPool>, OpenedOnce)>>,
+    /// By uid, each with the settings that it was opened with.
+    pools: Mutex<HashMap<Uuid, (AccessSettings, OpenedOnce)>>,
     tasks: TaskTracker,
     /// Cancelled on graceful shutdown: actors finish their current step, then exit.
     pub shutdown: CancellationToken,
@@ -166,12 +169,19 @@ impl Node {
         let slot = {
             let mut pools = self.pools.lock().await;
             let entry = pools.entry(wanted.meta.uid).or_default();
-            if entry.0 != wanted.spec.rbd {
-                *entry = (wanted.spec.rbd.clone(), OpenedOnce::default());
+            let settings = (wanted.spec.rbd.clone(), wanted.spec.san.clone());
+            if entry.0 != settings {
+                *entry = (settings, OpenedOnce::default());
             }
             entry.1.clone()
         };
         slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
+    }
+
+    /// Like [`Self::pool`], but never waits for the pool's storage.
+    pub async fn pool_if_open(&self, state: &Snapshot, name: &str) -> Option<Arc<dyn Pool>> {
+        let uid = object::get::<PoolKind>(state, None, name).ok()??.meta.uid;
+        self.pools.lock().await.get(&uid)?.1.get().cloned()
     }
 
     /// Whether the cluster version allows the records that `version` has added.

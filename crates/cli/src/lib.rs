@@ -146,7 +146,7 @@ pub enum Command {
     Dr(backup::dr::DrCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
-    Pool(StandardCommand<novacron_model::Pool>),
+    Pool(Box<StandardCommand<novacron_model::Pool>>),
     /// Move volumes between fast and slow pools by their predicted I/O
     #[command(subcommand)]
     Tiering(storage::tiering::TieringCommand),

@@ -219,8 +219,8 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
         balancer::secrets::is_issued_key(&state, vm.as_str(), node.as_str(), plain)
             || tls_keys.iter().filter_map(decrypt).any(|key| key == *plain)
     };
-    let cephx_key = novacron_control::storage::pool::cephx_key(&state, vm.as_str());
-    let cephx_key = cephx_key.as_ref().and_then(decrypt);
+    let pool_credential = novacron_control::storage::pool::credential(&state, vm.as_str());
+    let pool_credential = pool_credential.as_ref().and_then(decrypt);
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
     let password = vm.and_then(|vm| vm.spec.password().cloned());
@@ -229,7 +229,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
         for_backups.contains(plain)
             || is_for_balancer(plain)
             || Some(plain) == password.as_ref()
-            || Some(plain) == cephx_key.as_ref()
+            || Some(plain) == pool_credential.as_ref()
             || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
     };
     decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))

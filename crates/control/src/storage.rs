@@ -7,6 +7,7 @@ pub(crate) mod image_prefetch;
 pub mod pending_image;
 pub mod pool;
 pub mod replication;
+pub(crate) mod san;
 pub mod snapshot;
 pub(crate) mod storage_placement;
 pub mod tiering;

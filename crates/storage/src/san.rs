@@ -10,7 +10,8 @@
 //!
 //! * One node at a time changes the metadata, under a lock in the cluster's store.
 //! * A node maps a logical volume only after it has tagged that volume as its *holder*, and removes
-//!   the tag only after the mapping. There is one holder, except during a live migration.
+//!   the tag only after the mapping. There is one holder, except during a live migration. Another
+//!   node takes a holder's place only when that one is fenced, removed or rebooted.
 //! * Extents are freed only when no other node may still map them.
 
 mod access;
@@ -28,11 +29,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use novacron_model::Result;
+use novacron_model::storage::pool::SanPath;
+use novacron_model::{Error, Result};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+pub use self::access::is_held_by_other_node;
 pub use self::group::Initialization;
 use self::group::VolumeGroup;
 pub use self::layout::Holder;
@@ -40,7 +43,7 @@ use self::lun::Lun;
 use self::mapping::Mapping;
 use crate::block::volume_prefix;
 use crate::staging::Staging;
-use crate::{QemuImg, Usage};
+use crate::{QemuImg, Usage, io_error};
 
 /// How a node reaches the LUN.
 #[derive(Clone)]
@@ -67,29 +70,23 @@ pub struct Chap {
     pub password: String,
 }
 
-/// One way from this node to the LUN.
+/// Why this node may open a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PathState {
-    /// The portal, or the name of the path's device.
-    pub name: String,
-    /// Why it carries no I/O.
-    pub problem: Option<String>,
-}
-
-/// What another node's hold on a volume means for this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Conflict {
-    /// The other node must release the volume first.
-    Wait,
-    /// Both map it, because its guest is migrating between them.
-    Share,
-    /// The volume's guest has failed over from that node, which can no longer write to it.
-    TakeOver,
+pub enum Assignment {
+    /// The volume is on this node.
+    Owner,
+    /// Its guest is migrating between this node and that one, and both map it.
+    Migrating { peer: String },
+    /// A volume on this node is being copied from it.
+    CopySource,
 }
 
 /// The cluster, as one node's pool needs it.
 #[async_trait]
 pub trait Coordinator: Send + Sync + 'static {
+    /// This node, in its current boot.
+    fn holder(&self) -> Holder;
+
     /// Waits until a commit has made this node the owner of the metadata lock. That commit voids
     /// every earlier [`Self::unlock`] that is still on its way, and has the effect of
     /// [`Self::catch_up`]. Otherwise the lock may leave a node only once it [is gone](Self::is_gone).
@@ -106,18 +103,16 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Whether that boot of that node has ended: it is fenced or removed, or has booted again.
     fn is_gone(&self, holder: &Holder) -> bool;
 
-    /// Whether the volume is on this node, or is migrating to it.
-    fn is_assigned(&self, volume: Uuid) -> bool;
+    fn assignment(&self, volume: Uuid) -> Option<Assignment>;
 
-    fn conflict(&self, volume: Uuid, other: &Holder) -> Conflict;
+    /// Whether work on this node has the volume's path, and may open it at any time.
+    fn is_busy(&self, volume: Uuid) -> bool;
 }
 
 /// The parameters of [`SanPool::open`].
 pub struct SanConfig {
     pub uid: Uuid,
     pub connection: Connection,
-    /// This node, in its current boot.
-    pub holder: Holder,
     pub initialization: Initialization,
     /// A local directory for staged files and for the records of absent volumes.
     pub state_dir: PathBuf,
@@ -163,8 +158,11 @@ impl LocalVolume {
 impl SanPool {
     /// Connects to the LUN, and finds or creates the pool's volume group.
     pub async fn open(config: SanConfig) -> Result<Self> {
-        let SanConfig { uid, holder, state_dir, qemu_img, coordinator, .. } = config;
+        let SanConfig { uid, state_dir, qemu_img, coordinator, .. } = config;
+        let holder = coordinator.holder();
         let staging = Staging::clear(&state_dir).await?;
+        // The other nodes must not wait for a login that fails here.
+        group::release_stale_lock(&state_dir, &*coordinator).await?;
         let lun = Lun::connect(config.connection).await?;
         let prefix = format!("{}_{}", volume_prefix(uid), holder.node);
         mapping::hide_from_udev().await?;
@@ -174,18 +172,49 @@ impl SanPool {
         Ok(Self { lun, group, holder, coordinator, prefix, state_dir, staging, qemu_img, volumes })
     }
 
+    /// Fails unless [`Self::open`] may create the volume group. `pools` are the cluster's pools.
+    pub async fn check_vacant(config: SanConfig, pools: &[Uuid]) -> Result<()> {
+        let lun = Lun::connect(config.connection).await?;
+        let group =
+            VolumeGroup::new(config.uid, lun.device(), &config.state_dir, config.coordinator);
+        group.check_vacant(lun.size()?, config.initialization, pools).await.map(drop)
+    }
+
+    /// Removes what this node has of a deleted pool. The sessions stay, since others may use them.
+    pub async fn close(&self) -> Result<()> {
+        for mapping in Mapping::list(&self.prefix) {
+            mapping.remove().await?;
+        }
+        let removed = tokio::fs::remove_dir_all(&self.state_dir).await;
+        removed.map_err(io_error::at(&self.state_dir, "remove"))
+    }
+
     /// The LUN's device, for display.
     pub fn location(&self) -> String {
         self.lun.display_name()
     }
 
     pub async fn usage(&self) -> Result<Usage> {
+        self.require_path().await?;
         Ok(self.group.read().await?.usage())
     }
 
     /// Does not wait for the LUN.
-    pub async fn paths(&self) -> Vec<PathState> {
+    pub async fn paths(&self) -> Vec<SanPath> {
         self.lun.paths().await
+    }
+
+    /// Without a path, a command would wait for the LUN and could not be killed.
+    async fn require_path(&self) -> Result<()> {
+        let has_path = self.paths().await.iter().any(|path| path.error.is_none());
+        has_path.then_some(()).ok_or_else(|| Error::unavailable("all paths to the LUN are down"))
+    }
+
+    /// Applies changed portals or credentials from the next [`Self::reconnect`] on. Returns `false`
+    /// if nothing is mapped and only opening the pool again would make it use other portals.
+    pub fn set_connection(&self, connection: Connection) -> bool {
+        self.lun.set_connection(connection);
+        self.lun.takes_new_paths() || !Mapping::list(&self.prefix).is_empty()
     }
 
     /// Logs in through the portals that have no session.
@@ -195,7 +224,7 @@ impl SanPool {
 
     /// Takes the space of an enlarged LUN, and finishes what crashes and absent nodes have left.
     pub async fn maintain(&self) -> Result<()> {
-        let unlocked = self.group.release_stale_lock().await;
+        self.require_path().await?;
         let enlarged = async {
             self.lun.rescan().await?;
             self.group.enlarge(self.lun.size()?).await
@@ -203,7 +232,7 @@ impl SanPool {
         let enlarged = enlarged.await;
         let reclaimed = self.reclaim().await;
         self.forget_unmapped_volumes();
-        unlocked.and(enlarged).and(reclaimed)
+        enlarged.and(reclaimed)
     }
 
     async fn lock_volume(&self, uid: Uuid) -> OwnedMutexGuard<LocalVolume> {

@@ -100,6 +100,8 @@ pub const BULK_IMPORTS: u32 = 5;
 pub const REPLICATED_POOLS: u32 = 5;
 /// Added BMCs and power fencing.
 pub const POWER_FENCING: u32 = 5;
+/// Added SAN pools.
+pub const SAN_POOLS: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -174,6 +174,12 @@ pub const AREAS: &[Area] = &[
         ..DEFAULTS
     },
     Area {
+        name: "san",
+        covers: "SAN pools with real iSCSI, NVMe/TCP, multipath and LVM on nested test hosts",
+        before: &[phases::SAN_TESTS, phases::BUILD_OPTIMIZED],
+        ..DEFAULTS
+    },
+    Area {
         name: "simulation",
         covers: "1,000 simulation runs, injected bugs, crashes in migrations, and the planners",
         packages: &["novacron-control", "novacron-sim"],
@@ -185,7 +191,7 @@ pub const AREAS: &[Area] = &[
         name: "storage",
         covers: "Images, volumes, snapshots, clones, exports, moves, tiering, Ceph and LVM",
         packages: &["novacron-storage"],
-        before: &[phases::INSTALL_STORAGE, phases::SAN_TESTS],
+        before: &[phases::INSTALL_STORAGE],
         ..DEFAULTS
     },
     Area {

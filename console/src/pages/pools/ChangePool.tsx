@@ -1,4 +1,4 @@
-// Changes a pool's tier, cost, replication settings and access to Ceph.
+// Changes a pool's tier, cost, replication settings and access to Ceph or a SAN.
 import { patchLatestSpec } from '../../api/objects'
 import type { Pool } from '../../api/types'
 import { TextField } from '../../components/form/Field'
@@ -7,9 +7,10 @@ import { quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { bytesFlag, durationFlag } from '../../components/format'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
+import { SanAccessFields, sanFormOf, sanPatchOf } from './san'
 
 export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
-  const { tier, cost, rbd, replication } = pool.spec
+  const { tier, cost, rbd, replication, san } = pool.spec
   const monitors = rbd?.monitors ?? []
   const { values, set } = useForm<PoolSettings>({
     tier: tier ?? '',
@@ -23,6 +24,7 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
     delay: durationFlag(replication?.rebuild_delay),
     interval: durationFlag(replication?.verify_interval),
   })
+  const lun = useForm(sanFormOf(san))
   const replicationOf = () => ({
     resync_rate: quantityField('spec.replication.resync_rate', limits.rate, 'bandwidth'),
     rebuild_delay: quantityField('spec.replication.rebuild_delay', limits.delay, 'duration'),
@@ -40,6 +42,7 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
       tier: values.tier || null,
       cost: costOf(values) ?? null,
       rbd: access,
+      san: san ? sanPatchOf(lun.values) : undefined,
       replication: replication ? replicationOf() : undefined,
     })
   }
@@ -71,6 +74,15 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
                 {...bind('interval', problem, 'spec.replication.verify_interval')}
               />
             </>
+          )}
+          {san && (
+            <SanAccessFields
+              values={lun.values}
+              set={lun.set}
+              problem={problem}
+              isInitialized={pool.status.founder?.done}
+              hasPassword={Boolean(san.chap_password)}
+            />
           )}
           {rbd && (
             <CephFields values={values} set={set} problem={problem} hasKey={Boolean(rbd.key)} />

@@ -8,15 +8,17 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
+import { LunFields, SanAccessFields, sanFlagsOf, sanFormOf, sanSpecOf, type SanForm } from './san'
 
 const KINDS: Choice<Schemas['PoolKind']>[] = [
   { value: 'dir', label: 'Directory' },
   { value: 'lvm', label: 'LVM thin pool' },
   { value: 'drbd', label: 'Replicated between two nodes' },
+  { value: 'san', label: 'SAN' },
   { value: 'rbd', label: 'Ceph RBD' },
 ]
 
-interface Form extends PoolSettings {
+interface Form extends PoolSettings, SanForm {
   name: string
   kind: Schemas['PoolKind']
   /** The directory, `VG/THIN`, or the Ceph pool. */
@@ -29,6 +31,7 @@ function specOf(form: Form): Spec<'pool'> {
   const common = { kind: form.kind, tier: form.tier || undefined, cost: costOf(form) }
   if (form.kind === 'dir')
     return { ...common, path: location || undefined, shared: form.shared || undefined }
+  if (form.kind === 'san') return { ...common, san: sanSpecOf(form) }
   const [group = '', ...thin] = location.split('/')
   if (form.kind === 'lvm' || form.kind === 'drbd')
     return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
@@ -50,13 +53,15 @@ function commandOf(form: Form): string {
     flag('monitor', monitorsOf(form).join(',')) +
     flag('ceph-user', form.user) +
     flag('key-file', form.key && '-')
-  const place =
-    form.kind === 'dir'
-      ? flag('path', form.location) + (form.shared ? ' --shared' : '')
-      : form.kind === 'drbd'
-        ? ` --replicated${flag('lvm', form.location)}`
-        : flag(form.kind, form.location)
-  return `novacron pool create ${form.name || 'NAME'}${place}${form.kind === 'rbd' ? ceph : ''}${flag('tier', form.tier)}${flag('cost', form.cost)}`
+  const san = sanFlagsOf(form).map(([name, value]) => flag(name, value))
+  const place = {
+    dir: flag('path', form.location) + (form.shared ? ' --shared' : ''),
+    lvm: flag('lvm', form.location),
+    drbd: ` --replicated${flag('lvm', form.location)}`,
+    rbd: flag('rbd', form.location) + ceph,
+    san: san.join('') + (form.wipe ? ' --wipe' : ''),
+  }[form.kind]
+  return `novacron pool create ${form.name || 'NAME'}${place}${flag('tier', form.tier)}${flag('cost', form.cost)}`
 }
 
 export function CreatePool({ onClose }: { onClose: () => void }) {
@@ -74,8 +79,11 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
     monitors: '',
     user: '',
     key: '',
+    ...sanFormOf(),
   })
-  const { name, kind, location, shared } = form
+  const { name, kind, shared } = form
+  const lun = form.transport === 'device' ? form.device : form.target
+  const location = kind === 'san' ? lun : form.location
   const incomplete = !name || ((shared || kind !== 'dir') && !location.trim())
   return (
     <FormDialog
@@ -137,6 +145,12 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
                 {...bind('location', problem, 'spec.rbd.pool')}
               />
               <CephFields values={form} set={set} problem={problem} />
+            </>
+          )}
+          {kind === 'san' && (
+            <>
+              <LunFields values={form} set={set} problem={problem} />
+              <SanAccessFields values={form} set={set} problem={problem} />
             </>
           )}
           <TierFields values={form} set={set} problem={problem} />

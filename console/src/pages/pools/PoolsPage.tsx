@@ -16,6 +16,7 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { ChangePool } from './ChangePool'
 import { CreatePool } from './CreatePool'
+import { PathsDialog, pathsOf } from './san'
 
 /** Built in; cannot be deleted. */
 const DEFAULT_NAME = 'default'
@@ -34,6 +35,11 @@ function Usage({ pool }: { pool: Pool }) {
       {bytes(used)} of {bytes(usage.total)}
     </span>
   )
+}
+
+function stateOf({ status }: Pool): string {
+  const paths = status.nodes.flatMap((node) => pathsOf(node.usage))
+  return status.state === 'ready' && paths.some((path) => path.error) ? 'degraded' : status.state
 }
 
 /** How many reporting nodes can access the pool, with the errors of the others. */
@@ -58,7 +64,7 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
       title: 'State',
       width: '6rem',
       narrow: true,
-      cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} />,
+      cell: (pool) => <StateMark state={stateOf(pool)} title={pool.status.reason} />,
     },
     nameColumn(),
     { id: 'kind', title: 'Kind', width: '3.5rem', choice: 'shown', cell: (pool) => pool.spec.kind },
@@ -136,6 +142,10 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
           name={pool.meta.name}
           actions={[
             { label: 'Edit', dialog: (close) => <ChangePool pool={pool} onClose={close} /> },
+            Boolean(pool.spec.san) && {
+              label: 'Paths',
+              dialog: (close) => <PathsDialog pool={pool} onClose={close} />,
+            },
             pool.meta.name !== DEFAULT_NAME && deleteAction(refOf('pool', pool)),
           ]}
         />

@@ -12,7 +12,7 @@ use novacron_backup::nbd::serve;
 use novacron_backup::{BlockSource, DiskReader, Namespace, Throttle};
 use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress, VolumeRestore};
 use novacron_model::task::step;
-use novacron_model::{Error, Object, Result, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::sync::Mutex;
 use uuid::Uuid;
@@ -172,6 +172,8 @@ impl Restore<'_> {
         let (done, error) = (AtomicU64::new(0), OnceLock::new());
         let source = Arc::new(Source { reader, size, throttle, done, error });
         let layers = disks::layers_of(node, &node.store.snapshot(), self.key, volume).await?;
+        let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+        pool.volumes().reserve(volume.meta.uid, Bytes(total)).await?;
         if !is_empty {
             self.record_start().await?;
         }
@@ -180,6 +182,7 @@ impl Restore<'_> {
         let measure = || (source.done.load(Ordering::Relaxed).min(total), total);
         let written = with_progress(node, (progress_uid, step), measure, copy).await;
         written.map_err(|error| source.error.get().cloned().map_or(error, engine_error))?;
+        pool.volumes().release_reservation(volume.meta.uid).await?;
         self.write_firmware(&namespace, &id).await?;
         volume_record::write(node, volume, Content::Complete).await
     }

@@ -168,8 +168,10 @@ async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()
     node.close_pools(&pools).await;
     let member = object::get::<Member>(&state, None, node.name())?;
     let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);
-    // A witness needs no thin pool, and its error would hide those of the hosts.
-    for pool in pools.iter().filter(|pool| !is_witness || pool.spec.replication.is_none()) {
+    // A witness needs no thin pool and no SAN, and its error would hide those of the hosts.
+    let is_for_hosts =
+        |pool: &Object<PoolKind>| pool.spec.replication.is_some() || pool.spec.san.is_some();
+    for pool in pools.iter().filter(|pool| !is_witness || !is_for_hosts(pool)) {
         report_pool(node, &state, pool, queries).await?;
     }
     Ok(())
@@ -182,10 +184,22 @@ async fn report_pool(
     queries: &mut UsageQueries,
 ) -> Result<()> {
     let usage = usage(node, pool, queries).await;
+    let paths = match node.pool_if_open(state, pool.name()).await {
+        Some(open) => open.paths().await,
+        None => Vec::new(),
+    };
+    let usage = usage.map(|usage| PoolUsage { paths: paths.clone(), ..usage });
     node.metrics.set_pool_usage(pool.meta.uid, usage.as_ref().ok().cloned());
     let old = pool.status.on(node.name());
+    let is_san = pool.spec.san.is_some();
+    // A login that fails slowly must not replace its last error with a timeout each time.
+    let is_logging_in = is_san && paths.is_empty() && queries.contains_key(&pool.meta.uid);
+    if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
+        return Ok(());
+    }
     let usage = usage.unwrap_or_else(|error| PoolUsage {
-        error: Some(error.message),
+        error: Some(if is_san { error.with_hint() } else { error.message }),
+        paths,
         ..old.cloned().unwrap_or_default()
     });
     if old.is_some_and(|old| !should_report(old, &usage)) {
@@ -214,7 +228,11 @@ async fn usage(
         return result.map_err(aborted)?;
     }
     queries.insert(uid, query);
-    let storage = if pool.spec.rbd.is_some() { "the Ceph cluster" } else { "its disk" };
+    let storage = match pool.spec.kind {
+        pool::PoolKind::Rbd => "the Ceph cluster",
+        pool::PoolKind::San => "the LUN",
+        _ => "its disk",
+    };
     let location = pool.spec.path.as_deref().unwrap_or(storage);
     Err(Error::unavailable(format!("{location} is not responding")))
 }
@@ -226,6 +244,7 @@ fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
         || old.path != new.path
         || old.error != new.error
         || old.mount != new.mount
+        || old.paths != new.paths
 }
 
 async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {

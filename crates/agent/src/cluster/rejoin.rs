@@ -15,10 +15,8 @@ use crate::report;
 
 /// The reason why no VM may start on this node now, as a sentence.
 pub(crate) fn start_blocker(node: &str, state: &Snapshot) -> Option<String> {
-    if state.get(&fence_key(node)).is_some() {
-        return Some(format!(
-            "node \"{node}\" was fenced and must first confirm which VMs it still owns"
-        ));
+    if let Some(reason) = fence_blocker(node, state) {
+        return Some(reason);
     }
     // Only keys are read: this runs before every start, and a cluster may have many members.
     let prefix = key::prefix::<Member>(None);
@@ -29,6 +27,12 @@ pub(crate) fn start_blocker(node: &str, state: &Snapshot) -> Option<String> {
         "the cluster was recovered, and node \"{name}\" has not come back: start it, or confirm \
          that it is powered off with `novacron node fence {name}`"
     ))
+}
+
+/// The part of [`start_blocker`] that concerns only this node.
+pub(crate) fn fence_blocker(node: &str, state: &Snapshot) -> Option<String> {
+    state.get(&fence_key(node))?;
+    Some(format!("node \"{node}\" was fenced and must first confirm which VMs it still owns"))
 }
 
 /// A precondition that this node has not been fenced since `state`.

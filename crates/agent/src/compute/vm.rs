@@ -19,6 +19,7 @@ mod guest_network;
 mod hotplug;
 mod hotplug_plan;
 mod initial_runtime;
+mod io_recovery;
 mod lease;
 pub(crate) mod machine;
 mod migration;

@@ -103,5 +103,10 @@ fn write_pools(node: &Node, out: &mut Scrape) {
         writer.record("novacron_pool_capacity_bytes", total);
         writer.record("novacron_pool_used_bytes", total - free);
         writer.record("novacron_pool_free_bytes", free);
+        if !usage.paths.is_empty() {
+            let active = usage.paths.iter().filter(|path| path.error.is_none()).count();
+            writer.record("novacron_pool_paths", float(usage.paths.len() as u64));
+            writer.record("novacron_pool_active_paths", float(active as u64));
+        }
     }
 }

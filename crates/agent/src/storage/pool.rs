@@ -1,5 +1,5 @@
 //! The agent's interface to a node's storage pools. [`HostPools`] implements it with directories,
-//! LVM, Ceph and DRBD, and the simulation implements it in memory.
+//! LVM, Ceph, DRBD and SANs, and the simulation implements it in memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,10 +10,11 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_driver::Boot;
 use novacron_model::storage::image::ImageFormat;
-use novacron_model::storage::pool::{PoolSpec, PoolUsage};
+use novacron_model::storage::pool::{PoolSpec, PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{Bytes, Error, Name, Result};
+use novacron_storage::san::Coordinator;
 use novacron_storage::{BackingImage, ExportRequest, VolumeRequest};
 pub use novacron_storage::{Claim, CopySource};
 use uuid::Uuid;
@@ -24,6 +25,8 @@ mod image_store;
 pub(crate) mod opening;
 mod replica_store;
 mod replicated;
+mod san;
+mod san_coordinator;
 mod volume_store;
 
 pub use host::HostPools;
@@ -31,7 +34,7 @@ pub use image_store::ImageStore;
 pub use novacron_storage::image::Part;
 pub use replica_store::ReplicaStore;
 pub use volume_store::{
-    VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
+    IoRecovery, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
 };
 
 /// A stream of bytes into or out of a pool.
@@ -41,7 +44,7 @@ pub type ByteStream = BoxStream<'static, Result<bytes::Bytes>>;
 pub type Progress = Arc<dyn Fn(Live) + Send + Sync>;
 
 /// A pool that a node wants to open.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct Opening<'a> {
     pub name: &'a str,
     pub uid: Uuid,
@@ -53,6 +56,8 @@ pub struct Opening<'a> {
     pub was_opened: bool,
     /// The UIDs of the cluster's pools.
     pub all_pools: &'a [Uuid],
+    /// Required for a SAN pool.
+    pub coordinator: Option<&'a Arc<dyn Coordinator>>,
 }
 
 /// Opens pools by their spec; the node caches the opened pools.
@@ -61,10 +66,10 @@ pub trait Pools: Send + Sync + 'static {
     /// Opens a pool. A shared pool requires an earlier [`Pools::mark`], on this node or another.
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>>;
 
-    /// Checks that the directory of a new shared pool exists on this node and is empty.
+    /// Checks that the directory or LUN of a new shared pool exists on this node and is empty.
     async fn check_vacant(&self, pool: &Opening<'_>) -> Result<()>;
 
-    /// Marks an empty directory as a shared pool's, visibly to all nodes.
+    /// Marks an empty directory or LUN as a shared pool's, visibly to all nodes.
     async fn mark(&self, pool: &Opening<'_>) -> Result<()>;
 }
 
@@ -72,6 +77,11 @@ pub trait Pools: Send + Sync + 'static {
 #[async_trait]
 pub trait Pool: Send + Sync + 'static {
     async fn usage(&self) -> Result<PoolUsage>;
+
+    /// The paths to a SAN. Returns at once, also while they are down.
+    async fn paths(&self) -> Vec<SanPath> {
+        Vec::new()
+    }
 
     fn volumes(&self) -> &dyn VolumeStore;
 

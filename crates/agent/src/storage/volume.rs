@@ -332,7 +332,7 @@ pub(super) async fn grow(
         let source = pool.volumes().source(uid, format).await?;
         if let Some(replicas) = pool.replicas() {
             replicas.wait_for_capacity(uid, size).await?;
-        } else if matches!(source, DiskSource::Block(_)) {
+        } else if matches!(source, DiskSource::Block(_)) && format == DiskFormat::Raw {
             // The hypervisor cannot enlarge a device; it only announces the new size.
             size = pool.volumes().grow_volume(uid, format, size).await?;
         }

@@ -13,9 +13,11 @@ use uuid::Uuid;
 /// Long enough for a resize or a guest start to finish.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Default)]
+type VolumeMutex = Arc<tokio::sync::Mutex<()>>;
+
+#[derive(Debug, Clone, Default)]
 pub(crate) struct VolumeLocks {
-    locks: Mutex<HashMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Arc<Mutex<HashMap<Uuid, VolumeMutex>>>,
 }
 
 /// Held volume locks; released on drop.
@@ -42,12 +44,16 @@ impl VolumeLocks {
         })
     }
 
+    pub fn is_locked(&self, volume: Uuid) -> bool {
+        self.mutex(volume).try_lock().is_err()
+    }
+
     /// Removes the lock of a deleted volume.
     pub fn forget(&self, volume: Uuid) {
         self.locks.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
     }
 
-    fn mutex(&self, volume: Uuid) -> Arc<tokio::sync::Mutex<()>> {
+    fn mutex(&self, volume: Uuid) -> VolumeMutex {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         locks.entry(volume).or_default().clone()
     }

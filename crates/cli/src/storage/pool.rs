@@ -1,5 +1,7 @@
 //! `novacron pool …`
 
+mod san;
+
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use novacron_model::{Bytes, Object, Pool, Seconds};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use self::san::{SanCredentials, SanFlags};
 use crate::args::{bandwidth, put, typed};
 use crate::failure::{Failure, Result};
 use crate::prompt;
@@ -21,9 +24,9 @@ const KEY_FILE_MAX: u64 = 64 << 10;
 impl Resource for Pool {
     const HELP: Help = Help {
         placeholder: "POOL",
-        create: "Create a storage pool in a directory, an LVM thin pool or a Ceph pool, or a replicated one",
+        create: "Create a storage pool in a directory, on LVM, on a SAN or in Ceph, or a replicated one",
         list: "List pools",
-        set: "Change a pool's labels, tier, cost, replication settings or Ceph credentials",
+        set: "Change a pool's labels, tier, cost, replication settings, or access to Ceph or a SAN",
         delete: "Delete empty pools",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
@@ -37,12 +40,14 @@ impl Resource for Pool {
         }),
         Column::detail("Monitors", |pool| text(&pool.spec.rbd.as_ref().map(|rbd| &rbd.monitors))),
         Column::detail("Replication", replication),
+        Column::detail("LUN", san::lun),
         Column::number("Size", |pool| size(pool.status.usage.as_ref().map(|usage| usage.total))),
         Column::number("Provisioned", |pool| size(pool.status.provisioned)),
         Column::number("Free", |pool| size(pool.status.usage.as_ref().map(|usage| usage.free))),
         Column::new("Path", path),
         Column::new("Nodes", ready_nodes),
         Column::detail("On nodes", nodes),
+        Column::detail("Paths", san::paths),
         Column::AGE,
         Column::LABELS,
         Column::OWNER,
@@ -66,6 +71,7 @@ impl Resource for Pool {
             }
             None => {}
         }
+        flags.san.apply(&mut spec)?;
         if let Some(fields) = spec.as_object_mut() {
             fields.retain(|_, value| !value.is_null());
         }
@@ -73,7 +79,11 @@ impl Resource for Pool {
     }
 
     fn set_spec(flags: &SetFlags) -> Result<Value> {
-        flags.spec()
+        let mut spec = flags.changeable.spec()?;
+        if !flags.portals.is_empty() {
+            spec["san"]["portals"] = json!(flags.portals);
+        }
+        Ok(spec)
     }
 }
 
@@ -96,11 +106,24 @@ pub struct CreateFlags {
     #[arg(long, value_name = "CEPH_POOL", conflicts_with = "path")]
     rbd: Option<String>,
     #[command(flatten)]
-    changeable: SetFlags,
+    san: SanFlags,
+    #[command(flatten)]
+    changeable: ChangeableFlags,
 }
 
 #[derive(Debug, Clone, Args, Serialize)]
 pub struct SetFlags {
+    /// Replace the portals of a SAN pool, each as IP or IP:PORT
+    #[arg(long = "portal", value_name = "ADDRESS", value_delimiter = ',')]
+    portals: Vec<String>,
+    #[command(flatten)]
+    changeable: ChangeableFlags,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+struct ChangeableFlags {
+    #[command(flatten)]
+    credentials: SanCredentials,
     /// Ceph monitor, as HOST or HOST:PORT; repeatable [default: from each node's ceph.conf]
     #[arg(long = "monitor", value_name = "ADDRESS", value_delimiter = ',')]
     monitors: Vec<String>,
@@ -127,7 +150,7 @@ pub struct SetFlags {
     cost: Option<Value>,
 }
 
-impl SetFlags {
+impl ChangeableFlags {
     /// The merge patch of the spec.
     fn spec(&self) -> Result<Value> {
         let (mut spec, mut rbd) = (json!({}), json!({}));
@@ -135,6 +158,7 @@ impl SetFlags {
         put(&mut rbd, "user", self.ceph_user.as_deref());
         put(&mut rbd, "key", self.key_file.as_deref().map(read_key).transpose()?);
         put(&mut spec, "rbd", (rbd != json!({})).then_some(rbd));
+        put(&mut spec, "san", self.credentials.spec()?);
         let mut replication = json!({});
         put(&mut replication, "resync_rate", self.resync_rate.map(|rate| rate.0));
         put(&mut replication, "rebuild_delay", self.rebuild_delay.map(|delay| delay.0));

@@ -181,7 +181,7 @@ pub struct CreateArgs {
     /// Storage pool for the volume
     #[arg(long)]
     pool: Option<String>,
-    /// Disk format; always raw in LVM and RBD pools, and qcow2 in replicated ones [default: qcow2]
+    /// Disk format; raw in LVM and RBD pools, qcow2 in replicated and SAN pools [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
     #[command(flatten)]

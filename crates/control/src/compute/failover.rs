@@ -22,6 +22,7 @@ use crate::compute::vm::{self, PLACEMENT, is_live};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index;
 use crate::plan::Plan;
+use crate::storage::san;
 
 /// Retry interval for a lost node with VMs that may still fail over.
 const RETRY: Seconds = Seconds(5);
@@ -102,6 +103,14 @@ fn fail_over(
 ) -> Result<Txn> {
     if vm.spec.tpm && !super::vm::firmware_can_move(snapshot, vm)? {
         return Err(Error::conflict("its TPM state is stored on that node"));
+    }
+    // The host's kernel may have queued writes of the killed guest, and send them at any time.
+    if let Some(volume) = san::volume_of_vm(snapshot, vm)?
+        && is_live(vm)
+        && !lost.status.is_off()
+    {
+        let message = format!("volume \"{volume}\" is in a SAN pool, so the node must be fenced");
+        return Err(Error::conflict(message));
     }
     let project = ProjectRef::of(snapshot, vm)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());

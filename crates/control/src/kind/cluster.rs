@@ -86,6 +86,7 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     related.extend(crate::network::balancer::all(state));
     related.extend(crate::compute::hypervisor::all(state));
+    related.extend(crate::storage::san::pool_keys(state));
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     for index in [index::NODE, index::REPLICA, index::FAILOVER] {

@@ -20,19 +20,19 @@ use crate::compute::vm::PLACEMENT;
 use crate::index::{self, OPEN, row};
 use crate::storage::replication::ReplicatedVolume;
 use crate::storage::storage_placement::LOCATION;
-use crate::storage::{image, snapshot, volume};
+use crate::storage::{image, san, snapshot, volume};
 use crate::task::goal;
 
 impl Controlled for Pool {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
-        planner: None,
+        planner: Some(|state, key, _, _| san::plan(state, key)),
         related: Some(related_to_pool),
         quota: QuotaUsage::None,
         tasks: None,
         worker: Some(WorkerRules {
             global: Some(|_| true),
-            sections: Sections::PerNode { list: pool::NODES, shared: Some(add_founder) },
+            sections: Sections::PerNode { list: pool::NODES, shared: Some(add_shared_records) },
             references: None,
             follow_from_index: false,
             assignment: None,
@@ -195,9 +195,10 @@ fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
     Some(Amounts::from([(QuotaResource::Volumes, 1), (QuotaResource::Storage, size.0)]))
 }
 
-/// Adds the pool's founder and its node. While that node exists, no other may write the pool's
-/// marker.
-fn add_founder(state: &Snapshot, view: &mut NodeView, pool: &str) {
+/// Adds the lock of a SAN pool, and the pool's founder and its node. While that node exists, no
+/// other may write the pool's marker.
+fn add_shared_records(state: &Snapshot, view: &mut NodeView, pool: &str) {
+    view.add_record(state, &pool::SanLock::key(pool.rsplit('/').next().unwrap_or_default()));
     let section = key::section(pool, "founder");
     view.add_record(state, &section);
     let founder = state.get(&section).map(|record| serde_json::from_str(record.value.get()));

@@ -14,6 +14,7 @@ use super::{Finding, checks, predictions};
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
 use crate::storage::replication::monitoring as replication;
+use crate::storage::san;
 
 /// The owner of built-in rules and of alerts, and the actor of their events.
 pub const OWNER: &str = "alerting";
@@ -46,6 +47,7 @@ pub const ALL: &[BuiltIn] = &[
     super::quorum_loss::RULE,
     checks::POOL_FILLING,
     replication::DEGRADED,
+    san::DEGRADED,
     predictions::CAPACITY_RUNNING_OUT,
     checks::CERTIFICATE_EXPIRY,
     crate::backup::alerts::FAILED,
@@ -74,6 +76,7 @@ type FeatureTest = fn(&Snapshot) -> bool;
 /// earlier releases have allowed.
 const OPTIONAL: &[(&str, FeatureTest)] = &[
     (replication::DEGRADED.name, replication::has_pool),
+    (san::DEGRADED.name, san::has_pool),
     (bmc::checks::UNREACHABLE.name, bmc::checks::has_bmc),
 ];
 

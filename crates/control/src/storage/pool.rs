@@ -1,13 +1,14 @@
-//! Admission of storage pools: directories, LVM thin pools and Ceph pools. A pool can be deleted
-//! once it contains no volumes or images.
+//! Admission of storage pools. A pool can be deleted once it contains no volumes or images.
 
 mod backend;
+mod san_settings;
 
 use novacron_model::request::Draft;
-use novacron_model::storage::pool;
+use novacron_model::storage::pool::{self, SanLock};
 use novacron_model::{Bytes, Error, Kind, Name, Object, Pool, Result, Secret, Volume};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
+use super::san;
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_immutable, display_keys};
 use crate::index::{self, row};
 
@@ -28,6 +29,9 @@ impl Resource for Pool {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let pool = Object::<Self> { meta, spec: draft.spec, status: pool::PoolStatus::default() };
         request.put_new(&mut txn, &pool, Vec::new())?;
+        if pool.spec.san.is_some() {
+            san::create_lock(&mut txn, &pool)?;
+        }
         Ok(Admitted::done(txn))
     }
 
@@ -35,6 +39,9 @@ impl Resource for Pool {
         let volumes = object::indexed::<Volume>(state, index::POOL, pool.name());
         let sizes = volumes.iter().map(|volume| volume.spec.size.0);
         pool.status.provisioned = Some(Bytes(sizes.fold(0, u64::saturating_add)));
+        if pool.spec.san.is_some() {
+            pool.status.reason = san::reason(state, pool);
+        }
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
@@ -50,6 +57,13 @@ impl Resource for Pool {
         backend::resolve(request, &mut new.spec, Some(&old.spec))?;
         Self::check_change(old, &new)?;
         let mut txn = Txn::new();
+        if let (Some(before), Some(after)) = (&old.spec.san, &new.spec.san)
+            && san_settings::needs_other_device(before, after)
+            && !request.state.indexed(index::POOL, old.name(), "").is_empty()
+        {
+            let message = "a second iSCSI portal can be added only while the pool is empty";
+            return Err(Error::conflict(message).at("spec.san.portals"));
+        }
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
     }
@@ -72,14 +86,17 @@ impl Resource for Pool {
         let (key, value) = row(index::POOL, name);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
+        if old.spec.san.is_some() {
+            txn = txn.delete(SanLock::key(name));
+        }
         Ok(Admitted::done(txn))
     }
 }
 
-/// The encrypted cephx key, if `object_key` is that of an RBD pool. Every node may decrypt it.
-pub fn cephx_key(state: &Snapshot, object_key: &str) -> Option<Secret> {
+/// The encrypted cephx key or CHAP password of the pool `object_key`. Every node may decrypt it.
+pub fn credential(state: &Snapshot, object_key: &str) -> Option<Secret> {
     let name = object_key.strip_prefix(Pool::KIND)?.rsplit('/').next()?;
-    object::get::<Pool>(state, None, name).ok()??.spec.rbd?.key
+    object::get::<Pool>(state, None, name).ok()??.spec.credential_mut().cloned()
 }
 
 pub(crate) fn check_holds_images(state: &Snapshot, pool: &Name) -> Result<()> {

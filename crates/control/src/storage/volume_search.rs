@@ -34,6 +34,7 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
         object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
         delete_section(txn, state, &volume_key, RESULT);
     }
+    super::san::forget_boot_ids(txn, state)?;
     crate::compute::import::bulk::abandon_all(txn, state, now)
 }
 

@@ -24,7 +24,7 @@ pub fn set_health(world: &mut World, node: &str, state: NodeState) {
 }
 
 /// Starts a VM. With `ha: restart`, its guest runs under the node's lease.
-fn launch(world: &mut World, name: &str, spec: &Value) {
+pub fn launch(world: &mut World, name: &str, spec: &Value) {
     let mut full_spec = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(1), "nics": []});
     for (field, value) in spec.as_object().unwrap() {
         full_spec[field] = value.clone();
@@ -36,7 +36,7 @@ fn launch(world: &mut World, name: &str, spec: &Value) {
     world.report(&world.key::<Vm>(name), "runtime", &runtime);
 }
 
-fn node_and_epoch(world: &World, name: &str) -> (String, u64) {
+pub fn node_and_epoch(world: &World, name: &str) -> (String, u64) {
     let placement = world.get::<Vm>(name).status.placement.unwrap();
     (placement.node.unwrap().to_string(), placement.epoch)
 }
@@ -186,7 +186,7 @@ fn shared_disks(world: &mut World) -> Value {
     json!([{"name": "root", "size": 1 << 30, "pool": "nfs"}])
 }
 
-fn fence(world: &mut World, node: &str) -> Result<()> {
+pub fn fence(world: &mut World, node: &str) -> Result<()> {
     let node = world.get::<Node>(node);
     world.submit(|request| novacron_control::cluster::fence::fence(request, &node)).map(drop)
 }

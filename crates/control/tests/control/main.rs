@@ -46,6 +46,7 @@ mod quotas;
 mod references;
 mod rename;
 mod reservations;
+mod san_pools;
 mod scaling_groups;
 mod scaling_policies;
 mod schedules;

@@ -153,7 +153,7 @@ fn migration_target_commits_only_the_prepared_switch() {
 }
 
 /// The keys of the records that a node sees.
-fn visible_keys(world: &World, node: &str) -> BTreeSet<String> {
+pub fn visible_keys(world: &World, node: &str) -> BTreeSet<String> {
     let policy = WorkerPolicy::default();
     policy.rebuild(&world.snapshot());
     let view = policy.view_builder(node, Vec::new()).build(&world.snapshot());

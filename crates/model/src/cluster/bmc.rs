@@ -57,7 +57,8 @@ const VERBS: &[Verb] = &[
     Verb::new("power-on", "Powers the node's machine on.", None, VerbResponse::Task),
     Verb::new(
         "power-off",
-        "Cuts the power of the node's machine, without a shutdown. A lost node is then fenced.",
+        "Cuts the power of the node's machine, without a shutdown. A lost node is then fenced, if \
+         the BMC has ever reported it as on while it responded.",
         Some(Body::optional::<PowerOffRequest>()),
         VerbResponse::Task,
     ),

@@ -181,6 +181,8 @@ const POOLS: &[Metric] = &[
     gauge("novacron_pool_capacity_bytes", POOL, "Size of the pool's file system."),
     gauge("novacron_pool_used_bytes", POOL, "Space that is not free."),
     gauge("novacron_pool_free_bytes", POOL, "Free space."),
+    gauge("novacron_pool_paths", POOL, "Paths from the node to the LUN of a SAN pool."),
+    gauge("novacron_pool_active_paths", POOL, "Those paths that carry I/O."),
     gauge(
         "novacron_tiering_moved_bytes",
         &["policy"],

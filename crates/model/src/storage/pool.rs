@@ -9,14 +9,17 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::secret::Secret;
 use crate::storage::replication::ReplicationSettings;
 use crate::storage::volume::DiskFormat;
 use crate::units::Bytes;
 
 mod backend;
+mod san;
 mod tier;
 
 pub use backend::{LvmPool, RbdPool};
+pub use san::{SanLock, SanPath, SanSettings, SanTransport};
 pub use tier::{PoolCost, PoolTier};
 
 /// Prefix of the per-node status sections: `nodes/NODE`.
@@ -57,6 +60,10 @@ impl Kind for Pool {
             FieldRule::immutable("shared").server_default().hint("create another pool"),
             FieldRule::immutable("lvm"),
             FieldRule::immutable("rbd.pool"),
+            FieldRule::immutable("san.transport"),
+            FieldRule::immutable("san.target"),
+            FieldRule::immutable("san.lun"),
+            FieldRule::immutable("san.device"),
             FieldRule::mutable("replication").server_default(),
         ],
         references: &[],
@@ -93,7 +100,7 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools
-    /// can run on any node that has access to them. An RBD pool is always shared.
+    /// can run on any node that has access to them. RBD and SAN pools are always shared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
     /// The LVM thin pool to use. Required for the kinds `lvm` and `drbd`.
@@ -102,6 +109,9 @@ pub struct PoolSpec {
     /// The Ceph pool to use, and the access to it. Required for the kind `rbd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rbd: Option<RbdPool>,
+    /// The LUN to use, and the access to it. Required for the kind `san`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub san: Option<SanSettings>,
     /// The settings of the kind `drbd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationSettings>,
@@ -126,6 +136,8 @@ pub enum PoolKind {
     Rbd,
     /// Thin logical volumes, each replicated synchronously between two nodes.
     Drbd,
+    /// Logical volumes that grow on demand, on a LUN that all nodes share.
+    San,
 }
 
 impl PoolKind {
@@ -139,7 +151,7 @@ impl PoolKind {
         match self {
             Self::Dir => None,
             Self::Lvm | Self::Rbd => Some(DiskFormat::Raw),
-            Self::Drbd => Some(DiskFormat::Qcow2),
+            Self::Drbd | Self::San => Some(DiskFormat::Qcow2),
         }
     }
 }
@@ -167,8 +179,8 @@ pub struct PoolStatus {
     pub founder: Option<PoolInitializer>,
 }
 
-/// The node that writes the marker file into a shared pool's directory. No other node writes one: a
-/// node that finds no marker does not have the shared storage mounted.
+/// The node that writes the marker file into a shared pool's directory, or the volume group to its
+/// LUN. No other node does: one that finds no marker does not have the shared storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Founder)]
 pub struct PoolInitializer {
@@ -180,6 +192,12 @@ pub struct PoolInitializer {
 }
 
 impl PoolSpec {
+    /// The secret with which nodes access the storage.
+    pub fn credential_mut(&mut self) -> Option<&mut Secret> {
+        let cephx_key = self.rbd.as_mut().and_then(|rbd| rbd.key.as_mut());
+        cephx_key.or_else(|| self.san.as_mut()?.chap_password.as_mut())
+    }
+
     /// Whether a volume is available on another node when its own is lost.
     pub fn survives_node_loss(&self) -> bool {
         self.shared || self.kind == PoolKind::Drbd
@@ -232,8 +250,8 @@ pub enum PoolState {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolUsage {
-    /// The directory, thin pool or Ceph pool in use. In the total over several nodes, empty unless
-    /// all use the same one.
+    /// The directory, thin pool, Ceph pool or LUN in use. In the total over several nodes, empty
+    /// unless all use the same one.
     pub path: String,
     /// The capacity; for a directory, the size of its file system.
     pub total: Bytes,
@@ -245,6 +263,9 @@ pub struct PoolUsage {
     /// The mount that holds the pool on a node; absent in the total over all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount: Option<PoolMount>,
+    /// A node's paths to the LUN of a SAN pool; absent in the total over all nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<SanPath>,
 }
 
 /// The mounted file system that holds a pool's directory.
@@ -280,7 +301,7 @@ impl PoolUsage {
             total: Bytes(counted.iter().map(|node| node.usage.total.0).sum()),
             free: Bytes(counted.iter().map(|node| node.usage.free.0).sum()),
             error: failed,
-            mount: None,
+            ..Self::default()
         }
     }
 }
@@ -295,7 +316,7 @@ mod tests {
             total: Bytes(100),
             free: Bytes(free),
             error: error.map(str::to_owned),
-            mount: None,
+            ..PoolUsage::default()
         };
         PoolNode { node: Name::new(node).unwrap(), usage }
     }

@@ -124,7 +124,7 @@ pub struct VolumeSpec {
     #[serde(default = "default_pool")]
     pub pool: Name,
     /// The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always
-    /// `raw`, and those in replicated pools always `qcow2`.
+    /// `raw`, and those in replicated and SAN pools always `qcow2`.
     #[serde(default)]
     pub format: DiskFormat,
     /// The source image. A qcow2 volume is an overlay backed by the image.

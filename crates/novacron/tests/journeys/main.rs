@@ -21,6 +21,7 @@ mod network;
 mod node;
 mod release;
 mod replication;
+mod san;
 mod storage;
 mod support;
 mod vsphere;

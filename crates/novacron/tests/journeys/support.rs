@@ -7,5 +7,6 @@ pub mod daemon;
 pub mod debs;
 pub mod halting_tool;
 pub mod qmp;
+pub mod site;
 mod stalled_boot;
 pub mod web_server;

@@ -10,11 +10,18 @@ use uuid::Uuid;
 use super::group::Change;
 use super::layout::{EVICTED, HOLDER, Holder, Layout, LogicalVolume};
 use super::mapping::{self, Mapping, Table};
-use super::{Conflict, Coordinator, SanPool};
+use super::{Assignment, Coordinator, SanPool};
 
 /// How long the volume's previous node may take to release it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const STILL_OPEN: &str = "still has the volume open; if that node has failed, fence it";
+
+/// Whether this error of [`SanPool::device`] ends when another node releases the volume.
+pub fn is_held_by_other_node(error: &Error) -> bool {
+    error.message.ends_with(STILL_OPEN)
+}
 
 pub(super) fn missing(volume: Uuid) -> Error {
     Error::unavailable(format!("the SAN pool has no logical volume v_{}_*", volume.simple()))
@@ -27,28 +34,27 @@ pub(super) fn is_gone(coordinator: &dyn Coordinator, own: &Holder, other: &Holde
 }
 
 /// The change that makes `own` a holder. Fails with a conflict while another node must keep it.
+/// `is_open` says whether a process on this node has the volume open.
 fn plan_hold(
     coordinator: &dyn Coordinator,
     own: &Holder,
     volume: &LogicalVolume,
+    is_open: bool,
 ) -> Result<Option<Change>> {
-    if !coordinator.is_assigned(volume.volume) {
-        return Err(Error::unavailable("the volume is not assigned to this node"));
-    }
+    let unassigned = || Error::unavailable("the volume is not assigned to this node");
+    let assignment = coordinator.assignment(volume.volume).ok_or_else(unassigned)?;
+    let holders = volume.nodes(HOLDER);
     let mut remove = vec![format!("{EVICTED}{own}")];
     let mut add = vec![format!("{HOLDER}{own}")];
-    for other in volume.nodes(HOLDER).iter().filter(|other| *other != own) {
+    for other in holders.iter().filter(|other| *other != own) {
         if !is_gone(coordinator, own, other) {
-            match coordinator.conflict(volume.volume, other) {
-                Conflict::Share => continue,
-                Conflict::TakeOver => add.push(format!("{EVICTED}{other}")),
-                Conflict::Wait => {
-                    let node = &other.node;
-                    return Err(Error::conflict(format!(
-                        "node \"{node}\" still has the volume open"
-                    ))
-                    .hint("if that node has failed, fence it"));
+            match &assignment {
+                Assignment::Migrating { peer } if *peer == other.node => continue,
+                // Two holders remain from a migration, and the guest has ended up on this node.
+                Assignment::Owner if is_open && holders.contains(own) => {
+                    add.push(format!("{EVICTED}{other}"));
                 }
+                _ => return Err(Error::conflict(format!("node \"{}\" {STILL_OPEN}", other.node))),
             }
         }
         remove.push(format!("{HOLDER}{other}"));
@@ -57,9 +63,7 @@ fn plan_hold(
 }
 
 impl SanPool {
-    /// The volume's device, for anything that is about to open it. The target of a live migration
-    /// must call this again after the source's last write and before its own first read, because
-    /// the source may have made the volume grow.
+    /// The volume's device, for anything that is about to open it.
     pub async fn device(&self, uid: Uuid) -> Result<PathBuf> {
         let mut local = self.lock_volume(uid).await;
         let mapping = self.hold(uid).await?;
@@ -67,9 +71,12 @@ impl SanPool {
         Ok(mapping.path())
     }
 
-    /// Identifies the disk of a guest that runs here, without waiting for the LUN or the cluster.
-    pub fn device_in_use(&self, uid: Uuid) -> Option<PathBuf> {
-        self.mapping(uid).map(|mapping| mapping.path())
+    /// Maps what the source of a live migration has added to the volume. The target must call this
+    /// after the source's last write, and before its own first read.
+    pub async fn refresh(&self, uid: Uuid) -> Result<()> {
+        let _local = self.lock_volume(uid).await;
+        let layout = self.group.read_pinned().await?;
+        self.map(layout.ready(uid).ok_or_else(|| missing(uid))?).await.map(drop)
     }
 
     pub(super) fn mapping(&self, uid: Uuid) -> Option<Mapping> {
@@ -93,12 +100,17 @@ impl SanPool {
         }
     }
 
-    async fn try_hold(&self, uid: Uuid) -> Result<Mapping> {
+    /// Like [`Self::hold`], without waiting for another holder.
+    pub(super) async fn try_hold(&self, uid: Uuid) -> Result<Mapping> {
         self.coordinator.catch_up().await?;
+        let is_open = match self.mapping(uid) {
+            Some(mapping) => mapping.is_open().await?,
+            None => false,
+        };
         let coordinator = self.coordinator.clone();
         let own = self.holder.clone();
         let plan = move |layout: &Layout| {
-            plan_hold(&*coordinator, &own, layout.ready(uid).ok_or_else(|| missing(uid))?)
+            plan_hold(&*coordinator, &own, layout.ready(uid).ok_or_else(|| missing(uid))?, is_open)
         };
         let mut layout = self.group.read_pinned().await?;
         if plan(&layout)?.is_some() {

@@ -24,6 +24,8 @@ use crate::io_error;
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// How long the owner of the cluster's lock waits for its own [`PinnedLayout`]s.
 const PIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Each command that writes holds a lock on this file, also after the daemon has died.
+const LOCK_FILE: &str = "metadata.lock";
 const EXTENT: &str = "32m";
 /// Half of it can be in use, which is about 400,000 segments.
 const METADATA: &str = "128m";
@@ -44,6 +46,14 @@ pub enum Initialization {
     IfEmpty,
     /// The group is created after all signatures have been erased.
     Wipe,
+}
+
+/// Whose data a LUN holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Signature {
+    None,
+    Own,
+    Foreign,
 }
 
 /// A change of the metadata. Each is one LVM command, and so atomic.
@@ -95,8 +105,7 @@ pub(super) struct VolumeGroup {
     pool: Uuid,
     name: String,
     device: String,
-    /// Each command that writes holds a lock on this file, also after the daemon has died.
-    lock_file: PathBuf,
+    state_dir: PathBuf,
     /// Held for as long as this process may own the cluster's lock.
     busy: Arc<tokio::sync::Mutex<()>>,
     /// Held for writing from the decision on a change until it has been made.
@@ -119,6 +128,27 @@ impl Deref for PinnedLayout {
     }
 }
 
+async fn wait_for_earlier_commands(state_dir: &Path) -> Result<File> {
+    let path = state_dir.join(LOCK_FILE);
+    blocking(move || {
+        let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+        locked.map_err(io_error::at(&path, "lock"))
+    })
+    .await
+}
+
+/// Releases the cluster's lock after a crash or a failed commit has left it with this node.
+pub(super) async fn release_stale_lock(
+    state_dir: &Path,
+    coordinator: &dyn Coordinator,
+) -> Result<()> {
+    if coordinator.owns_lock() {
+        let _lock = wait_for_earlier_commands(state_dir).await?;
+        coordinator.unlock().await?;
+    }
+    Ok(())
+}
+
 impl VolumeGroup {
     pub fn new(
         pool: Uuid,
@@ -130,7 +160,7 @@ impl VolumeGroup {
             pool,
             name: volume_prefix(pool),
             device: device.display().to_string(),
-            lock_file: state_dir.join("metadata.lock"),
+            state_dir: state_dir.to_owned(),
             busy: Arc::default(),
             changing: Arc::default(),
             coordinator,
@@ -205,9 +235,9 @@ impl VolumeGroup {
             let busy = group.busy.clone().lock_owned().await;
             let run = async move {
                 let _busy = busy;
-                let lock = group.wait_for_earlier_commands().await?;
+                let lock = wait_for_earlier_commands(&group.state_dir).await?;
                 // The original is kept until the unlock, in case the pool has been opened again.
-                let inherited = lock.try_clone().map_err(io_error::at(&group.lock_file, "lock"))?;
+                let inherited = lock.try_clone().map_err(io_error::at(&group.state_dir, "lock"))?;
                 let coordinator = group.coordinator.clone();
                 coordinator.lock().await?;
                 let result = work(group, inherited).await;
@@ -225,23 +255,10 @@ impl VolumeGroup {
         timeout(TIMEOUT, locked).await.map_err(waited)?
     }
 
-    async fn wait_for_earlier_commands(&self) -> Result<File> {
-        let path = self.lock_file.clone();
-        blocking(move || {
-            let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
-            locked.map_err(io_error::at(&path, "lock"))
-        })
-        .await
-    }
-
-    /// Releases the cluster's lock after a crash or a failed commit has left it with this node.
+    /// See [`release_stale_lock`].
     pub async fn release_stale_lock(&self) -> Result<()> {
         let Ok(_busy) = self.busy.try_lock() else { return Ok(()) };
-        if self.coordinator.owns_lock() {
-            let _lock = self.wait_for_earlier_commands().await?;
-            self.coordinator.unlock().await?;
-        }
-        Ok(())
+        release_stale_lock(&self.state_dir, &*self.coordinator).await
     }
 
     async fn write(&self, args: &[&str], lock: &File) -> Result<()> {
@@ -297,13 +314,11 @@ impl VolumeGroup {
 
     /// Checks that the LUN has the pool's volume group, and otherwise creates it if that is allowed.
     pub async fn ensure(&self, lun: Bytes, initialization: Initialization) -> Result<()> {
-        drop(self.wait_for_earlier_commands().await?);
+        drop(wait_for_earlier_commands(&self.state_dir).await?);
         let Err(error) = self.read().await else { return Ok(()) };
         if initialization == Initialization::Never {
-            return Err(error);
-        }
-        if lun < LUN_MIN {
-            return Err(Error::unavailable(format!("the LUN has {lun}; a pool needs {LUN_MIN}")));
+            let message = format!("the pool's volume group is not on the LUN: {}", error.message);
+            return Err(Error::unavailable(message));
         }
         self.exclusively(move |group, lock| async move {
             if group.read_once().await.is_ok() {
@@ -314,25 +329,53 @@ impl VolumeGroup {
         .await
     }
 
+    /// Fails if the LUN must not be initialized. `pools` are the pools whose LUNs are never erased.
+    pub async fn check_vacant(
+        &self,
+        lun: Bytes,
+        initialization: Initialization,
+        pools: &[Uuid],
+    ) -> Result<Signature> {
+        if lun < LUN_MIN {
+            return Err(Error::unavailable(format!("the LUN has {lun}; a pool needs {LUN_MIN}")));
+        }
+        let signatures = self.signatures().await?;
+        let is_of = |pool: &Uuid| {
+            let id = pool.simple().to_string();
+            signatures.iter().any(|(_, uuid)| uuid.replace('-', "") == id)
+        };
+        match signatures.first() {
+            None => Ok(Signature::None),
+            Some(_) if is_of(&self.pool) => Ok(Signature::Own),
+            Some(_) if pools.iter().any(is_of) => {
+                Err(Error::conflict(format!("{} belongs to another pool", self.device)))
+            }
+            Some(_) if initialization == Initialization::Wipe => Ok(Signature::Foreign),
+            Some((kind, _)) if kind == "LVM2_member" => {
+                let message = format!("{} has an LVM volume group", self.device);
+                Err(Error::conflict(message).hint(
+                    "it may hold an earlier pool's volumes; `novacron pool set POOL --wipe` \
+                     erases them",
+                ))
+            }
+            Some((kind, _)) => {
+                let message = format!("{} has a signature of the type {kind}", self.device);
+                Err(Error::conflict(message)
+                    .hint("choose an empty LUN, or erase it: `novacron pool set POOL --wipe`"))
+            }
+        }
+    }
+
     /// The physical volume gets the pool's uid, so a repetition recognizes its own signature.
     async fn create(&self, lun: Bytes, initialization: Initialization, lock: &File) -> Result<()> {
-        let id = self.pool.simple().to_string();
-        let signatures = self.signatures().await?;
-        let is_ours = |(_, uuid): &(String, String)| uuid.replace('-', "") == id;
-        if !signatures.iter().any(is_ours) {
-            match signatures.first() {
-                Some(_) if initialization == Initialization::Wipe => {
-                    let mut wipe = Command::new("wipefs");
-                    wipe.args(["--all", &self.device]);
-                    tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;
-                }
-                Some((kind, _)) => {
-                    let message = format!("{} has a signature of the type {kind}", self.device);
-                    return Err(Error::conflict(message)
-                        .hint("choose an empty LUN, or create the pool with --wipe to erase it"));
-                }
-                None => {}
-            }
+        let signature = self.check_vacant(lun, initialization, &[]).await?;
+        if signature == Signature::Foreign {
+            let mut wipe = Command::new("wipefs");
+            wipe.args(["--all", &self.device]);
+            tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;
+        }
+        if signature != Signature::Own {
+            let id = self.pool.simple().to_string();
             let size = format!("--setphysicalvolumesize={}b", lun.0 - UNUSED_END);
             let create = ["pvcreate", "--yes", "--norestorefile", "--uuid", &id, &size];
             self.write(&[&create[..], &["--metadatasize", METADATA, &self.device]].concat(), lock)

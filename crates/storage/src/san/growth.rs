@@ -98,15 +98,15 @@ impl SanPool {
         result
     }
 
-    /// Whether a guest that an I/O error has paused can continue with this volume. If it lacks room,
-    /// the next [`Self::grow_ahead`] grows it.
-    pub async fn is_writable(&self, uid: Uuid) -> bool {
-        let Some(mapping) = self.mapping(uid) else { return false };
+    /// The device's size, if a guest that an I/O error has paused can continue with it. If it lacks
+    /// room, the next [`Self::grow_ahead`] grows it.
+    pub async fn writable_size(&self, uid: Uuid) -> Option<Bytes> {
+        let mapping = self.mapping(uid)?;
         let has_room = mapping.current_threshold().await.is_some_and(|found| !found.is_crossed);
         if !has_room && let Ok(mut local) = self.volume_state(uid).try_lock() {
             local.checked_at_sectors = None;
         }
-        has_room && self.paths().await.iter().any(|path| path.problem.is_none())
+        (has_room && self.require_path().await.is_ok()).then(|| mapping.size())
     }
 
     /// Returns whether it has grown.

@@ -6,14 +6,16 @@ mod nvme;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use novacron_model::storage::pool::SanPath;
 use novacron_model::{Bytes, Error, Result};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
+use super::Connection;
 use super::mapping::SECTOR;
-use super::{Connection, PathState};
 use crate::block::tool;
 use crate::io_error;
 
@@ -78,7 +80,7 @@ async fn run(package: &str, args: &[&str]) -> Result<String> {
 }
 
 pub(super) struct Lun {
-    connection: Connection,
+    connection: Mutex<Connection>,
     disk: Disk,
     device: PathBuf,
 }
@@ -101,11 +103,24 @@ impl Lun {
             }
             sleep(SCAN_POLL_INTERVAL).await;
         };
-        Ok(Self { connection, device: disk.node(), disk })
+        Ok(Self { connection: connection.into(), device: disk.node(), disk })
+    }
+
+    fn connection(&self) -> Connection {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_connection(&self, connection: Connection) {
+        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+    }
+
+    /// Whether the device stays the same when its portals change.
+    pub fn takes_new_paths(&self) -> bool {
+        !matches!(self.connection(), Connection::Iscsi { .. }) || multipath::is_map(&self.disk)
     }
 
     pub async fn log_in(&self) -> Result<()> {
-        log_in(&self.connection).await
+        log_in(&self.connection()).await
     }
 
     pub fn device(&self) -> &Path {
@@ -125,17 +140,18 @@ impl Lun {
         Some(self.disk.size()).filter(|size| size.0 > 0).ok_or_else(gone)
     }
 
-    pub async fn paths(&self) -> Vec<PathState> {
+    pub async fn paths(&self) -> Vec<SanPath> {
         let failed = multipath::failed_paths(&self.disk).await;
         let state = |name: String, disk: Option<&Disk>| {
-            let problem = match disk {
+            let error = match disk {
                 None => Some("not connected".to_owned()),
+                Some(disk) if !self.members().contains(disk) => Some("not in use".to_owned()),
                 Some(disk) => scsi_problem(disk)
                     .or_else(|| failed.contains(disk).then(|| "failed".to_owned())),
             };
-            PathState { name, problem }
+            SanPath { name, error }
         };
-        match &self.connection {
+        match &self.connection() {
             Connection::Iscsi { portals, target, lun, .. } => {
                 let of_portal =
                     |portal| state(format!("{portal}"), iscsi::disk(portal, target, *lun).as_ref());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::Result;
+use novacron_model::{Code, Result};
 use tokio::process::Command;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -13,9 +13,12 @@ use super::group::Change;
 use super::growth::TRIM_DELAY;
 use super::layout::{DELETED, EVICTED, HOLDER, Holder, Layout, LogicalVolume, READY};
 use super::mapping::Mapping;
-use super::{Coordinator, SanPool};
+use super::{Assignment, Coordinator, SanPool};
 use crate::block::tool;
 
+/// How long a trimmed volume must stay closed before it is released. It can then move to another
+/// node even if this one is lost.
+const RELEASE_DELAY: Duration = Duration::from_mins(10);
 const DISCARD_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Removes the tags of mappings that no longer exist, and an obsolete volume that has no others.
@@ -46,9 +49,10 @@ fn plan_release(
 }
 
 impl SanPool {
-    /// Releases the closed volumes that have left this node, and trims its own idle ones.
+    /// Releases a lock that a failed commit has left, and the closed volumes that have left this
+    /// node. Its own idle volumes are trimmed first, and released later.
     pub async fn release_idle(&self) -> Result<()> {
-        let mut result = Ok(());
+        let mut result = self.group.release_stale_lock().await;
         for mapping in Mapping::list(&self.prefix) {
             result = result.and(self.release_if_idle(&mapping).await);
         }
@@ -59,17 +63,19 @@ impl SanPool {
         let Ok(mut local) = self.volume_state(mapping.volume).try_lock_owned() else {
             return Ok(());
         };
-        let is_assigned = self.coordinator.is_assigned(mapping.volume);
-        if is_assigned && (local.is_trimmed || local.used_at.elapsed() < TRIM_DELAY) {
+        let is_assigned = self.coordinator.assignment(mapping.volume).is_some();
+        let was_trimmed = local.is_trimmed;
+        let delay = if was_trimmed { RELEASE_DELAY } else { TRIM_DELAY };
+        if is_assigned && local.used_at.elapsed() < delay {
             return Ok(());
         }
         local.used_at = Instant::now();
-        if mapping.is_open().await? {
+        if is_assigned && self.coordinator.is_busy(mapping.volume) || mapping.is_open().await? {
             return Ok(());
         }
         let trimmed = if mapping.is_partial() { Ok(()) } else { self.trim(mapping).await };
         local.is_trimmed = trimmed.is_ok();
-        if !is_assigned {
+        if !is_assigned || was_trimmed {
             mapping.remove().await?;
             self.release(&mapping.id).await?;
         }
@@ -98,8 +104,23 @@ impl SanPool {
         for volume in self.group.read().await?.volumes {
             let Ok(_local) = self.volume_state(volume.volume).try_lock_owned() else { continue };
             result = result.and(self.reclaim_volume(&volume).await);
+            result = result.and(self.end_sharing(&volume).await);
         }
         result
+    }
+
+    /// Evicts the other node of a finished migration, which may have been lost before it could
+    /// release the volume. The caller has locked the volume.
+    async fn end_sharing(&self, volume: &LogicalVolume) -> Result<()> {
+        let is_left_over = volume.nodes(HOLDER).len() > 1
+            && self.coordinator.assignment(volume.volume) == Some(Assignment::Owner);
+        if !is_left_over {
+            return Ok(());
+        }
+        match self.try_hold(volume.volume).await {
+            Err(error) if error.code != Code::Conflict => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// The caller has locked the volume.
@@ -135,6 +156,13 @@ impl SanPool {
     pub async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         let _local = self.lock_volume(uid).await;
         let layout = self.group.read().await?;
+        // Only a mapped volume can be discarded.
+        if layout.ready(uid).is_some()
+            && self.mapping(uid).is_none()
+            && let Err(error) = self.try_hold(uid).await
+        {
+            tracing::debug!(%error, volume = %uid, "a deleted volume is not discarded");
+        }
         for volume in layout.volumes.iter().filter(|volume| volume.volume == uid) {
             self.delete_logical_volume(&volume.id).await?;
         }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use novacron_model::Result;
 use novacron_storage::QemuImg;
 use novacron_storage::san::{
-    Conflict, Connection, Coordinator, Holder, Initialization, SanConfig, SanPool,
+    Assignment, Connection, Coordinator, Holder, Initialization, SanConfig, SanPool,
 };
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -20,7 +20,8 @@ pub struct State {
     pub fenced: BTreeSet<String>,
     /// The nodes to which each volume is assigned.
     pub assigned: BTreeMap<Uuid, Vec<&'static str>>,
-    pub conflict: Option<Conflict>,
+    /// Those nodes are the two sides of a migration.
+    pub is_migrating: bool,
 }
 
 pub struct Cluster {
@@ -62,7 +63,6 @@ impl Cluster {
         SanPool::open(SanConfig {
             uid: self.pool,
             connection: self.connection.clone(),
-            holder: Holder { node: node.to_owned(), boot_id: "1".to_owned() },
             initialization,
             state_dir: self.dir.path().join(node),
             qemu_img: QemuImg::default(),
@@ -80,6 +80,10 @@ struct Member {
 
 #[async_trait]
 impl Coordinator for Member {
+    fn holder(&self) -> Holder {
+        Holder { node: self.node.to_owned(), boot_id: "1".to_owned() }
+    }
+
     async fn lock(&self) -> Result<()> {
         let try_lock = || {
             self.state.lock().unwrap().lock.get_or_insert_with(|| self.node.to_owned()) == self.node
@@ -107,16 +111,14 @@ impl Coordinator for Member {
         self.state.lock().unwrap().fenced.contains(&holder.node)
     }
 
-    fn is_assigned(&self, volume: Uuid) -> bool {
-        self.state
-            .lock()
-            .unwrap()
-            .assigned
-            .get(&volume)
-            .is_some_and(|nodes| nodes.contains(&self.node))
+    fn assignment(&self, volume: Uuid) -> Option<Assignment> {
+        let state = self.state.lock().unwrap();
+        let nodes = state.assigned.get(&volume).filter(|nodes| nodes.contains(&self.node))?;
+        let peer = nodes.iter().find(|node| **node != self.node && state.is_migrating);
+        Some(peer.map_or(Assignment::Owner, |peer| Assignment::Migrating { peer: (*peer).into() }))
     }
 
-    fn conflict(&self, _volume: Uuid, _other: &Holder) -> Conflict {
-        self.state.lock().unwrap().conflict.unwrap_or(Conflict::Wait)
+    fn is_busy(&self, _volume: Uuid) -> bool {
+        false
     }
 }

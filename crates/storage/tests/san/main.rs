@@ -13,7 +13,7 @@ use std::time::Duration;
 use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::{Bytes, Code};
 use novacron_storage::san::Initialization::{IfEmpty, Never, Wipe};
-use novacron_storage::san::{Conflict, SanPool};
+use novacron_storage::san::SanPool;
 use novacron_storage::{BackingImage, Claim, CopySource, VolumeRequest};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -50,7 +50,7 @@ async fn free(pool: &SanPool) -> Bytes {
 
 async fn wait_for_paths(pool: &SanPool, working: [bool; 2]) {
     let matches = async {
-        while pool.paths().await.iter().map(|path| path.problem.is_none()).ne(working) {
+        while pool.paths().await.iter().map(|path| path.error.is_none()).ne(working) {
             sleep(Duration::from_millis(500)).await;
         }
     };
@@ -96,11 +96,22 @@ async fn an_iscsi_lun_is_initialized_once_and_survives_the_loss_of_its_paths() {
     cut("127.0.0.3");
     let heal = async {
         wait_for_paths(&pool, [false, false]).await;
-        assert!(!pool.is_writable(uid).await);
+        assert!(pool.writable_size(uid).await.is_none());
         shell("nft delete table ip cut");
     };
     let (is_written, ()) = tokio::join!(io(&device, &["write -P 2 1M 1M"]), heal);
     assert!(is_written);
+    wait_for_paths(&pool, [true, true]).await;
+
+    // The array gets another password, and drops its sessions.
+    let group = "/sys/kernel/config/target/iscsi/iqn*/tpgt_1";
+    shell(&format!(
+        "cd {group}; printf changed-secret | tee acls/*/auth/password; echo 0 > enable"
+    ));
+    wait_for_paths(&pool, [false, false]).await;
+    shell(&format!("cd {group}; echo 1 > enable"));
+    assert!(pool.set_connection(Transport::Iscsi.connection("changed-secret")));
+    pool.reconnect().await.unwrap();
     wait_for_paths(&pool, [true, true]).await;
 
     let before = pool.usage().await.unwrap().total;
@@ -129,13 +140,13 @@ async fn volumes_are_thin_grow_ahead_of_their_writers_and_show_no_old_data() {
     pool.grow_ahead().await.unwrap();
     assert_eq!(pool.volume_used(uid).await, Ok(Bytes::mib(128)), "it has room");
     assert!(!io(&device, &["write -P 1 0 100M", "write -P 1 100M 40M"]).await, "it is outrun");
-    assert!(!pool.is_writable(uid).await);
+    assert!(pool.writable_size(uid).await.is_none());
     // A new mapping has counted no writes.
     shell(&format!("dmsetup remove {}", device.display()));
     pool.device(uid).await.unwrap();
-    assert!(!pool.is_writable(uid).await);
+    assert!(pool.writable_size(uid).await.is_none());
     pool.grow_ahead().await.unwrap();
-    assert!(pool.is_writable(uid).await);
+    assert!(pool.writable_size(uid).await.is_some());
     assert!(io(&device, &["write -P 1 100M 40M", "read -P 1 99M 41M"]).await);
     pool.grow_ahead().await.unwrap();
     assert_eq!(pool.volume_used(uid).await, Ok(Bytes::mib(256)), "it grows ahead");
@@ -185,14 +196,14 @@ async fn two_nodes_never_share_extents_or_change_the_metadata_at_once() {
     // The cancelled change of a stalled node keeps the lock until it has been made.
     cluster.is_stalling.store(true, Ordering::SeqCst);
     assert!(timeout(WHILE, a.write_record(uid, Some("late"))).await.is_err());
-    a.maintain().await.unwrap();
+    a.release_idle().await.unwrap();
     assert_eq!(cluster.state().lock.as_deref(), Some("a"));
     cluster.is_stalling.store(false, Ordering::SeqCst);
     b.delete_volume(other).await.unwrap();
     assert_eq!(b.read_record(uid).await.unwrap().as_deref(), Some("late"));
 
     migrate(&cluster, &a, &b, uid).await;
-    fail_over(&cluster, &b, &a, uid).await;
+    migrate_from_lost_node(&cluster, &b, &a, uid).await;
     a.delete_volume(uid).await.unwrap();
     assert_eq!(a.exists(uid).await, Ok(false));
     assert!(free(&a).await < empty, "the lost node may still write to the extents");
@@ -206,31 +217,34 @@ async fn migrate(cluster: &Cluster, source: &SanPool, target: &SanPool, uid: Uui
     let old = source.device(uid).await.unwrap();
     cluster.assign(uid, &["a", "b"]);
     assert!(timeout(WHILE, target.device(uid)).await.is_err(), "it has a holder");
-    cluster.state().conflict = Some(Conflict::Share);
+    cluster.state().is_migrating = true;
     let new = target.device(uid).await.unwrap();
     let incoming = File::open(&new).unwrap();
     source.reserve(uid, Bytes::mib(300)).await.unwrap();
     assert!(io(&old, &["write -P 3 0 1M"]).await);
-    target.device(uid).await.unwrap();
+    target.refresh(uid).await.unwrap();
     assert_eq!(target.volume_used(uid).await, source.volume_used(uid).await);
     drop(incoming);
     assert!(io(&new, &["read -P 3 0 1M"]).await);
     cluster.assign(uid, &["b"]);
-    cluster.state().conflict = None;
+    cluster.state().is_migrating = false;
     source.release_idle().await.unwrap();
     assert!(!old.exists());
     target.device(uid).await.unwrap();
 }
 
-/// From `b`, which keeps its mapping, to `a`.
-async fn fail_over(cluster: &Cluster, lost: &SanPool, successor: &SanPool, uid: Uuid) {
+/// From `b`, which is lost before it releases the volume, to `a`.
+async fn migrate_from_lost_node(cluster: &Cluster, lost: &SanPool, successor: &SanPool, uid: Uuid) {
     let vm = Uuid::now_v7();
+    let _still_open = File::open(lost.device(uid).await.unwrap()).unwrap();
     cluster.assign(uid, &["a", "b"]);
-    let _still_open = File::open(lost.device_in_use(uid).unwrap()).unwrap();
-    cluster.state().conflict = Some(Conflict::TakeOver);
+    cluster.state().is_migrating = true;
+    let guest = File::open(successor.device(uid).await.unwrap()).unwrap();
+    cluster.state().is_migrating = false;
+    successor.maintain().await.unwrap();
+    drop(guest);
     successor.device(uid).await.unwrap();
     successor.claim(uid, &Claim { vm, epoch: 2 }).await.unwrap();
-    cluster.state().conflict = None;
     assert_eq!(lost.claim(uid, &Claim { vm, epoch: 1 }).await.unwrap_err().code, Code::Conflict);
     assert!(timeout(WHILE, lost.device(uid)).await.is_err(), "even with an outdated view");
 }

@@ -11,7 +11,7 @@
 //! down, even if the process that created it was killed.
 //!
 //! [`Postgres`] and [`Ceph`] are servers for such nodes.
-//! [`TestHost`] is an emulated machine with KVM, and a [`replication::Site`] has several.
+//! [`TestHost`] is an emulated machine with KVM, and a [`site::Site`] has several.
 
 mod ceph;
 mod containers;
@@ -20,7 +20,7 @@ mod guest;
 mod network;
 mod postgres;
 mod process;
-pub mod replication;
+pub mod site;
 mod test_host;
 mod vsphere;
 pub mod writer;

@@ -160,6 +160,12 @@ impl TestHost {
         self.qemu = None;
     }
 
+    /// Stops the host's CPUs for good, and returns the ID of the process that emulates it.
+    pub fn hang(&mut self) -> Result<u32> {
+        let pid = self.qemu()?.pid();
+        crate::process::signal(pid, rustix::process::Signal::STOP).map(|()| pid)
+    }
+
     /// The output of the serial console since the last boot.
     pub fn console(&self) -> String {
         read_lossy(&self.dir.path().join(qemu::CONSOLE_LOG))

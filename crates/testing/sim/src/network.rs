@@ -89,6 +89,7 @@ impl PeerClient for Caller {
             node: node.as_str(),
             was_opened: false,
             all_pools: &[],
+            coordinator: None,
         };
         pools.open(&opening).await?.require_images()?.send_image(image).await
     }

@@ -18,7 +18,7 @@ use novacron_driver::Boot;
 use novacron_driver_sim::{SimDisk, SimWorld};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
-use novacron_model::storage::pool::PoolUsage;
+use novacron_model::storage::pool::{PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step as steps};
 use novacron_model::{Bytes, Code, Error, Name, Result};
@@ -218,20 +218,27 @@ impl Pools for SimPools {
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
         self.lock().open.insert(pool.name.to_owned());
         let path = PathBuf::from("/sim/pools").join(pool.name);
+        let portals = pool.spec.san.as_ref().map(|san| san.portals.clone()).unwrap_or_default();
         if let Some(world) = self.world.clone().filter(|_| pool.spec.replication.is_some()) {
             let replicas = Some(self.shared.drbd.on(Name::new(pool.node)?, world));
             let node = Some(self.clone());
-            return Ok(Arc::new(SimPool { path, all: self.on_shared(), node, replicas }));
+            return Ok(Arc::new(SimPool { path, all: self.on_shared(), node, replicas, portals }));
         }
         if !pool.spec.shared {
-            return Ok(Arc::new(SimPool { path, all: self.clone(), node: None, replicas: None }));
+            return Ok(Arc::new(SimPool {
+                path,
+                all: self.clone(),
+                node: None,
+                replicas: None,
+                portals,
+            }));
         }
         self.check_mounted()?;
         let (all, node) = (self.on_shared(), Some(self.clone()));
         if !pool.spec.kind.is_block() && !all.lock().marked.contains(&pool.uid) {
             return Err(Error::unavailable("the pool has no marker here"));
         }
-        Ok(Arc::new(SimPool { path, all, node, replicas: None }))
+        Ok(Arc::new(SimPool { path, all, node, replicas: None, portals }))
     }
 
     async fn check_vacant(&self, _pool: &Opening<'_>) -> Result<()> {
@@ -273,6 +280,8 @@ struct SimPool {
     /// The pools of the node that opened this shared pool.
     node: Option<SimPools>,
     replicas: Option<SimReplicas>,
+    /// Those of a SAN pool.
+    portals: Vec<String>,
 }
 
 /// A volume in transfer: its size and content.
@@ -307,6 +316,13 @@ impl Pool for SimPool {
             free,
             ..PoolUsage::default()
         })
+    }
+
+    async fn paths(&self) -> Vec<SanPath> {
+        let error = self.node.as_ref().and_then(|node| node.check_mounted().err());
+        let error = error.map(|_| "not connected".to_owned());
+        let path = |name: &String| SanPath { name: name.clone(), error: error.clone() };
+        self.portals.iter().map(path).collect()
     }
 
     fn volumes(&self) -> &dyn VolumeStore {

@@ -1,5 +1,6 @@
 //! One pass over the disks of a source, and the conversion of its copy.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_driver::backup::DiskLayers;
@@ -13,6 +14,7 @@ use novacron_model::compute::hypervisor::source::{DiskAccess, SourceDisk, Source
 use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Object, Result, Volume};
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::disk_writer::{Content, DiskWriter};
 use super::job::{Connection, Findings, Job};
@@ -21,6 +23,7 @@ use super::transfer::{
 };
 use crate::backup::disks::layers_of;
 use crate::compute::vm::machine;
+use crate::storage::pool::Pool;
 use crate::storage::volume_lock::VolumeLockGuard;
 
 const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -109,7 +112,8 @@ async fn run_conversion(job: &mut Job) -> Result<()> {
     job.report.is_converting = true;
     job.save().await.inspect_err(|_| job.report.is_converting = false)?;
     let firmware = job.copy(&job.node.store.snapshot())?.spec.firmware;
-    job.disks()?.convert(job.report.vm_uid, &volumes.layers, firmware).await
+    let layers: Vec<DiskLayers> = volumes.disks.iter().map(|disk| disk.layers.clone()).collect();
+    job.disks()?.convert(job.report.vm_uid, &layers, firmware).await
 }
 
 async fn inspect_stopped(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
@@ -160,8 +164,14 @@ fn grown_disks(job: &Job, source: &SourceVm) -> Vec<GrownDisk> {
 
 /// The volumes of the job's disks, in their order.
 struct Volumes {
-    layers: Vec<DiskLayers>,
+    disks: Vec<TargetDisk>,
     _locks: VolumeLockGuard,
+}
+
+struct TargetDisk {
+    uid: Uuid,
+    pool: Arc<dyn Pool>,
+    layers: DiskLayers,
 }
 
 /// Waits until the volumes exist here at their full size.
@@ -187,11 +197,13 @@ async fn lock_volumes(job: &Job) -> Result<Volumes> {
                 .volume_locks
                 .lock(volumes.iter().map(|volume| volume.meta.uid).collect())
                 .await;
-            let mut layers = Vec::new();
+            let mut disks = Vec::new();
             for volume in &volumes {
-                layers.push(layers_of(&job.node, &state, &job.key, volume).await?);
+                let pool = job.node.pool(&state, volume.spec.pool.as_str()).await?;
+                let layers = layers_of(&job.node, &state, &job.key, volume).await?;
+                disks.push(TargetDisk { uid: volume.meta.uid, pool, layers });
             }
-            return Ok(Volumes { layers, _locks: locks });
+            return Ok(Volumes { disks, _locks: locks });
         }
         job.show(step::WAIT_FOR_DISKS);
         sleep(VOLUME_POLL_INTERVAL).await;
@@ -221,7 +233,7 @@ struct Pass<'a> {
 
 struct PassDisk<'a> {
     known: ImportedDisk,
-    layers: &'a DiskLayers,
+    target: &'a TargetDisk,
     size: u64,
     /// Absent for a disk that can only be exported.
     file: Option<(Box<dyn RemoteDisk + 'a>, Delta)>,
@@ -236,7 +248,7 @@ impl<'a> Pass<'a> {
         volumes: &'a Volumes,
     ) -> Result<Self> {
         let (started, mut disks) = (Instant::now(), Vec::new());
-        for (known, layers) in job.entry.disks.iter().cloned().zip(&volumes.layers) {
+        for (known, target) in job.entry.disks.iter().cloned().zip(&volumes.disks) {
             let disk =
                 source.disks.iter().find(|disk| disk.key == known.key).ok_or_else(changed)?;
             let mut file = None;
@@ -249,7 +261,7 @@ impl<'a> Pass<'a> {
                 let delta = Delta::since(remote.as_ref(), checkpoint).await?;
                 file = Some((remote, delta));
             }
-            disks.push(PassDisk { known, layers, size: disk.size.0, file });
+            disks.push(PassDisk { known, target, size: disk.size.0, file });
         }
         Ok(Self { export, source, disks, started })
     }
@@ -266,7 +278,9 @@ impl<'a> Pass<'a> {
                 set_checkpoint(job, name, None, 0);
                 job.save().await?;
             }
-            let target = job.disks()?.open(job.report.vm_uid, disk.layers, true).await?;
+            let TargetDisk { uid, pool, layers } = disk.target;
+            pool.volumes().reserve(*uid, Bytes(amount(disk))).await?;
+            let target = job.disks()?.open(job.report.vm_uid, layers, true).await?;
             let writer = DiskWriter::new(
                 target.as_ref(),
                 if is_new { Content::Zeros } else { Content::Unknown },
@@ -281,6 +295,7 @@ impl<'a> Pass<'a> {
             // Another disk, which was larger, may have had this one's key.
             writer.clear(disk.size..target.size().max(disk.size)).await?;
             finish(target).await?;
+            pool.volumes().release_reservation(*uid).await?;
             let change_id = disk.file.as_ref().and_then(|(remote, _)| remote.change_id());
             set_checkpoint(job, name, change_id, disk.size);
             job.save().await?;
@@ -306,7 +321,7 @@ impl<'a> Pass<'a> {
             Meter::new(step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
         let mut corrected = 0;
         for disk in &self.disks {
-            let target = job.disks()?.open(job.report.vm_uid, disk.layers, true).await?;
+            let target = job.disks()?.open(job.report.vm_uid, &disk.target.layers, true).await?;
             let writer = DiskWriter::new(target.as_ref(), Content::Same);
             match &disk.file {
                 Some((remote, _)) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::Backoff;
-use novacron_driver::Handle;
+use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::compute::vm::{CloudInit, Cpu, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
@@ -27,7 +27,7 @@ use super::start_order::{POLL_INTERVAL, StartOrder};
 use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
-use super::{bridges, cpu, initial_runtime, lease, platform, tuning};
+use super::{bridges, cpu, initial_runtime, io_recovery, lease, platform, tuning};
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::cluster::lease::LeaseState;
@@ -36,6 +36,7 @@ use crate::cluster::stop_guests;
 use crate::node::Node;
 use crate::report;
 use crate::storage::image::replicate;
+use crate::storage::pool::IoRecovery;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
@@ -74,6 +75,7 @@ struct Observations {
     nics: Vec<Nic>,
     lease: GuestLease,
     lease_expired: bool,
+    io_recovery: IoRecovery,
 }
 
 /// The loop's next action after one pass.
@@ -186,7 +188,7 @@ impl Actor {
             handle,
             lease,
         };
-        node.vm_logs.write(vm.meta.uid, &format!("{effect}"));
+        log_effect(context, &view, &effect);
         let result = effect::perform_traced(context, &effect).await;
         let error = result.as_ref().err();
         self.started_handle = result.clone().ok().flatten().or(self.started_handle.take());
@@ -237,6 +239,12 @@ impl Actor {
         let starts = is_local && guest.is_none();
         let (cpu, platform) = if starts { self.baseline(state, vm) } else { (None, None) };
         self.record_hardware(vm, guest.as_ref().filter(|_| is_local)).await;
+        let is_halted = |guest: &Guest| guest.observed.phase == Phase::PausedOnIoError;
+        let io_recovery = if is_local && guest.as_ref().is_some_and(is_halted) {
+            io_recovery::observe(&self.node, state, self.slot.object_key(), vm).await?
+        } else {
+            IoRecovery::Manual
+        };
         Ok(Observations {
             guest,
             exit_message,
@@ -247,6 +255,7 @@ impl Actor {
             nics,
             lease,
             lease_expired,
+            io_recovery,
         })
     }
 
@@ -324,6 +333,7 @@ impl Actor {
             predecessor: None,
             lease: observations.lease,
             lease_expired: observations.lease_expired,
+            io_recovery: observations.io_recovery,
             local_state,
             now: node.now(),
             uptime,
@@ -543,6 +553,13 @@ impl Actor {
                 }
             },
         }
+    }
+}
+
+fn log_effect(context: EffectContext<'_>, view: &View<'_>, effect: &Effect) {
+    context.node.vm_logs.write(context.vm.meta.uid, &effect.to_string());
+    if *effect == Effect::Resume && view.io_recovery != IoRecovery::Manual {
+        tracing::warn!(vm = %context.key, "resuming a guest that an I/O error has paused");
     }
 }
 

@@ -85,7 +85,7 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
         Effect::RollBack => migration_effects::roll_back(context).await,
         Effect::CleanUpSource => migration_effects::clean_up_source(context).await,
         Effect::ReportMigration(side, side_report) => {
-            migration_effects::report_side(context, *side, side_report).await
+            migration_effects::report(context, *side, side_report).await
         }
     };
     result.map(|()| None)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use novacron_driver::{Handle, Machine};
 use novacron_driver::{Migration as MigrationCapability, MigrationParams};
 use novacron_model::compute::vm::migration::{
@@ -10,6 +11,7 @@ use novacron_model::compute::vm::migration::{
 use novacron_model::compute::vm::{Migration, MigrationSide, Run, SideState, VmState};
 use novacron_model::{Bytes, Error, Object, Result, Vm, key};
 use novacron_store::{CommitError, Key, Precondition, Txn};
+use tokio::time::timeout;
 
 use super::effect::{EffectContext, live_handle, resume};
 use super::storage_migration::DiskFile;
@@ -21,6 +23,8 @@ use crate::report;
 
 /// A dirty rate this many times below the transfer rate hardly delays a migration.
 const NEGLIGIBLE_DIRTY_DIVISOR: u64 = 8;
+/// The guest is paused for as long as the target prepares its disks.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts the incoming process that receives the guest.
 pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle> {
@@ -181,6 +185,7 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     if context.lease.needed && !context.lease.guarded {
         node.leases.guard(live_handle(context)?).await?;
     }
+    prepare_disks(context).await?;
     node.commit(switch).await.map_err(|error| not_stored(&error))?;
     if vm.spec.run == Run::Running {
         resume(context).await?;
@@ -200,6 +205,38 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Lets the target's pools catch up with what the source has done to the disks.
+async fn prepare_disks(context: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, state, key, vm, .. } = context;
+    let volumes = machine::volumes(state, key, &incoming_vm(vm).spec.disks)?;
+    let prepare = |volume| async move {
+        let pool = storage_migration::pool_here(node, vm, volume);
+        node.pool(state, pool.as_str()).await?.volumes().prepare_switchover(volume.meta.uid).await
+    };
+    let prepared = timeout(PREPARE_TIMEOUT, try_join_all(volumes.iter().map(prepare))).await;
+    let silent =
+        |_| Error::unavailable(format!("a pool on node \"{}\" is not responding", node.name()));
+    prepared.map_err(silent)?.map(drop)
+}
+
+/// Like [`report_side`]. A target's `Done` lets the planner commit the switchover without
+/// [`switch_over`], so the disks must be prepared first.
+pub(super) async fn report(
+    context: EffectContext<'_>,
+    side: Side,
+    side_report: &MigrationSide,
+) -> Result<()> {
+    let allows_switchover = (side, side_report.state) == (Side::Target, SideState::Done)
+        && !migration(context.vm)?.still
+        && !context.vm.status.is_switched_over();
+    if allows_switchover && let Err(error) = prepare_disks(context).await {
+        let failed =
+            MigrationSide { state: SideState::Ready, error: Some(error), ..side_report.clone() };
+        return report_side(context, side, &failed).await;
+    }
+    report_side(context, side, side_report).await
+}
+
 /// Rolls back on the source: the VM stays here in its state from before the migration.
 pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
     context.node.transfers.stop(context.vm.meta.uid).await;
@@ -212,7 +249,7 @@ pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
 
 /// Reports this side's migration state. A target that reports `Back` has removed everything of the
 /// VM, except disks that it could not delete; those do not delay the guest's resumption.
-pub(super) async fn report_side(
+async fn report_side(
     context: EffectContext<'_>,
     side: Side,
     side_report: &MigrationSide,

@@ -5,7 +5,7 @@ use novacron_model::compute::vm::{Failure, Runtime};
 use novacron_model::task::Action;
 
 use super::view::{ActorState, Effect, Unpluggable, View};
-use super::{hotplug_plan, running, stopped};
+use super::{hotplug_plan, io_recovery, running, stopped};
 
 /// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
 /// observes again before its next decision.
@@ -27,6 +27,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         }
         Effect::Pause | Effect::Resume => {
             local_state.tried = Some(view.vm.meta.generation);
+            local_state.io_retry = io_recovery::attempt(view);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
             fail(&mut runtime, view, verb, 0, error);
         }

@@ -11,7 +11,8 @@ use novacron_model::{Code, Error};
 
 use super::decide::{end_run, enter};
 use super::view::{Decision, Effect, Guest, Nic, PowerButtonPress, Step, View};
-use super::{hotplug_plan, lease};
+use super::{hotplug_plan, io_recovery, lease};
+use crate::storage::pool::IoRecovery;
 
 /// A booting guest ignores the power button, so it is pressed again at this interval.
 const PRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -51,6 +52,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         (Run::Running, Phase::PausedOnIoError) if untried && view.spec_changed() => {
             Some(Effect::Resume)
         }
+        (Run::Running, Phase::PausedOnIoError) if io_recovery::is_due(view) => Some(Effect::Resume),
         _ => None,
     };
     // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
@@ -71,9 +73,11 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
     }
     // Snapshots come last: a failing deletion, on a full disk for example, is retried forever.
     let taken = view.snapshots.iter().find(|work| !work.delete);
+    let poll = (view.io_recovery != IoRecovery::Manual).then_some(io_recovery::POLL_INTERVAL);
+    let waits = [plug_in, hotplug_plan::wait(view, &runtime), poll];
     let then = match taken.or(view.snapshots.first()) {
         Some(work) => Step::Do(Effect::Snapshot(work.clone())),
-        None => Step::Wait(plug_in.into_iter().chain(hotplug_plan::wait(view, &runtime)).min()),
+        None => Step::Wait(waits.into_iter().flatten().min()),
     };
     Decision { runtime, then }
 }
@@ -118,7 +122,8 @@ fn record_stable_state(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     let failure = failure.map(|failure| failure.error.message.clone());
     record_nics(runtime, view);
     let unplugged = unplugged(&runtime.nics);
-    let reason = guest.observed.reason.clone().or(failure).or(unplugged);
+    let awaited = (view.io_recovery != IoRecovery::Manual).then(|| io_recovery::REASON.to_owned());
+    let reason = awaited.or(guest.observed.reason.clone()).or(failure).or(unplugged);
     enter(runtime, state, reason, view.now);
     // A guest that an older version started has the hardware of its spec.
     runtime.hardware.get_or_insert_with(|| view.vm.spec.hardware());

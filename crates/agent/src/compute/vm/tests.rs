@@ -25,6 +25,8 @@ use super::view::{
     Step, StopRequestId, Unready, View,
 };
 
+use crate::storage::pool::IoRecovery;
+
 const NOW: Time = Time(1_000_000_000);
 
 /// A fixture: a VM and everything its actor observes.
@@ -43,6 +45,7 @@ struct Fixture {
     hold: Option<Hold>,
     lease: GuestLease,
     lease_expired: bool,
+    io_recovery: IoRecovery,
 }
 
 impl Fixture {
@@ -63,6 +66,7 @@ impl Fixture {
             predecessor: None,
             lease: self.lease,
             lease_expired: self.lease_expired,
+            io_recovery: self.io_recovery,
             local_state: &self.local_state,
             now: NOW,
             uptime: self.uptime,
@@ -114,6 +118,7 @@ fn new() -> Fixture {
         hold: None,
         lease: GuestLease::default(),
         lease_expired: false,
+        io_recovery: IoRecovery::Manual,
     }
 }
 
@@ -498,6 +503,23 @@ fn guest_paused_on_io_error_resumes_only_on_request() {
     let (runtime, local_state) = after(&fixture.view(), &Effect::Resume, None);
     let fixture = Fixture { runtime, local_state, ..fixture };
     assert_eq!((fixture.state(), fixture.step()), (VmState::Paused, Step::Wait(None)));
+}
+
+#[test]
+fn guest_paused_on_a_san_volume_resumes_when_that_has_grown() {
+    let poll = Step::Wait(Some(Duration::from_secs(1)));
+    let ready = |gib| IoRecovery::Ready { capacity: novacron_model::Bytes::gib(gib) };
+    let guest = Some(guest(Phase::PausedOnIoError));
+    let mut fixture = Fixture { guest, io_recovery: IoRecovery::Waiting, ..running() };
+    assert_eq!(fixture.step(), poll);
+    fixture.io_recovery = ready(2);
+    assert_eq!(fixture.step(), Step::Do(Effect::Resume));
+    fixture.local_state = after(&fixture.view(), &Effect::Resume, None).1;
+    assert_eq!(fixture.step(), poll, "the error has another cause");
+    let grown = Fixture { io_recovery: ready(3), ..fixture.clone() };
+    assert_eq!(grown.step(), Step::Do(Effect::Resume));
+    fixture.uptime += Duration::from_secs(10);
+    assert_eq!(fixture.step(), Step::Do(Effect::Resume));
 }
 
 #[test]

@@ -9,10 +9,11 @@ use novacron_driver::{Handle, Observed, Stop};
 use novacron_model::cluster::node::Hold;
 use novacron_model::compute::vm::{Cpu, LiveChange, MigrationSide, Platform, Runtime};
 use novacron_model::text::count;
-use novacron_model::{Error, Name, Object, Time, Vm};
+use novacron_model::{Bytes, Error, Name, Object, Time, Vm};
 use uuid::Uuid;
 
 use crate::compute::migration_transport::{HaltNotice, TransferResult};
+use crate::storage::pool::IoRecovery;
 
 /// All inputs of a decision.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +45,8 @@ pub struct View<'a> {
     pub lease: GuestLease,
     /// The process was killed because the lease expired.
     pub lease_expired: bool,
+    /// Observed only while an I/O error has paused the guest.
+    pub io_recovery: IoRecovery,
     pub local_state: &'a ActorState,
     pub now: Time,
     /// Monotonic time since the actor started.
@@ -140,6 +143,7 @@ pub struct ActorState {
     pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
+    pub io_retry: Option<IoRetry>,
     /// The live guest's machine type and tuning have been read from its driver.
     pub platform_read: bool,
     /// Why NICs could not be plugged in.
@@ -147,6 +151,15 @@ pub struct ActorState {
     /// Refused hot-plug changes since the last successful one, by device.
     pub refused: BTreeMap<String, RejectedChanges>,
     pub migration: MigrationState,
+}
+
+/// The last attempt to resume the guest after an I/O error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IoRetry {
+    /// The total size of the devices that grow on demand.
+    pub capacity: Bytes,
+    /// By [`View::uptime`].
+    pub at: Duration,
 }
 
 /// The local state of a migration from or to this node.

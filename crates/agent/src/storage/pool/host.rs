@@ -16,10 +16,12 @@ use novacron_storage::catalogue::Catalogue;
 use novacron_storage::dir::marker;
 use novacron_storage::drbd::DrbdPool;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
+use novacron_storage::san::{SanConfig, SanPool};
 use novacron_storage::{DirPool, Exported, QemuImg, ReceiveMode, SharedPoolMember, io_error};
 use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
+use super::san::SanPools;
 use super::{
     ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
     Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source, VolumeClones,
@@ -37,18 +39,28 @@ pub struct HostPools {
     /// Limits for image imports.
     limits: Limits,
     catalogue: Catalogue,
+    san_pools: SanPools,
 }
 
 impl HostPools {
     /// `data`: the data directory.
     pub fn new(data: impl Into<PathBuf>, qemu_img: QemuImg, limits: Limits) -> Self {
-        Self { data: data.into(), qemu_img, limits, catalogue: Catalogue::default() }
+        let catalogue = Catalogue::default();
+        Self { data: data.into(), qemu_img, limits, catalogue, san_pools: SanPools::default() }
     }
 
     /// Replaces the built-in image catalogue.
     #[must_use]
     pub fn with_catalogue(self, catalogue: Catalogue) -> Self {
         Self { catalogue, ..self }
+    }
+
+    fn state_dir(&self, pool: &Opening<'_>) -> PathBuf {
+        self.data.join("block-pools").join(pool.uid.to_string())
+    }
+
+    fn san_config(&self, pool: &Opening<'_>) -> Result<SanConfig> {
+        super::san::config(pool, self.state_dir(pool), self.qemu_img.clone())
     }
 
     fn path(&self, pool: &Opening<'_>) -> PathBuf {
@@ -62,8 +74,11 @@ impl HostPools {
 #[async_trait]
 impl Pools for HostPools {
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
+        if pool.spec.kind == PoolKind::San {
+            return Ok(self.san_pools.open(self.san_config(pool)?, pool.all_pools).await?);
+        }
         if pool.spec.kind.is_block() {
-            let state_dir = self.data.join("block-pools").join(pool.uid.to_string());
+            let state_dir = self.state_dir(pool);
             if let Some(lvm) = pool.spec.lvm.as_ref().filter(|_| pool.spec.kind == PoolKind::Drbd) {
                 let directories = [self.data.join(novacron_storage::drbd::DIRECTORY), state_dir];
                 let opened = DrbdPool::open(lvm, pool.uid, directories, self.qemu_img.clone());
@@ -92,10 +107,16 @@ impl Pools for HostPools {
     }
 
     async fn check_vacant(&self, pool: &Opening<'_>) -> Result<()> {
+        if pool.spec.kind == PoolKind::San {
+            return SanPool::check_vacant(self.san_config(pool)?, pool.all_pools).await;
+        }
         DirPool::check_vacant(self.path(pool), share(pool)).await
     }
 
     async fn mark(&self, pool: &Opening<'_>) -> Result<()> {
+        if pool.spec.kind == PoolKind::San {
+            return SanPool::open(self.san_config(pool)?).await.map(drop);
+        }
         DirPool::mark(self.path(pool), share(pool)).await
     }
 }
@@ -131,7 +152,14 @@ impl Pool for Dir {
         let mount =
             tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&directory));
         let mount = mount.await.ok().flatten();
-        Ok(PoolUsage { path, total: usage.total, free: usage.free, error: None, mount })
+        Ok(PoolUsage {
+            path,
+            total: usage.total,
+            free: usage.free,
+            error: None,
+            mount,
+            paths: Vec::new(),
+        })
     }
 
     fn volumes(&self) -> &dyn VolumeStore {

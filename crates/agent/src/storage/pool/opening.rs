@@ -1,13 +1,15 @@
-//! Opens a pool. The directory of a shared pool is marked once for all nodes. The first node that
-//! finds it empty (the founder) records that in the store, then writes the marker. Otherwise a node
-//! without the share mounted would turn the empty mount point into a separate pool.
+//! Opens a pool. The directory or LUN of a shared pool is marked once for all nodes. The first node
+//! that finds it empty (the founder) records that in the store, then writes the marker. Otherwise a
+//! node with an empty mount point, or with another LUN, would turn that into a separate pool.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
+use novacron_storage::san::Coordinator;
 use novacron_store::{Key, Precondition, Snapshot, object};
 
+use super::san_coordinator::StoreCoordinator;
 use super::{Opening, Pool};
 use crate::node::Node;
 use crate::report;
@@ -17,21 +19,39 @@ const SECTION: &str = "founder";
 pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Pool>> {
     let (name, uid) = (pool.name(), pool.meta.uid);
     let mut spec = pool.spec.clone();
-    if let Some(secret) = spec.rbd.as_mut().and_then(|rbd| rbd.key.as_mut()) {
+    if let Some(secret) = spec.credential_mut() {
         let owner = Key::from(key::object::<PoolKind>(None, name));
         *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
     }
     let was_opened = pool.status.was_opened_on(node.name());
     let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
     let all_pools: &Vec<_> = &pools.iter().map(|pool| pool.meta.uid).collect();
-    let opening = Opening { name, uid, spec: &spec, node: node.name(), was_opened, all_pools };
-    if spec.shared && !spec.kind.is_block() {
+    let coordinator = if spec.san.is_some() { Some(join_san(node, pool).await?) } else { None };
+    let coordinator = coordinator.as_ref();
+    let opening =
+        Opening { name, uid, spec: &spec, node: node.name(), was_opened, all_pools, coordinator };
+    if spec.shared && spec.rbd.is_none() {
         initialize_pool(node, &opening).await?;
     }
     node.config.pools.open(&opening).await
 }
 
-/// Marks the pool's directory if it is unmarked and this node is, or can become, the founder.
+/// Registers before any login, so that a reboot releases the volumes of a node that has lost the LUN.
+async fn join_san(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Coordinator>> {
+    let coordinator = StoreCoordinator {
+        store: node.store.clone(),
+        node: node.config.node.clone(),
+        boot_id: node.config.host.boot_id.clone(),
+        pool: pool.name().to_owned(),
+        pool_uid: pool.meta.uid,
+        volume_locks: node.volume_locks.clone(),
+        assignments: Mutex::default(),
+    };
+    coordinator.register().await?;
+    Ok(Arc::new(coordinator))
+}
+
+/// Marks the pool's storage if it is unmarked and this node is, or can become, the founder.
 async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     let state = node.store.snapshot();
     let pool = object::expect::<PoolKind>(&state, None, opening.name)?;

@@ -11,6 +11,19 @@ use super::{
     ByteStream, Claim, Content, CopySource, PoolExportRequest, PoolVolumeRequest, Progress,
 };
 
+/// Whether a guest that an I/O error has paused can continue with a volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum IoRecovery {
+    /// The pool cannot tell; an operator must resume the guest.
+    #[default]
+    Manual,
+    Waiting,
+    /// The volume is reachable and has room. Its device now has this size.
+    Ready {
+        capacity: Bytes,
+    },
+}
+
 /// Stores volumes by uid. Every `ensure` and `delete` is idempotent.
 #[async_trait]
 pub trait VolumeStore: Send + Sync {
@@ -41,6 +54,27 @@ pub trait VolumeStore: Send + Sync {
     /// before a guest starts, so any such client belongs to a failed node or a dead process.
     async fn evict_clients(&self, _uid: Uuid) -> Result<()> {
         Ok(())
+    }
+
+    /// On the target of a live migration: called after the source's last write, and before the
+    /// guest resumes.
+    async fn prepare_switchover(&self, _uid: Uuid) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes room for a writer of about `data` bytes that cannot pause as a guest does.
+    async fn reserve(&self, _uid: Uuid, _data: Bytes) -> Result<()> {
+        Ok(())
+    }
+
+    /// Frees what that writer has not used. The pool also does so later, when the volume is idle.
+    async fn release_reservation(&self, _uid: Uuid) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns at once, also while the storage is unreachable.
+    async fn io_recovery(&self, _uid: Uuid) -> IoRecovery {
+        IoRecovery::Manual
     }
 
     /// The bytes that the volume occupies in the pool.

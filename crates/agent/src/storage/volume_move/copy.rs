@@ -16,12 +16,13 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, VolumeData};
 use novacron_model::storage::volume_move::MoveReport;
 use novacron_model::task::{Live, step};
-use novacron_model::{Bytes, Error, Pool as PoolKind, Result};
+use novacron_model::{Bytes, Error, Image, Pool as PoolKind, Result};
 use novacron_storage::ReceiveMode;
-use novacron_store::object;
+use novacron_store::{Snapshot, object};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
+use crate::node::project_of;
 use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
@@ -120,6 +121,7 @@ impl Mover<'_> {
             if keep == Some(ReceiveMode::All) {
                 return Ok(());
             }
+            to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
         let target = DiskLayers {
             source: to.volumes().source(uid, moving.to_format).await?,
@@ -128,7 +130,10 @@ impl Mover<'_> {
         };
         let (id, shared, bandwidth) = (moving.task, to_spec.shared, moving.bandwidth);
         let plan = DiskMove { id, from: source, to: target, size, shared, bandwidth };
-        let Some(handle) = live else { return self.convert(&plan).await };
+        let Some(handle) = live else {
+            self.convert(&plan).await?;
+            return to.volumes().release_reservation(uid).await;
+        };
         if !is_adopted {
             if matches!(plan.to.source, DiskSource::Block(_)) {
                 let rounded = to.volumes().grow_volume(uid, moving.to_format, size).await?;
@@ -137,6 +142,17 @@ impl Mover<'_> {
             self.driver()?.start_mirror(handle, &plan).await?;
         }
         self.follow_mirror(handle, &plan).await
+    }
+
+    /// An estimate of the data to copy: the volume's own, and that of its backing image.
+    fn data_size(&self, state: &Snapshot, source: &DiskLayers) -> Result<Bytes> {
+        let own = self.volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
+        let image = match self.volume.spec.image.as_ref().filter(|_| source.backing.is_some()) {
+            Some(name) => object::get::<Image>(state, Some(project_of(self.key)?), name.as_str())?,
+            None => None,
+        };
+        let content = image.and_then(|image| image.status.content);
+        Ok(Bytes(own.0 + content.map_or(0, |content| content.virtual_size.0)))
     }
 
     /// Grows the source, because LVM rounds sizes up and a mirror needs equal ones. The source

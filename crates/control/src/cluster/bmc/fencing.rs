@@ -31,7 +31,7 @@ pub(super) fn suspension(
         return Some(error.message);
     }
     if bmc.status.verified_at.is_none() {
-        return Some("the BMC has never reported `on` while the node was responding".to_owned());
+        return Some("the BMC has never reported \"on\" while the node was responding".to_owned());
     }
     let started_at = daemon_started_at(node);
     if bmc.status.power_on.is_some_and(|marker| marker.daemon_started_at == started_at) {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
+//! | its own part of `san-lock/POOL` | itself |
 //! | deleting `vm#left/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
 //! | `volume#replica_set`; `volume#replica_reports/NODE` | volumes on it; its own copies |
@@ -30,6 +31,7 @@ use super::{Write, rules_of};
 use crate::admission::require_unchanged_record;
 use crate::compute::vm::PLACEMENT;
 use crate::index::{self, row};
+use crate::storage::san;
 
 /// Returns the preconditions that the node's permission depends on, or the reason for denial.
 pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
@@ -101,6 +103,9 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// `put` is the write, or `None` for a deletion.
     fn permission(&self, key: &Key, put: Option<&Put>) -> Option<WritePermission> {
+        if put.is_some_and(|put| san::is_own_change(self.state, self.node, put)) {
+            return Some(WritePermission::WhileUnchanged(key.to_string()));
+        }
         let (object_key, section) = (key.object_key(), key.section()?);
         let (name, section_node) =
             section.split_once('/').map_or((section, None), |(list, node)| (list, Some(node)));

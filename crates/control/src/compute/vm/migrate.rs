@@ -52,8 +52,17 @@ pub fn migrate(
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let project = request.project_ref()?;
-    let mut no_backup = Txn::new();
-    backup::require_no_running_backup(request.state, &mut no_backup, vm)?;
+    let mut not_read = Txn::new();
+    backup::require_no_running_backup(request.state, &mut not_read, vm)?;
+    // Only the node that has a SAN volume can copy it.
+    if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
+        crate::storage::volume_copy::require_no_disk_copies(
+            request.state,
+            &mut not_read,
+            &project,
+            vm,
+        )?;
+    }
     backup::restore::check_disks_complete(request.state, &project, vm)?;
     let live = is_moved_live(request.state, vm)?;
     if live {
@@ -82,7 +91,7 @@ pub fn migrate(
         let limits = MigrationLimits { body, constraints: &constraints, live };
         start_migration(request, &project, vm, &to, &limits)?
     };
-    admitted.txn.merge(no_backup);
+    admitted.txn.merge(not_read);
     Ok(admitted)
 }
 
@@ -332,7 +341,7 @@ fn start_migration(
     migration::clear(&mut txn, state, &vm_key);
     let task = task::start(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
     let mode = limits.mode(state, &from, to);
-    let mode = mode_for_pages(vm, mode, placement.huge_pages || share.huge_pages)?;
+    let mode = possible_mode(state, vm, mode, placement.huge_pages || share.huge_pages)?;
     let migration = Migration {
         task,
         method: method(state, &from, to)?,
@@ -367,11 +376,24 @@ fn start_migration(
 }
 
 /// A post-copy needs the same page size on both nodes, and stalls the guest for every huge page.
-fn mode_for_pages(vm: &Object<Vm>, mode: MigrationMode, huge: bool) -> Result<MigrationMode> {
-    if huge && mode == MigrationMode::PostCopy {
-        return Err(refused(vm, "uses huge pages, which a post-copy cannot move").at("mode"));
+/// It also reads the disks on the target before that node can learn how far SAN volumes have grown.
+fn possible_mode(
+    state: &StateSnapshot,
+    vm: &Object<Vm>,
+    mode: MigrationMode,
+    huge: bool,
+) -> Result<MigrationMode> {
+    let obstacle = if huge {
+        "uses huge pages"
+    } else if crate::storage::san::volume_of_vm(state, vm)?.is_some() {
+        "has a disk in a SAN pool"
+    } else {
+        return Ok(mode);
+    };
+    if mode == MigrationMode::PostCopy {
+        return Err(refused(vm, &format!("{obstacle}, which a post-copy cannot move")).at("mode"));
     }
-    Ok(if huge { MigrationMode::PreCopy } else { mode })
+    Ok(MigrationMode::PreCopy)
 }
 
 /// The part of the method that depends on the two nodes. The rest depends on their measurements.

@@ -19,7 +19,7 @@ use crate::storage::storage_placement::can_access;
 /// Status section with the [`FailoverReservation`].
 const RESERVATION: &str = "failover_reservation";
 
-/// Refuses replicated volumes for drivers that cannot open qcow2 on a block device.
+/// Refuses replicated and SAN volumes for drivers that cannot open qcow2 on a block device.
 pub(super) fn check_driver(
     state: &Snapshot,
     project: &ProjectRef,
@@ -31,11 +31,11 @@ pub(super) fn check_driver(
         let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
         let mut new = created.iter().map(|(volume, _)| volume);
         let volume = new.find(|volume| volume.name() == name.as_str()).or(stored.as_ref());
-        if let Some(volume) = volume
-            && replication::is_replicated(state, &volume.spec.pool)?
-        {
-            let driver = spec.driver;
-            let message = format!("driver {driver} cannot use the replicated volume \"{name}\"");
+        let Some(pool) = volume.map(|volume| &volume.spec.pool) else { continue };
+        let is_san = crate::storage::san::is_san(state, pool);
+        if is_san || replication::is_replicated(state, pool)? {
+            let kind = if is_san { "SAN" } else { "replicated" };
+            let message = format!("driver {} cannot use the {kind} volume \"{name}\"", spec.driver);
             return Err(Error::unsupported(message).at("spec.disks"));
         }
     }

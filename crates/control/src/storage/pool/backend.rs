@@ -1,5 +1,5 @@
-//! Validates the settings of LVM, RBD and replicated pools. Nodes put them into command lines and
-//! configuration files, so only plain names are accepted.
+//! Validates the settings of block pools. Nodes put them into command lines and configuration
+//! files, so only plain names are accepted.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,8 +7,9 @@ use novacron_model::storage::pool::{LvmPool, PoolKind, PoolSpec, RbdPool};
 use novacron_model::storage::replication::ReplicationSettings;
 use novacron_model::{Bytes, Error, Pool, Result, Seconds, Secret};
 use novacron_store::object;
-use novacron_store::version::{POOL_BACKENDS, REPLICATED_POOLS};
+use novacron_store::version::{POOL_BACKENDS, REPLICATED_POOLS, SAN_POOLS};
 
+use super::san_settings;
 use crate::admission::Request;
 use crate::cluster::member::version;
 
@@ -22,7 +23,7 @@ const KEY_LENGTHS: std::ops::RangeInclusive<usize> = 40..=128;
 const RESYNC_RATES: std::ops::RangeInclusive<Bytes> = Bytes::mib(1)..=Bytes::gib(4);
 const PERIODS: std::ops::RangeInclusive<Seconds> = Seconds(60)..=Seconds(366 * 24 * 3600);
 
-/// Validates a new or changed spec, fills in what its kind implies, and encrypts the key.
+/// Validates a new or changed spec, fills in what its kind implies, and encrypts its secret.
 pub(super) fn resolve(
     request: &Request<'_>,
     spec: &mut PoolSpec,
@@ -46,6 +47,7 @@ pub(super) fn resolve(
     let sections = [
         ("lvm", matches!(spec.kind, PoolKind::Lvm | PoolKind::Drbd), spec.lvm.is_some()),
         ("rbd", spec.kind == PoolKind::Rbd, spec.rbd.is_some()),
+        ("san", spec.kind == PoolKind::San, spec.san.is_some()),
     ];
     if let Some((name, ..)) = sections.iter().find(|(_, wanted, given)| wanted != given) {
         let message = format!("`kind: {name}` and the settings in `{name}` require each other");
@@ -61,6 +63,15 @@ pub(super) fn resolve(
         check_rbd(rbd)?;
         let stored = old.and_then(|old| old.rbd.as_ref()?.key.clone());
         rbd.key = request.secret("spec.rbd.key", rbd.key.take(), stored)?;
+        spec.shared = true;
+    }
+    if let Some(san) = &mut spec.san {
+        version::require(request.state, SAN_POOLS, "a SAN pool")?;
+        let old = old.and_then(|old| old.san.as_ref());
+        san_settings::check(request.state, san, old)?;
+        let stored = old.and_then(|old| old.chap_password.clone());
+        san.chap_password =
+            request.secret("spec.san.chap_password", san.chap_password.take(), stored)?;
         spec.shared = true;
     }
     Ok(())
@@ -86,7 +97,7 @@ fn check_replication(settings: &ReplicationSettings) -> Result<()> {
 fn check_lvm(request: &Request<'_>, lvm: &LvmPool, shared: bool) -> Result<()> {
     if shared {
         return Err(Error::invalid("spec.shared", "an LVM thin pool cannot be shared")
-            .hint("use a replicated pool, an RBD pool or a shared directory"));
+            .hint("use a replicated pool, a SAN pool, an RBD pool or a shared directory"));
     }
     check_name("spec.lvm.volume_group", &lvm.volume_group, VOLUME_GROUP_MAX)?;
     check_name("spec.lvm.thin_pool", &lvm.thin_pool, NAME_MAX)?;

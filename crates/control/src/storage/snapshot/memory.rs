@@ -130,9 +130,9 @@ pub(crate) fn require_readable(
         return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
     }
     let pool = object::expect::<Pool>(state, None, found.spec.pool.as_str())?.spec;
-    if matches!(pool.kind, PoolKind::Rbd | PoolKind::Drbd) {
+    if !matches!(pool.kind, PoolKind::Dir | PoolKind::Lvm) {
         let hint = format!("move volume \"{}\" to another pool", found.name());
-        return Err(refused("is in a Ceph pool or a replicated pool").hint(hint));
+        return Err(refused("is in a Ceph, SAN or replicated pool").hint(hint));
     }
     let node = found.status.location.as_ref().map(|location| &location.node);
     if let Some(node) =

@@ -160,11 +160,13 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
 /// The device options of a disk, without its bus address. With `werror=stop`, a guest whose disk
 /// cannot grow is paused instead of receiving an I/O error.
 pub(in super::super) fn disk_device(node: &str, drive: &Drive) -> Value {
+    // Reads from a SAN fail while all its paths are down, which is temporary too.
+    let is_san = drive.shared && matches!(drive.source, DiskSource::Block(_));
     json!({
         "drive": node,
         "serial": drive.serial,
         "werror": "stop",
-        "rerror": "report",
+        "rerror": if is_san { "stop" } else { "report" },
     })
 }
 

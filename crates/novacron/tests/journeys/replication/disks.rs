@@ -2,13 +2,11 @@
 
 use std::io::Result;
 
-use novacron_lab::replication::{Host, Layout, VOLUME, items, other};
+use novacron_lab::site::{Host, Layout, VOLUME, items, other};
 use serde_json::Value;
 
-use super::site::{
-    REPLICATION_PACKETS, assert_keeps_writes, launch_writer, migrate, wait_for_copy,
-    wait_for_one_primary, with_site,
-};
+use super::site::{REPLICATION_PACKETS, wait_for_copy, wait_for_one_primary, with_site};
+use crate::support::site::{assert_keeps_writes, launch_writer, migrate};
 
 /// Sets `data` to the device-mapper name of the copy's data, and `minor` to its DRBD device.
 const FIND_COPY: &str = "

@@ -2,11 +2,10 @@
 
 use std::io::Result;
 
-use novacron_lab::replication::{Host, Layout, START_DAEMON, VOLUME, other};
+use novacron_lab::site::{Host, Layout, START_DAEMON, VOLUME, other};
 
-use super::site::{
-    HA, assert_restarts_on, launch_writer, migrate, reports, wait_for_one_primary, with_site,
-};
+use super::site::{reports, wait_for_one_primary, with_site};
+use crate::support::site::{HA, assert_restarts_on, launch_writer, migrate};
 
 /// Follows the guide "Two hosts and a witness".
 #[test]

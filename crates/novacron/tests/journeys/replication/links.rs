@@ -1,8 +1,9 @@
 //! Cut links between the hosts. The guest keeps writing through each.
 
-use novacron_lab::replication::{Layout, VOLUME, other};
+use novacron_lab::site::{Layout, VOLUME, other};
 
-use super::site::{launch_writer, wait_for_copy, with_site};
+use super::site::{wait_for_copy, with_site};
+use crate::support::site::launch_writer;
 
 #[test]
 fn a_cut_link_degrades_the_volume_and_only_the_changes_are_resynced() {

@@ -1,11 +1,9 @@
 //! Live migrations to the other copy and to a third host.
 
-use novacron_lab::replication::{Layout, POOL, VOLUME, other};
+use novacron_lab::site::{Layout, POOL, VOLUME, other};
 
-use super::site::{
-    REPLICATION_PACKETS, assert_keeps_writes, launch_writer, migrate, reports,
-    wait_for_one_primary, with_site,
-};
+use super::site::{REPLICATION_PACKETS, reports, wait_for_one_primary, with_site};
+use crate::support::site::{assert_keeps_writes, launch_writer, migrate};
 
 #[test]
 fn a_migration_survives_a_cut_link_and_can_be_repeated_at_once() {

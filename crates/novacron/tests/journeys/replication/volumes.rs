@@ -1,30 +1,13 @@
 //! The features of volumes, in a replicated pool.
 
-use std::io::Result;
-
-use novacron_lab::replication::{Layout, POOL, Site, VOLUME, other};
+use novacron_lab::site::{Layout, POOL, VOLUME, other};
 
 use super::disks::allocated_kib;
-use super::site::{HA, assert_restarts_on, launch_writer, migrate, with_site};
-use crate::storage::killed_in_steps::incompressible_bytes;
-use crate::storage::writer::{PAYLOAD_AT, PAYLOAD_MIB};
+use super::site::with_site;
 use crate::support::daemon::{Daemon, guest};
-
-/// Checks the constant data of a volume that is not in use, and returns the volume's size.
-fn assert_payload(site: &Site, volume: &str) -> Result<usize> {
-    let output = site.cli().args(["volume", "export", volume, "-", "--format", "raw"]).output()?;
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let is_intact = output.stdout[PAYLOAD_AT..].starts_with(&incompressible_bytes(1, PAYLOAD_MIB));
-    assert!(is_intact, "volume {volume} is damaged");
-    Ok(output.stdout.len())
-}
-
-/// Backs up the VM, and returns whether only changes were read.
-fn backup_is_incremental(site: &Site, name: &str) -> Result<bool> {
-    let backup = site.json(&["backup", "create", "web", "--name", name])?;
-    let data = &backup["status"]["data"];
-    Ok(data["disks"][0]["rescan_reason"].is_null() && data["read"].as_u64().unwrap() < 8 << 20)
-}
+use crate::support::site::{
+    HA, assert_payload, assert_restarts_on, backup_is_incremental, launch_writer, migrate,
+};
 
 #[test]
 fn a_volume_is_moved_resized_and_cloned_and_its_snapshots_reach_the_other_copy() {

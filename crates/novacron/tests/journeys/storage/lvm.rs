@@ -16,6 +16,8 @@ const SET_UP: &str = "
     mkdir /run/work
     /lib/systemd/systemd-udevd --daemon
     export TMPDIR=/run/work NOVACRON_ON_TEST_HOST=1
+";
+const THIN_POOLS: &str = "
     vgcreate vg0 /dev/vda
     lvcreate --type thin-pool --size 400M --name thin vg0
     lvcreate --type thin-pool --size 16M --name tiny vg0
@@ -26,8 +28,13 @@ pub fn is_on_test_host() -> bool {
     std::env::var_os("NOVACRON_ON_TEST_HOST").is_some()
 }
 
-/// Runs the named test on a test host. Returns `false` there, where the test must do its work.
 fn ran_on_test_host(name: &str) -> bool {
+    ran_with_disk(&format!("storage::lvm::{name}"), THIN_POOLS)
+}
+
+/// Runs a script and the named test on a test host that has the disk `/dev/vda`. Returns `false`
+/// there, where the test must do its work.
+pub fn ran_with_disk(name: &str, set_up: &str) -> bool {
     if is_on_test_host() {
         return false;
     }
@@ -45,7 +52,7 @@ fn ran_on_test_host(name: &str) -> bool {
     // daemon and the guest would take all of the emulated CPU.
     config.qemu_args = ["-drive", &drive, "-icount", "shift=1"].map(String::from).into();
     config.timeout *= 3;
-    let mut script = SET_UP.to_owned();
+    let mut script = format!("{SET_UP}{set_up}");
     let is_passed_on = |name: &str| name.starts_with("NOVACRON_") || name.contains("_BIN_EXE_");
     for (name, value) in std::env::vars().filter(|(name, _)| is_passed_on(name)) {
         writeln!(script, "export {name}='{value}'").unwrap();
@@ -53,7 +60,7 @@ fn ran_on_test_host(name: &str) -> bool {
     let (directory, program) = (std::env::current_dir().unwrap(), std::env::current_exe().unwrap());
     writeln!(script, "cd '{}'", directory.display()).unwrap();
     writeln!(script, "export CARGO_MANIFEST_DIR=$PWD").unwrap();
-    writeln!(script, "'{}' --exact storage::lvm::{name}", program.display()).unwrap();
+    writeln!(script, "'{}' --exact {name}", program.display()).unwrap();
     let output = TestHost::start(config).unwrap().run(&script);
     let output = output.unwrap_or_else(|error| panic!("{error}"));
     assert!(output.contains("1 passed"), "{output}");

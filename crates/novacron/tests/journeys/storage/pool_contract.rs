@@ -1,4 +1,4 @@
-//! The contract of a node's volume store, which directory, LVM-thin and RBD pools all keep.
+//! The contract of a node's volume store, which directory, LVM-thin, RBD and SAN pools keep.
 
 use std::sync::Arc;
 
@@ -8,24 +8,32 @@ use novacron_agent::storage::pool::{
     Progress, VolumeStore,
 };
 use novacron_model::Bytes;
-use novacron_model::storage::pool::PoolSpec;
+use novacron_model::storage::pool::{PoolKind, PoolSpec};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_storage::image::Limits;
+use novacron_storage::san::Coordinator;
 use novacron_storage::{BackingImage, QemuImg, ReceiveMode, layers};
 use uuid::Uuid;
 
 use crate::support::daemon::run_on_host;
 
 const SIZE: Bytes = Bytes::mib(8);
+/// What a small volume takes in a SAN pool, which allocates ahead of the writer.
+const SAN_ALLOCATION: Bytes = Bytes::mib(128);
 
 struct Subject {
     pool: Arc<dyn Pool>,
     /// The format in which the pool's volumes can have snapshots.
     format: DiskFormat,
+    kind: PoolKind,
 }
 
 /// Checks every property on an empty pool, and leaves it empty.
 pub async fn check(spec: &PoolSpec) {
+    check_with(spec, None).await;
+}
+
+pub async fn check_with(spec: &PoolSpec, coordinator: Option<Arc<dyn Coordinator>>) {
     let dir = tempfile::tempdir().unwrap();
     let pools = HostPools::new(dir.path(), QemuImg::default(), Limits::default());
     let opening = Opening {
@@ -35,16 +43,25 @@ pub async fn check(spec: &PoolSpec) {
         node: "a",
         was_opened: false,
         all_pools: &[],
+        coordinator: coordinator.as_ref(),
     };
-    let format = if spec.kind.is_block() { DiskFormat::Raw } else { DiskFormat::Qcow2 };
-    let subject = Subject { pool: pools.open(&opening).await.unwrap(), format };
+    let kind = spec.kind;
+    if kind == PoolKind::San {
+        pools.check_vacant(&opening).await.unwrap();
+        pools.mark(&opening).await.unwrap();
+    }
+    let format = kind.required_format().unwrap_or(DiskFormat::Qcow2);
+    let subject = Subject { pool: pools.open(&opening).await.unwrap(), format, kind };
     let usage = subject.pool.usage().await.unwrap();
     assert!(usage.free > SIZE && usage.free <= usage.total, "{usage:?}");
 
     let original = subject.a_new_volume_is_thin_and_keeps_its_data().await;
-    let subject = Subject { pool: pools.open(&opening).await.unwrap(), format };
+    drop(subject);
+    let subject = Subject { pool: pools.open(&opening).await.unwrap(), format, kind };
     subject.a_volume_grows_and_never_shrinks(original).await;
-    subject.a_volume_is_transferred(original).await;
+    if kind != PoolKind::San {
+        subject.a_volume_is_transferred(original).await;
+    }
     if spec.shared {
         subject.an_older_epoch_is_rejected(original).await;
     }
@@ -83,11 +100,13 @@ impl Subject {
         let request = self.request();
         assert!(self.store().source(request.uid, self.format).await.is_err());
         self.store().ensure_volume(&request).await.unwrap();
-        assert!(self.store().volume_used(request.uid).await.unwrap() < Bytes::mib(1));
+        let is_san = self.kind == PoolKind::San;
+        let used = self.store().volume_used(request.uid).await.unwrap();
+        assert!(if is_san { used == SAN_ALLOCATION } else { used < Bytes::mib(1) }, "{used}");
         self.io(request.uid, &["read -P 0 0 8M", "write -P 1 0 2M"]).await;
         self.store().ensure_volume(&request).await.unwrap();
         let used = self.store().volume_used(request.uid).await.unwrap();
-        assert!(Bytes::mib(2) <= used && used < SIZE, "{used}");
+        assert!(Bytes::mib(2) <= used && (is_san || used < SIZE), "{used}");
         request.uid
     }
 
@@ -176,11 +195,12 @@ impl Subject {
     }
 
     async fn a_volume_starts_with_its_image(&self, image: BackingImage) {
-        let raw = Self { pool: self.pool.clone(), format: DiskFormat::Raw };
-        let request = PoolVolumeRequest { image: Some(image), ..raw.request() };
-        raw.store().ensure_volume(&request).await.unwrap();
-        raw.io(request.uid, &["read -P 9 0 1M", "read -P 0 1M 7M"]).await;
-        raw.store().delete_volume(request.uid).await.unwrap();
+        let format = self.kind.required_format().unwrap_or(DiskFormat::Raw);
+        let copy = Self { pool: self.pool.clone(), format, kind: self.kind };
+        let request = PoolVolumeRequest { image: Some(image), ..copy.request() };
+        copy.store().ensure_volume(&request).await.unwrap();
+        copy.io(request.uid, &["read -P 9 0 1M", "read -P 0 1M 7M"]).await;
+        copy.store().delete_volume(request.uid).await.unwrap();
     }
 }
 

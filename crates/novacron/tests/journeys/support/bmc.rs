@@ -9,6 +9,9 @@ use tempfile::TempDir;
 
 use super::daemon::{Daemon, checkout, eventually};
 
+/// Those of the calling thread's network namespace.
+const SOCKETS: &str = "/proc/thread-self/net/udp";
+
 pub struct SimulatedBmc {
     process: Child,
     dir: TempDir,
@@ -22,7 +25,7 @@ impl SimulatedBmc {
         let mut command = Command::new(checkout().join("setup/ipmi-simulator"));
         let process = command.arg(dir.path()).arg(port.to_string()).spawn().unwrap();
         let address = format!(" 0100007F:{port:04X} ");
-        eventually("the BMC", || fs::read_to_string("/proc/net/udp").unwrap().contains(&address));
+        eventually("the BMC", || fs::read_to_string(SOCKETS).unwrap().contains(&address));
         Self { process, dir, url: format!("ipmi://127.0.0.1:{port}") }
     }
 

@@ -44,12 +44,24 @@ pub(super) fn disk(portal: SocketAddr, target: &str, lun: u16) -> Option<Disk> {
     disk.node().exists().then_some(disk)
 }
 
-/// Leaves existing sessions alone, also those of the operator.
+/// Whether the session has failed and has other credentials, with which `iscsid` would keep trying.
+fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
+    let attribute = |name: &str| read(&session.join(name)).replace("(null)", "");
+    let wanted = chap.map_or(["", ""], |chap| [chap.user.as_str(), chap.password.as_str()]);
+    attribute("state") != "LOGGED_IN" && ["username", "password"].map(attribute) != wanted
+}
+
+/// Leaves working sessions alone, also those of the operator.
 pub(super) async fn log_in(
     portals: &[SocketAddr],
     target: &str,
     chap: Option<&Chap>,
 ) -> Result<()> {
+    for portal in portals {
+        if session(*portal, target).is_some_and(|session| is_outdated(&session, chap)) {
+            iscsiadm(*portal, target, &["--logout"]).await?;
+        }
+    }
     let missing: Vec<SocketAddr> =
         portals.iter().copied().filter(|portal| session(*portal, target).is_none()).collect();
     for portal in &missing {

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
+use novacron_model::storage::pool::SanPath;
 use novacron_model::{Error, Result};
 
 use super::{Disk, entries, read, run};
-use crate::san::PathState;
 
 /// The controller's directory in sysfs.
 pub(super) fn controller(portal: SocketAddr, subsystem: &str) -> Option<PathBuf> {
@@ -20,11 +20,11 @@ pub(super) fn controller(portal: SocketAddr, subsystem: &str) -> Option<PathBuf>
     })
 }
 
-pub(super) fn path_state(portal: SocketAddr, subsystem: &str) -> PathState {
+pub(super) fn path_state(portal: SocketAddr, subsystem: &str) -> SanPath {
     let state = controller(portal, subsystem).map(|controller| read(&controller.join("state")));
-    let problem =
+    let error =
         Some(state.unwrap_or_else(|| "not connected".to_owned())).filter(|state| state != "live");
-    PathState { name: portal.to_string(), problem }
+    SanPath { name: portal.to_string(), error }
 }
 
 pub(super) async fn connect(portals: &[SocketAddr], subsystem: &str) -> Result<()> {

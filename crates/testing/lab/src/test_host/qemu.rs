@@ -50,6 +50,10 @@ impl Qemu {
         Ok(Self { child, requests, replies })
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Asks the agent to run the command with this name.
     pub fn send(&mut self, name: &str) -> Result<()> {
         self.requests.write_all(format!("{name}\n").as_bytes())

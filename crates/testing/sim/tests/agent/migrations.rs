@@ -510,6 +510,7 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
         node: "n2",
         was_opened: false,
         all_pools: &[],
+        coordinator: None,
     };
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
     target_pool

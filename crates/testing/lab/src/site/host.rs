@@ -1,10 +1,10 @@
-//! One emulated host of a site, with a thin pool and a daemon.
+//! One emulated host of a site, with its storage and a daemon.
 
 use std::fs::{self, File};
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 
-use super::SiteConfig;
+use super::{SiteConfig, Storage};
 use crate::{Netns, RootFs, TestHost, TestHostConfig};
 
 const MODULES: [&str; 7] = [
@@ -17,18 +17,27 @@ const MODULES: [&str; 7] = [
     "nft_reject_inet",
 ];
 const LOG: &str = "info,openraft=warn,novacron_agent::storage::replica=debug";
-const FORMAT: &str = "
-    mkfs.ext4 -q /dev/vda
+const THIN_POOL: &str = "
     vgcreate -q vg0 /dev/vdb
     lvcreate -q --type thin-pool --size 600M --name thin vg0
     lvchange -q --errorwhenfull y vg0/thin
+";
+/// Without `no_path_retry`, I/O fails when all paths are down.
+const INITIATOR: &str = "
+    mkdir -p /run/lock
+    modprobe -a md5 iscsi_tcp sd_mod dm_multipath dm_service_time
+    echo InitiatorName=iqn.2026-01.com.example:$name > /etc/iscsi/initiatorname.iscsi
+    sed -i '/^iscsid.startup/d' /etc/iscsi/iscsid.conf
+    iscsid
+    multipathd
+    lvm version > /dev/null
 ";
 /// The line that the guide "Two hosts and a witness" adds to LVM's settings.
 const LVM_FILTER: &str = r#"devices { global_filter = [ "r|^/dev/drbd24...$|" ] }"#;
 /// A script on the host that starts the daemon. Its arguments are added to `server`.
 pub const START_DAEMON: &str = "/run/start-daemon";
 
-/// An emulated host with the thin pool `vg0/thin`.
+/// An emulated host with the thin pool `vg0/thin`, or with an iSCSI initiator.
 #[derive(Debug)]
 pub struct Host {
     machine: TestHost,
@@ -36,6 +45,7 @@ pub struct Host {
     pub address: String,
     program: PathBuf,
     common_dir: PathBuf,
+    storage: Storage,
 }
 
 impl Host {
@@ -66,8 +76,10 @@ impl Host {
         config.qemu_args.extend(["-netdev".to_owned(), tap, "-device".to_owned(), nic]);
         let machine = lan.enter(|| TestHost::start(config))?;
         let address = format!("10.89.0.{number}");
-        let mut host = Self { machine, name, address, program: site.program.clone(), common_dir };
-        host.prepare(FORMAT)?;
+        let program = site.program.clone();
+        let mut host = Self { machine, name, address, program, common_dir, storage: site.storage };
+        let thin_pool = if site.storage == Storage::Replicated { THIN_POOL } else { "" };
+        host.prepare(&format!("mkfs.ext4 -q /dev/vda{thin_pool}"))?;
         Ok(host)
     }
 
@@ -77,11 +89,13 @@ impl Host {
         let Self { name, address, .. } = self;
         let program = self.program.display();
         let common = self.common_dir.display();
+        let initiator = if self.storage == Storage::Replicated { "" } else { INITIATOR };
         let script = format!(
             "/lib/systemd/systemd-udevd --daemon
              cat '{program}' $(command -v qemu-system-x86_64 qemu-img) > /dev/null
              echo '{LVM_FILTER}' >> /etc/lvm/lvmlocal.conf
              {format}
+             name={name}{initiator}
              ip address add {address}/24 dev eth0
              ip link set eth0 up
              mkdir -p /var/lib/novacron '{common}'
@@ -123,6 +137,11 @@ impl Host {
         self.machine.cut_power();
     }
 
+    /// See [`TestHost::hang`]. Call [`Self::cut_power`] before the next script.
+    pub fn hang(&mut self) -> Result<u32> {
+        self.machine.hang()
+    }
+
     pub(super) fn boot(&mut self, lan: &Netns) -> Result<()> {
         lan.enter(|| self.machine.power_on())?;
         self.prepare("")
@@ -148,10 +167,10 @@ impl Host {
         value.and_then(|value| value.parse().ok()).ok_or_else(missing)
     }
 
-    /// The daemon's log, the state of DRBD and the end of the kernel's log.
+    /// The daemon's log, the state of the storage and the end of the kernel's log.
     pub(super) fn diagnostics(&mut self) -> String {
         let log = fs::read_to_string(self.machine.shared_dir().join("daemon.log"));
-        let kernel = self.run("cat /proc/drbd; dmesg | tail -150");
+        let kernel = self.run("cat /proc/drbd || dmsetup table; dmesg | tail -150");
         format!("--- {}\n{}\n{}", self.name, log.unwrap_or_default(), kernel.unwrap_or_default())
     }
 }

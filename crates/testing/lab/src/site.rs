@@ -1,11 +1,12 @@
-//! A site with a replicated pool: emulated hosts `a`, `b` and perhaps `c`, which have real DRBD, on
-//! a LAN in a network namespace. The node `w` runs outside the emulation, and the CLI talks to it.
+//! A site with a replicated pool or a SAN pool: emulated hosts `a`, `b` and perhaps `c` on a LAN in
+//! a network namespace. The node `w` runs outside the emulation, and the CLI talks to it.
 
+pub mod array;
 mod host;
 mod writes;
 
 use std::fs;
-use std::io::{Error, Result};
+use std::io::{Error, Result, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,12 +14,14 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use self::array::Array;
 pub use self::host::{Host, START_DAEMON};
 pub use self::writes::Writes;
 use crate::process::{self, run_checked};
 use crate::{Daemon, Netns};
 
-pub const POOL: &str = "mirror";
+/// The name of the site's pool.
+pub const POOL: &str = "vms";
 /// The VM of [`Site::launch_writer`], and its volume.
 pub const VM: &str = "web";
 pub const VOLUME: &str = "web-root";
@@ -38,6 +41,16 @@ pub enum Layout {
     TwoVoters,
 }
 
+/// The kind of a site's pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Storage {
+    Replicated,
+    /// An iSCSI LUN of this size, with two paths.
+    San {
+        gib: u64,
+    },
+}
+
 /// What a site consists of.
 #[derive(Debug, Clone)]
 pub struct SiteConfig {
@@ -46,6 +59,7 @@ pub struct SiteConfig {
     /// The directory from `cargo xtask guest hostkernel`.
     pub kernel: PathBuf,
     pub layout: Layout,
+    pub storage: Storage,
 }
 
 /// A running site. Dropping it stops all its nodes and deletes their disks.
@@ -54,6 +68,7 @@ pub struct Site {
     hosts: Vec<Host>,
     program: PathBuf,
     outer_pid: Option<u32>,
+    array: Option<Array>,
     lan: Netns,
     dir: TempDir,
 }
@@ -73,7 +88,7 @@ fn common_dir(site_dir: &Path) -> PathBuf {
 }
 
 impl Site {
-    /// Forms the cluster and creates the replicated pool.
+    /// Forms the cluster and creates the pool.
     pub fn start(config: &SiteConfig) -> Result<Self> {
         let lan = Netns::create()?;
         let dir = tempfile::tempdir()?;
@@ -93,7 +108,12 @@ impl Site {
             let joined = threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
             joined.collect::<Result<Vec<Host>>>()
         })?;
-        let mut site = Self { hosts, program: config.program.clone(), outer_pid: None, lan, dir };
+        let array = match config.storage {
+            Storage::Replicated => None,
+            Storage::San { gib } => Some(Array::start(&lan, dir.path(), gib)?),
+        };
+        let program = config.program.clone();
+        let mut site = Self { hosts, program, outer_pid: None, array, lan, dir };
         match site.form(config.layout) {
             Ok(()) => Ok(site),
             Err(error) => Err(Error::other(format!("{error}\n{}", site.diagnostics()))),
@@ -106,12 +126,28 @@ impl Site {
             Layout::TwoVoters => self.form_with_witness()?,
         }
         self.wait_until_ready()?;
-        self.run(&["pool", "create", POOL, "--replicated", "--lvm", "vg0/thin"])?;
+        if self.array.is_some() {
+            self.create_san_pool()?;
+        } else {
+            self.run(&["pool", "create", POOL, "--replicated", "--lvm", "vg0/thin"])?;
+        }
         let is_on_all_hosts = |pool: &Value| {
             let nodes = items(&pool["status"]["nodes"]).iter();
             nodes.filter(|node| node["usage"]["error"].is_null()).count() == self.hosts.len()
         };
         self.until(&["pool", "show", POOL], "the pool", is_on_all_hosts).map(drop)
+    }
+
+    fn create_san_pool(&self) -> Result<()> {
+        let mut password = tempfile::tempfile()?;
+        writeln!(password, "{}", array::CHAP_PASSWORD)?;
+        password.rewind()?;
+        let mut create = self.cli();
+        create.args(["pool", "create", POOL, "--iscsi", &array::PORTALS.join(",")]);
+        create.args(["--target", array::TARGET, "--lun", "1", "--chap-user", array::CHAP_USER]);
+        let output = create.arg("--password-stdin").stdin(password).output()?;
+        let failed = || Error::other(String::from_utf8_lossy(&output.stderr).into_owned());
+        output.status.success().then_some(()).ok_or_else(failed)
     }
 
     fn form_with_workers(&mut self) -> Result<()> {
@@ -136,11 +172,20 @@ impl Site {
     fn start_outer_node(&mut self, args: &[&str]) -> Result<()> {
         let mut server = Command::new("ip");
         server.args(["netns", "exec", self.lan.name()]).arg(&self.program);
+        // This machine's own iSCSI initiator must stay untouched.
+        std::os::unix::fs::symlink("/bin/false", self.dir.path().join("iscsiadm"))?;
+        let path = std::env::var("PATH").unwrap_or_default();
+        server.env("PATH", format!("{}:{path}", self.dir.path().display()));
         server.arg("server").arg("--data-dir").arg(self.outer_data());
         server.args(["--name", "w", "--listen", "127.0.0.1:0"]);
         server.args(["--cluster-listen", &format!("{OUTER_ADDRESS}:7601")]).args(args);
         self.outer_pid = Some(process::start(server, &self.dir.path().join("w.log"))?);
         self.until(&["project", "list"], "the API", |_| true).map(drop)
+    }
+
+    /// The namespace of `w`.
+    pub fn lan(&self) -> &Netns {
+        &self.lan
     }
 
     /// The data directory of `w`.
@@ -272,7 +317,7 @@ impl Site {
         self.until(&["vm", "show", VM], &format!("the VM on {name}"), is_running).map(drop)
     }
 
-    /// The host of a volume's primary copy.
+    /// The host that has a volume, or its primary copy.
     pub fn primary(&self, volume: &str) -> Result<&'static str> {
         let volume = self.json(&["volume", "show", volume])?;
         let node = &volume["status"]["location"]["node"];
@@ -280,7 +325,7 @@ impl Site {
         names.find(|name| node == name).ok_or_else(|| Error::other("the volume is on no host"))
     }
 
-    /// Launches the [writing guest](crate::writer) from a raw disk, and returns its host once both
+    /// Launches the [writing guest](crate::writer) from a raw disk, and returns its host once any
     /// copies are current. `flags` are those of `vm create`.
     pub fn launch_writer(&self, disk: &[u8], flags: &[&str]) -> Result<&'static str> {
         let file = self.dir.path().join("writer.raw");
@@ -292,7 +337,9 @@ impl Site {
         self.run(&["start", VM, "--no-wait"])?;
         let is_running = |vm: &Value| vm["status"]["state"] == "running";
         self.until(&["vm", "show", VM], "the first start", is_running)?;
-        self.wait_until_synced(VOLUME)?;
+        if self.array.is_none() {
+            self.wait_until_synced(VOLUME)?;
+        }
         self.primary(VOLUME)
     }
 
