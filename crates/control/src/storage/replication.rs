@@ -8,7 +8,7 @@ pub mod verbs;
 use novacron_model::compute::vm::Migration;
 use novacron_model::storage::pool::PoolKind;
 use novacron_model::storage::replication::{
-    self, PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaSet, SET,
+    self, PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
 };
 use novacron_model::{
     Bytes, Error, Level, Name, Node, Object, Pool, Result, Time, Vm, Volume, key,
@@ -258,20 +258,23 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
     Ok(sections.into_iter().fold(replicated.to_txn(state)?.freeing(), Txn::delete))
 }
 
-/// Confirms the only member of a set, or makes the set unknown if that member has failed.
+/// Confirms the only member of a set, or makes the set unknown if that member is unusable.
 fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Result<Option<Txn>> {
     let ReplicatedVolume { volume, placement, set, .. } = replicated;
     let [member] = &set.current[..] else { return Ok(None) };
     let peer = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
     let report = volume.status.replica_report(member);
+    let is_unusable = |report: &ReplicaReport| {
+        // DRBD may have begun to resync the member from the copy that has just been replaced.
+        let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
+        is_incomplete || report.has_failed() && set.doubts_failed_member(report.is_primary, peer)
+    };
     let mut next = replicated.clone();
     match report.filter(|report| report.set_generation == set.generation) {
         Some(report) if report.disk == ReplicaDisk::Consistent && set.is_unconfirmed => {
             next.set.is_unconfirmed = false;
         }
-        Some(report)
-            if report.has_failed() && set.doubts_failed_member(report.is_primary, peer) =>
-        {
+        Some(report) if is_unusable(report) => {
             next.set = set.with_current(&[], now);
             if set.is_unconfirmed {
                 peer::undo_replacement(&mut next, member);

@@ -108,7 +108,7 @@ pub(super) fn replace(
     Ok(txn)
 }
 
-/// Brings back the copy that was replaced last, because that of `primary` has failed before it.
+/// Brings back the copy that was replaced last, because that of `primary` cannot fill its successor.
 pub(super) fn undo_replacement(replicated: &mut ReplicatedVolume, primary: &Name) {
     let placement = &mut replicated.placement;
     let is_new = |peer: &&Name| replicated.set.outdated_at(peer).is_none();

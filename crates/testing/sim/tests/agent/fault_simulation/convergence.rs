@@ -54,8 +54,9 @@ async fn check(cluster: &TestCluster) -> Result<(), String> {
         return Err(format!("n{member_id} is {:?}", state(cluster, member_id)));
     }
     let state = cluster.store.snapshot();
-    object::list::<Vm>(&state, None).iter().try_for_each(|vm| check_vm(cluster, vm))?;
+    // A VM may only be waiting for its copies, whose state says more.
     super::replication::check_converged(cluster)?;
+    object::list::<Vm>(&state, None).iter().try_for_each(|vm| check_vm(cluster, vm))?;
     let open = object::list::<Task>(&state, None)
         .into_iter()
         .find(|task| task.status.state == TaskState::Running);

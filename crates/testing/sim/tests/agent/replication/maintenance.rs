@@ -6,7 +6,7 @@ use novacron_control::cluster::maintenance;
 use novacron_control::compute::{balance, vm};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::Ha;
-use novacron_model::request::{BalanceRequest, DrainRequest, MigrateRequest};
+use novacron_model::request::{BalanceRequest, DrainRequest, MigrateRequest, StopRequest};
 use novacron_model::{Node, Vm};
 use novacron_store::Store;
 use tokio::time::sleep;
@@ -132,5 +132,37 @@ fn a_migration_to_a_third_node_continues_when_that_responds_again() {
         });
         migration.await.unwrap();
         assert_eq!(site.writes_on(target).await, [1]);
+    });
+}
+
+#[test]
+fn a_replaced_copy_returns_if_the_primary_was_just_being_resynced_from_it() {
+    run_simulated(async {
+        let mut site = Site::start(5, Ha::None).await;
+        let (crashed, successor) = (site.primary, site.secondary);
+        let body = StopRequest { force: true, ..StopRequest::default() };
+        let stop = site.cluster.user.act::<Vm>("db", |request, db| vm::stop(request, db, &body));
+        stop.await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        site.cluster.cut_replication(crashed);
+        for node in [crashed, successor] {
+            site.cluster.cut_power(node).await;
+            site.cluster.start(node).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+        site.migrate("db", successor).await;
+        sleep(Duration::from_secs(3)).await;
+
+        // DRBD resyncs from the copy that has crashed, before any daemon has recorded that.
+        site.cluster.kill(successor).await;
+        site.cluster.heal_network();
+        sleep(Duration::from_millis(500)).await;
+        site.cluster.cut_replication(crashed);
+        assert_eq!(current(&site.cluster).len(), 2);
+        site.move_replica(site.third()).await;
+        site.cluster.start(successor).await;
+        sleep(Duration::from_secs(10)).await;
+        site.cluster.heal().await;
+        site.assert_converges(&[1]).await;
     });
 }
