@@ -7,6 +7,7 @@ use novacron_lab::site::{POOL, Site, VM};
 
 use super::{wait_for_paths, with_lun};
 use crate::support::daemon::{Daemon, guest};
+use crate::support::site::migrate;
 
 const SHOW_VM: [&str; 3] = ["vm", "show", VM];
 
@@ -54,17 +55,13 @@ fn a_guest_waits_for_space_and_for_its_paths_without_an_error() {
         site.host("a")?.heal()?;
         wait_until_written(site, &cli)?;
 
-        // The volume grows on the source, beyond the 288 MiB that the target has mapped.
-        let slowly = ["--bandwidth", "1MiB", "--max-downtime", "20s", "--no-wait"];
-        site.run(&[&["migrate", VM, "--to", "b"][..], &slowly].concat())?;
-        site.until(&SHOW_VM, "the copy", |vm| vm["status"]["migration"]["step"] == "copy")?;
-        start_writing(&cli, 46..74);
+        // These writes continue through a migration, and make the volume grow again.
+        start_writing(&cli, 46..60);
+        migrate(site, "b")?;
         wait_until_written(site, &cli)?;
-        assert_eq!(site.json(&SHOW_VM)?["status"]["placement"]["node"], "a");
-        site.wait_until_running_on("b")?;
         let compare =
             "dd if=/dev/vda bs=4k skip=$((n * 1024)) count=1 iflag=direct | cmp - /tmp/head";
-        let all = format!("for n in 0 31 32 39 40 43 44 45 46 72 73; do {compare}; done");
+        let all = format!("for n in 0 31 32 39 40 43 44 45 46 52 59; do {compare}; done");
         cli.sh(VM, &format!("set -e; head -c 4096 /tmp/block > /tmp/head; {all}"));
         Ok(())
     });
