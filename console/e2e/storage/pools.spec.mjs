@@ -69,6 +69,7 @@ test('a SAN pool is created, shows its paths, and keeps its password in a change
   await dialog.getByLabel('Portals').fill('127.0.0.2, array')
   await dialog.getByLabel('CHAP user').fill('novacron')
   await dialog.getByLabel('CHAP password').fill('open-sesame-42')
+  server.expectedErrors = [/400|422/]
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
   await dialog.getByText('each as IP or IP:PORT').waitFor()
   await dialog.getByLabel('Portals').fill('127.0.0.2, 127.0.0.3')
