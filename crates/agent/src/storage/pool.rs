@@ -12,7 +12,7 @@ use novacron_driver::Boot;
 use novacron_model::storage::image::ImageFormat;
 use novacron_model::storage::pool::{PoolSpec, PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::task::Live;
+use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Name, Result};
 use novacron_storage::san::Coordinator;
 use novacron_storage::{BackingImage, ExportRequest, VolumeRequest};
@@ -113,6 +113,14 @@ pub struct PoolVolumeRequest {
     pub format: DiskFormat,
     /// The base image's file, which provides the initial content.
     pub image: Option<BackingImage>,
+}
+
+impl PoolVolumeRequest {
+    /// Turns the percentages of a copy into this volume into a task's progress.
+    fn copy_progress(&self, progress: Progress) -> impl FnMut(u64) + Send + use<> {
+        let size = self.size.0;
+        move |percent| progress(Live::at(step::COPY_DISK, size / 100 * percent, size))
+    }
 }
 
 impl From<&PoolVolumeRequest> for VolumeRequest {

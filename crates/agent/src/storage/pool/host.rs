@@ -10,7 +10,6 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::{ImageContent, Uploaded};
 use novacron_model::storage::pool::{PoolKind, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
 use novacron_storage::dir::marker;
@@ -234,11 +233,8 @@ impl VolumeClones for Dir {
         original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
-        let size = volume.size;
-        let mut on_progress = |percent: u64| {
-            progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
-        };
-        self.pool.ensure_copy(&volume.into(), original, &mut on_progress).await.map(drop)
+        let mut report = volume.copy_progress(progress);
+        self.pool.ensure_copy(&volume.into(), original, &mut report).await.map(drop)
     }
 }
 

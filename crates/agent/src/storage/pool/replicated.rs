@@ -4,7 +4,6 @@ use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::drbd::DrbdPool;
 use novacron_storage::replica::{Action, LocalCopy};
@@ -132,9 +131,7 @@ impl VolumeClones for Replicated {
         original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
-        let size = volume.size.0;
-        let mut report =
-            |percent: u64| progress(Live::at(step::COPY_DISK, size / 100 * percent, size));
+        let mut report = volume.copy_progress(progress);
         self.0.ensure_copy(&volume.into(), original, &mut report).await
     }
 }

@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::pool::{PoolUsage, SanPath, SanSettings, SanTransport};
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Result, Secret};
 use novacron_storage::san::{Chap, Connection, Initialization, SanConfig, SanPool};
 use novacron_storage::{QemuImg, ReceiveMode};
@@ -250,9 +249,7 @@ impl VolumeClones for San {
         original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
-        let size = volume.size.0;
-        let mut report =
-            |percent: u64| progress(Live::at(step::COPY_DISK, size / 100 * percent, size));
+        let mut report = volume.copy_progress(progress);
         self.pool.ensure_copy(&volume.into(), original, &mut report).await
     }
 }
