@@ -32,6 +32,11 @@ async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) ->
         let Some(data) = volume.status.data.as_ref().filter(|data| data.ready.is_some()) else {
             continue;
         };
+        // The target of a migration also has a guest, but not the volume yet.
+        if volume.status.location.as_ref().is_none_or(|location| location.node != node.config.node)
+        {
+            continue;
+        }
         let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
         if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
             // A query on a hung pool would block this loop.

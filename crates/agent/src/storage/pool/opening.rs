@@ -88,5 +88,10 @@ async fn claim(node: &Node, state: &Snapshot, pool: &str, done: bool) -> Result<
         None => Precondition::Absent(Key::from(section)),
     };
     let txn = report::section(state, &key, SECTION, &founder)?.require(unchanged);
-    Ok(node.commit(txn).await.inspect_err(|error| report::warn(&key, error)).is_ok())
+    let committed = node.commit(txn).await;
+    // All nodes race for the first claim, and the losers need no warning.
+    if done && let Err(error) = &committed {
+        report::warn(&key, error);
+    }
+    Ok(committed.is_ok())
 }
