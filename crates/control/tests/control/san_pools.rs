@@ -2,13 +2,15 @@
 
 use expect_test::expect;
 use novacron_control::Resource;
+use novacron_control::cluster::member;
 use novacron_control::cluster::worker::WorkerPolicy;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState::{Lost, Ready};
 use novacron_model::compute::vm::migration::MigrationMode;
 use novacron_model::request::MigrateRequest;
+use novacron_model::storage::pool::SanLock;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Pool, Vm, Volume};
+use novacron_model::{Bytes, Name, Pool, Vm, Volume};
 use novacron_store::view::ViewPolicy;
 use novacron_store::{Key, Put, Txn};
 use serde_json::{Value, json};
@@ -135,6 +137,26 @@ fn a_lost_node_keeps_its_lock_and_its_vms_until_it_is_fenced() {
     assert!(stored_lock(&world)["owner"].is_null());
     assert_eq!(stored_lock(&world)["boot_ids"], json!({"b": "1"}));
     assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
+}
+
+#[test]
+fn a_restored_state_counts_no_boot_as_ended_until_its_node_is_fenced() {
+    let mut world = site();
+    world.commit(&write_lock(&world, None, &json!({"a": "1"}))).unwrap();
+    let has_ended = |world: &World| {
+        let lock: SanLock = serde_json::from_value(stored_lock(world)).unwrap();
+        ["a", "b", "unknown"].map(|node| lock.has_ended(node, "later"))
+    };
+    assert_eq!(has_ended(&world), [true; 3]);
+    let (uid, name) = (world.fresh_uid(), Name::new("b").unwrap());
+    let restore = member::start_over(&world.snapshot(), world.now, uid, &name, 2).unwrap();
+    world.commit(&restore).unwrap();
+    assert_eq!(has_ended(&world), [false; 3]);
+
+    set_health(&mut world, "a", Lost);
+    fence(&mut world, "a").unwrap();
+    world.run_event_driven();
+    assert_eq!(has_ended(&world), [true, false, false]);
 }
 
 #[test]

@@ -83,6 +83,8 @@ struct State {
     marked: BTreeSet<Uuid>,
     /// Whether the shared pools are unmounted.
     unmounted: bool,
+    /// Whether the disks cannot be prepared for the switchover of a migration.
+    fails_switchovers: bool,
 }
 
 impl SimPools {
@@ -107,6 +109,11 @@ impl SimPools {
             return Err(Error::unavailable("nothing is mounted here"));
         }
         Ok(())
+    }
+
+    /// Makes the local pools fail to prepare their disks for the switchover of a migration.
+    pub fn fail_switchovers(&self) {
+        self.lock().fails_switchovers = true;
     }
 
     /// Sets whether the pools are full.
@@ -387,6 +394,13 @@ impl VolumeStore for SimPool {
             return Ok(());
         }
         Err(Error::conflict("the disk was opened under a later epoch"))
+    }
+
+    async fn prepare_switchover(&self, _uid: Uuid) -> Result<()> {
+        if self.all.lock().fails_switchovers {
+            return Err(Error::unavailable("the disk cannot be prepared"));
+        }
+        Ok(())
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {

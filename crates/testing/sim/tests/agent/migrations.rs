@@ -321,6 +321,23 @@ async fn guest_runs_once_at_every_crash_point() {
     assert!(outcomes[0] > 10 && outcomes[1] > 10, "some roll back, some succeed: {outcomes:?}");
 }
 
+/// The target commits the switchover itself, or else the planner does after its report.
+#[tokio::test(start_paused = true)]
+async fn guest_never_moves_to_a_node_that_cannot_prepare_its_disks() {
+    for victim in [Victim::Target, Victim::Planners] {
+        for millis in crash_times() {
+            let mut fixture = MigrationFixture::with(1).await;
+            fixture.machines[1].pools.fail_switchovers();
+            let task = fixture.migrate_by("n2", MigrationMode::PreCopy).await;
+            fixture.advance(millis).await;
+            fixture.restart_daemons(victim).await;
+            let what = format!("{victim:?} after {millis} ms");
+            fixture.wait_until_stable(task, &what).await;
+            assert!(fixture.node() == "n1" && fixture.memory_survived().await, "{what}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn post_copy_recovers_or_reports_a_restart_at_every_crash_point() {
     let (mut recovered, mut restarted) = (0, 0);
