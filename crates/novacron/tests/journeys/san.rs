@@ -1,8 +1,11 @@
-//! SAN pools with real iSCSI, multipath and LVM, on two nested test hosts.
+//! SAN pools with real iSCSI, NVMe/TCP, multipath and LVM, on two nested test hosts.
 
 mod contract;
+mod device;
 mod failover;
+mod guest;
 mod outages;
+mod transports;
 mod volumes;
 
 use std::io::Result;

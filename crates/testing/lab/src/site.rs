@@ -26,6 +26,8 @@ pub const POOL: &str = "vms";
 pub const VM: &str = "web";
 pub const VOLUME: &str = "web-root";
 
+/// The name of the file behind [`Storage::SharedDisk`], and the disk's serial number.
+const SHARED_DISK: &str = "novacron-test-lun";
 const OUTER_ADDRESS: &str = "10.89.0.9";
 /// The hosts are emulated, and share the machine's cores.
 const TIMEOUT: Duration = Duration::from_mins(2);
@@ -49,6 +51,10 @@ pub enum Storage {
     San {
         gib: u64,
     },
+    /// A disk of this size that all hosts have, as with Fibre Channel. Its sectors have 4 KiB.
+    SharedDisk {
+        gib: u64,
+    },
 }
 
 /// What a site consists of.
@@ -67,6 +73,7 @@ pub struct SiteConfig {
 pub struct Site {
     hosts: Vec<Host>,
     program: PathBuf,
+    storage: Storage,
     outer_pid: Option<u32>,
     array: Option<Array>,
     lan: Netns,
@@ -98,6 +105,9 @@ impl Site {
              ip link set lan address 52:54:00:00:00:09 up
              ip address add {OUTER_ADDRESS}/24 dev lan"
         ))?;
+        if let Storage::SharedDisk { gib } = config.storage {
+            fs::File::create(dir.path().join(SHARED_DISK))?.set_len(gib << 30)?;
+        }
         let count = if config.layout == Layout::ThreeWorkers { 3 } else { 2 };
         let names = ["a", "b", "c"].into_iter().zip(1..=count);
         let hosts = std::thread::scope(|scope| {
@@ -109,11 +119,12 @@ impl Site {
             joined.collect::<Result<Vec<Host>>>()
         })?;
         let array = match config.storage {
-            Storage::Replicated => None,
+            Storage::Replicated | Storage::SharedDisk { .. } => None,
             Storage::San { gib } => Some(Array::start(&lan, dir.path(), gib)?),
         };
         let program = config.program.clone();
-        let mut site = Self { hosts, program, outer_pid: None, array, lan, dir };
+        let storage = config.storage;
+        let mut site = Self { hosts, program, storage, outer_pid: None, array, lan, dir };
         match site.form(config.layout) {
             Ok(()) => Ok(site),
             Err(error) => Err(Error::other(format!("{error}\n{}", site.diagnostics()))),
@@ -126,25 +137,40 @@ impl Site {
             Layout::TwoVoters => self.form_with_witness()?,
         }
         self.wait_until_ready()?;
-        if self.array.is_some() {
-            self.create_san_pool()?;
-        } else {
-            self.run(&["pool", "create", POOL, "--replicated", "--lvm", "vg0/thin"])?;
+        let create = |flags: &[&str]| self.run(&[&["pool", "create", POOL], flags].concat());
+        match self.storage {
+            Storage::Replicated => drop(create(&["--replicated", "--lvm", "vg0/thin"])?),
+            Storage::San { .. } => self.create_iscsi_pool(POOL, array::PORTALS, 1)?,
+            Storage::SharedDisk { .. } => {
+                create(&["--device", &format!("/dev/disk/by-id/virtio-{SHARED_DISK}")])?;
+            }
         }
+        self.wait_for_pool(POOL).map(drop)
+    }
+
+    /// Waits until all hosts can use the pool.
+    pub fn wait_for_pool(&self, name: &str) -> Result<Value> {
         let is_on_all_hosts = |pool: &Value| {
             let nodes = items(&pool["status"]["nodes"]).iter();
             nodes.filter(|node| node["usage"]["error"].is_null()).count() == self.hosts.len()
         };
-        self.until(&["pool", "show", POOL], "the pool", is_on_all_hosts).map(drop)
+        self.until(&["pool", "show", name], &format!("pool {name}"), is_on_all_hosts)
     }
 
-    fn create_san_pool(&self) -> Result<()> {
+    /// Gives the site's iSCSI target another LUN.
+    pub fn add_lun(&self, number: u16, gib: u64) -> Result<()> {
+        let array = self.array.as_ref().ok_or_else(|| Error::other("the site has no array"))?;
+        array.add_lun(&self.lan, number, gib)
+    }
+
+    pub fn create_iscsi_pool(&self, name: &str, portals: [&str; 2], lun: u16) -> Result<()> {
         let mut password = tempfile::tempfile()?;
         writeln!(password, "{}", array::CHAP_PASSWORD)?;
         password.rewind()?;
         let mut create = self.cli();
-        create.args(["pool", "create", POOL, "--iscsi", &array::PORTALS.join(",")]);
-        create.args(["--target", array::TARGET, "--lun", "1", "--chap-user", array::CHAP_USER]);
+        create.args(["pool", "create", name, "--iscsi", &portals.join(",")]);
+        create.args(["--target", array::TARGET, "--lun", &lun.to_string()]);
+        create.args(["--chap-user", array::CHAP_USER]);
         let output = create.arg("--password-stdin").stdin(password).output()?;
         let failed = || Error::other(String::from_utf8_lossy(&output.stderr).into_owned());
         output.status.success().then_some(()).ok_or_else(failed)
@@ -172,8 +198,10 @@ impl Site {
     fn start_outer_node(&mut self, args: &[&str]) -> Result<()> {
         let mut server = Command::new("ip");
         server.args(["netns", "exec", self.lan.name()]).arg(&self.program);
-        // This machine's own iSCSI initiator must stay untouched.
-        std::os::unix::fs::symlink("/bin/false", self.dir.path().join("iscsiadm"))?;
+        // This machine's own initiators must stay untouched.
+        for program in ["iscsiadm", "nvme"] {
+            std::os::unix::fs::symlink("/bin/false", self.dir.path().join(program))?;
+        }
         let path = std::env::var("PATH").unwrap_or_default();
         server.env("PATH", format!("{}:{path}", self.dir.path().display()));
         server.arg("server").arg("--data-dir").arg(self.outer_data());
@@ -337,7 +365,7 @@ impl Site {
         self.run(&["start", VM, "--no-wait"])?;
         let is_running = |vm: &Value| vm["status"]["state"] == "running";
         self.until(&["vm", "show", VM], "the first start", is_running)?;
-        if self.array.is_none() {
+        if self.storage == Storage::Replicated {
             self.wait_until_synced(VOLUME)?;
         }
         self.primary(VOLUME)

@@ -37,6 +37,14 @@ fn a_guest_survives_a_lost_path_and_a_migration_and_restarts_when_its_host_is_po
         assert_eq!(pool["status"]["reason"], reason);
         writes.wait_for_more()?;
         site.run(&["snapshot", "create", VM, "early"])?;
+        site.until(&["alert", "list"], "the alert", |alerts| {
+            alerts.to_string().contains("san-degraded") && alerts.to_string().contains(PORTALS[0])
+        })?;
+        let failed =
+            format!("novacron_pool_paths - novacron_pool_active_paths{{node=\"{first}\"}}");
+        site.until(&["metrics", "query", &format!("({failed}) == 1")], "the metrics", |result| {
+            result.to_string().contains(POOL)
+        })?;
         site.host(first)?.heal()?;
 
         migrate(site, second)?;

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 
-use super::{SiteConfig, Storage};
+use super::{SHARED_DISK, SiteConfig, Storage};
 use crate::{Netns, RootFs, TestHost, TestHostConfig};
 
 const MODULES: [&str; 7] = [
@@ -28,16 +28,25 @@ const INITIATOR: &str = "
     modprobe -a md5 iscsi_tcp sd_mod dm_multipath dm_service_time
     echo InitiatorName=iqn.2026-01.com.example:$name > /etc/iscsi/initiatorname.iscsi
     sed -i '/^iscsid.startup/d' /etc/iscsi/iscsid.conf
+    ip address add fd00:89::${address##*.}/64 dev eth0 nodad
     iscsid
     multipathd
     lvm version > /dev/null
 ";
+/// udev starts after the kernel has found the disks.
+const DISK_LINKS: &str = "
+    mkdir -p /run/lock
+    udevadm trigger --settle --subsystem-match=block
+    lvm version > /dev/null
+";
+/// The daemon logs this each time.
+const RESUMED: &str = "resuming a guest that an I/O error has paused";
 /// The line that the guide "Two hosts and a witness" adds to LVM's settings.
 const LVM_FILTER: &str = r#"devices { global_filter = [ "r|^/dev/drbd24...$|" ] }"#;
 /// A script on the host that starts the daemon. Its arguments are added to `server`.
 pub const START_DAEMON: &str = "/run/start-daemon";
 
-/// An emulated host with the thin pool `vg0/thin`, or with an iSCSI initiator.
+/// An emulated host with the thin pool `vg0/thin`, with an iSCSI initiator, or with a shared disk.
 #[derive(Debug)]
 pub struct Host {
     machine: TestHost,
@@ -46,6 +55,16 @@ pub struct Host {
     program: PathBuf,
     common_dir: PathBuf,
     storage: Storage,
+}
+
+/// The PCI address puts the disk after the host's own.
+fn shared_disk_args(dir: &Path) -> [String; 4] {
+    let path = dir.join(SHARED_DISK);
+    let drive = format!("file={},format=raw,if=none,id=lun,cache=unsafe", path.display());
+    let sectors = "logical_block_size=4096,physical_block_size=4096";
+    let device =
+        format!("virtio-blk-pci,drive=lun,addr=0x10,share-rw=on,serial={SHARED_DISK},{sectors}");
+    ["-drive".to_owned(), drive, "-device".to_owned(), device]
 }
 
 impl Host {
@@ -65,6 +84,12 @@ impl Host {
             // What the host has written survives its power cut in this machine's page cache.
             let drive = format!("file={},format=raw,if=virtio,cache=unsafe", path.display());
             config.qemu_args.extend(["-drive".to_owned(), drive]);
+        }
+        match site.storage {
+            Storage::Replicated => {}
+            // Over loopback, the NVMe target reads the initiator's own pages, which this forbids.
+            Storage::San { .. } => config.kernel_args.push("hardened_usercopy=off".to_owned()),
+            Storage::SharedDisk { .. } => config.qemu_args.extend(shared_disk_args(dir)),
         }
         let common_dir = super::common_dir(dir);
         let share =
@@ -89,13 +114,17 @@ impl Host {
         let Self { name, address, .. } = self;
         let program = self.program.display();
         let common = self.common_dir.display();
-        let initiator = if self.storage == Storage::Replicated { "" } else { INITIATOR };
+        let initiator = match self.storage {
+            Storage::Replicated => "",
+            Storage::San { .. } => INITIATOR,
+            Storage::SharedDisk { .. } => DISK_LINKS,
+        };
         let script = format!(
             "/lib/systemd/systemd-udevd --daemon
              cat '{program}' $(command -v qemu-system-x86_64 qemu-img) > /dev/null
              echo '{LVM_FILTER}' >> /etc/lvm/lvmlocal.conf
              {format}
-             name={name}{initiator}
+             name={name} address={address}{initiator}
              ip address add {address}/24 dev eth0
              ip link set eth0 up
              mkdir -p /var/lib/novacron '{common}'
@@ -167,9 +196,18 @@ impl Host {
         value.and_then(|value| value.parse().ok()).ok_or_else(missing)
     }
 
+    /// How often the daemon has resumed a guest that was out of space or paths.
+    pub fn count_io_pauses(&self) -> Result<usize> {
+        Ok(self.daemon_log()?.matches(RESUMED).count())
+    }
+
+    fn daemon_log(&self) -> Result<String> {
+        fs::read_to_string(self.machine.shared_dir().join("daemon.log"))
+    }
+
     /// The daemon's log, the state of the storage and the end of the kernel's log.
     pub(super) fn diagnostics(&mut self) -> String {
-        let log = fs::read_to_string(self.machine.shared_dir().join("daemon.log"));
+        let log = self.daemon_log();
         let kernel = self.run("cat /proc/drbd || dmsetup table; dmesg | tail -150");
         format!("--- {}\n{}\n{}", self.name, log.unwrap_or_default(), kernel.unwrap_or_default())
     }
