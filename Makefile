@@ -112,4 +112,5 @@ bench-models: setup ## score the models on generated series, and on the public d
 bench: setup build release terraform-provider bench-models ## run the benchmarks on the release binary; writes docs/benchmarks.md
 	@setup/install bench
 	@setup/install replication
+	@setup/install san
 	$(CARGO) run --quiet --locked --release --package xtask -- bench

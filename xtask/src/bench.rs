@@ -37,6 +37,7 @@ mod raft;
 mod replication;
 mod report;
 mod results;
+mod san;
 mod scale;
 mod snapshot;
 mod start;
@@ -116,6 +117,8 @@ const BENCHMARKS: &[Benchmark] = &[
     ("replication-power-cuts", |report, _| replication::measure_power_cuts(report)),
     ("replication-leader-cuts", |report, _| replication::measure_leader_cuts(report)),
     ("replication-writes", |report, _| replication::measure_writes(report)),
+    ("san-growth", |report, _| san::measure_growth(report)),
+    ("san-creation", |report, _| san::measure_creation(report)),
     ("tsdb", |report, _| tsdb::measure(report)),
     ("proxy-load", |report, _| proxy::measure_load(report)),
     ("proxy-floods", |report, _| proxy::measure_floods(report)),

@@ -41,13 +41,17 @@ END
     drbdadm up manual
 ";
 
-fn on_site(layout: Layout, measure: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+pub(super) fn on_site(
+    layout: Layout,
+    storage: Storage,
+    measure: impl FnOnce(&mut Site) -> Result<()>,
+) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        println!("replication: skipped, because network namespaces need root");
+        println!("skipped, because network namespaces need root");
         return Ok(());
     }
     let kernel = guest::path(Guest::HostKernel, false)?;
-    let config = SiteConfig { program: binary(), kernel, layout, storage: Storage::Replicated };
+    let config = SiteConfig { program: binary(), kernel, layout, storage };
     let mut site = Site::start(&config)?;
     measure(&mut site).inspect_err(|_| eprintln!("{}", site.diagnostics()))
 }
@@ -62,7 +66,7 @@ struct PowerCuts {
 }
 
 pub fn measure_power_cuts(report: &mut Report) -> Result<()> {
-    on_site(Layout::TwoWorkers, |site| {
+    on_site(Layout::TwoWorkers, Storage::Replicated, |site| {
         let mut primary = site.launch_writer(&writer::boot_sector(TICKS), &["--ha", "restart"])?;
         let mut writes = site.follow_writes()?;
         let mut cuts = PowerCuts::default();
@@ -82,7 +86,7 @@ pub fn measure_power_cuts(report: &mut Report) -> Result<()> {
 pub fn measure_leader_cuts(report: &mut Report) -> Result<()> {
     let mut failover = Vec::new();
     for _ in 0..LEADER_CUTS {
-        on_site(Layout::TwoVoters, |site| {
+        on_site(Layout::TwoVoters, Storage::Replicated, |site| {
             failover.push(cut_leader(site)?);
             Ok(())
         })?;
@@ -183,7 +187,7 @@ impl PowerCuts {
 }
 
 pub fn measure_writes(report: &mut Report) -> Result<()> {
-    on_site(Layout::TwoWorkers, |site| {
+    on_site(Layout::TwoWorkers, Storage::Replicated, |site| {
         let size = format!("{DATA_MIB}MiB");
         site.run(&["volume", "create", DATA, "--size", &size, "--pool", POOL])?;
         site.wait_until_synced(DATA)?;
