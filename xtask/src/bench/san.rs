@@ -88,12 +88,14 @@ pub fn measure_creation(report: &mut Report) -> Result<()> {
 /// Adds the logical volumes of idle volumes. Creating that many through the API would take an
 /// emulated host an hour. The daemons change no metadata meanwhile.
 fn add_logical_volumes(site: &mut Site, numbers: std::ops::Range<usize>) -> Result<()> {
-    let config = "--config global{activation=0}local{extra_system_ids=[\\\"$group\\\"]}";
     let script = format!(
         "group=$(vgs --foreign --noheadings -o name | tr -d ' ')
+         export LVM_SYSTEM_DIR=$(mktemp -d)
+         echo \"global {{ activation=0 system_id_source='lvmlocal' }} local {{ system_id='$group' }}
+               backup {{ backup=0 archive=0 }}\" > $LVM_SYSTEM_DIR/lvm.conf
          for n in $(seq {} {}); do
-             echo lvcreate {config} -an -Zn -L128m --addtag ready -n $(printf v_%032x_0 $n) $group
-         done | lvm > /dev/null
+             echo lvcreate -an -Zn -Wn -L128m --addtag ready -n $(printf v_%032x_0 $n) $group
+         done | lvm >&2
          lvs --foreign --noheadings | wc -l",
         numbers.start + 1,
         numbers.end
