@@ -11,7 +11,7 @@ use novacron_control::storage::tiering;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::monitoring::query::MetricsQuery;
 use novacron_model::storage::tiering::{DAY, TieringMoveState};
-use novacron_model::{Object, Result, TieringPolicy};
+use novacron_model::{Object, Result, Seconds, TieringPolicy, Time};
 use novacron_raft::RaftStore;
 use novacron_store::{Store, object};
 use tokio::time::sleep;
@@ -21,6 +21,15 @@ use crate::leadership::{LeaderFlag, commit_unless_stale, leader_flag, while_lead
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How long the nodes may take to store the last samples of a step.
+const SETTLE_MAX_MS: u64 = 10_000;
+
+/// The number of steps whose samples have been stored. An earlier evaluation would cache a step
+/// without its last sample, and a short step would then have no I/O count at all.
+fn settled_steps(now: Time, step: Seconds) -> u64 {
+    let length = step.0.max(1) * 1000;
+    now.0.unsigned_abs().saturating_sub(SETTLE_MAX_MS.min(length / 3)) / length
+}
 
 pub struct Tiering {
     store: Arc<RaftStore>,
@@ -74,7 +83,7 @@ impl Tiering {
             let policies = object::list::<TieringPolicy>(&self.store.snapshot(), None);
             done.retain(|uid, _| policies.iter().any(|policy| policy.meta.uid == *uid));
             for Object { meta, spec, .. } in policies {
-                let step = self.clock.now().0.unsigned_abs() / 1000 / spec.step.0.max(1);
+                let step = settled_steps(self.clock.now(), spec.step);
                 let circumstances = (step, meta.generation, spec.is_in_window(self.clock.now()));
                 if done.get(&meta.uid) == Some(&circumstances) {
                     continue;
@@ -99,5 +108,18 @@ impl Tiering {
         let queued = tiering::queue(state, &policy, &result.plan.moves, now)?;
         commit_unless_stale(&*self.store, observed).await?;
         commit_unless_stale(&*self.store, queued).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_evaluated_after_its_samples_have_been_stored() {
+        let steps =
+            |step, times: [i64; 2]| times.map(|now| settled_steps(Time(now), Seconds(step)));
+        assert_eq!(steps(6, [7_999, 8_000]), [0, 1]);
+        assert_eq!(steps(3600, [3_609_999, 3_610_000]), [0, 1]);
     }
 }
