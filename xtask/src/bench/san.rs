@@ -45,7 +45,7 @@ pub fn measure_growth(report: &mut Report) -> Result<()> {
     })
 }
 
-/// Returns the seconds that the guest has taken.
+/// Returns the duration of the writes, in seconds.
 fn write_sequentially(site: &Site) -> Result<f64> {
     let exec = ["exec", VM, "--", "sh", "-c"];
     site.until(&["vm", "show", VM], "its agent", |vm| {
@@ -55,7 +55,7 @@ fn write_sequentially(site: &Site) -> Result<f64> {
     let write = format!(
         "head -c 16777216 /dev/urandom > /tmp/block
          (for n in $(seq 0 {}); do
-              dd if=/tmp/block of=/dev/vda bs=16M seek=$n oflag=direct || break
+              dd if=/tmp/block of=/dev/vda bs=16M seek=$n oflag=direct || {{ n=failed; break; }}
           done; echo $n > /tmp/last) > /dev/null 2>&1 &",
         WRITTEN_MIB / 16 - 1
     );
@@ -68,7 +68,7 @@ fn write_sequentially(site: &Site) -> Result<f64> {
         }
         ensure!(started.elapsed() < Duration::from_hours(1), "the guest does not finish");
     };
-    ensure!(last.trim().parse() == Ok(WRITTEN_MIB / 16 - 1), "block {last} was not written");
+    ensure!(last.trim().parse() == Ok(WRITTEN_MIB / 16 - 1), "a write has failed");
     Ok(started.elapsed().as_secs_f64())
 }
 
@@ -86,7 +86,7 @@ pub fn measure_creation(report: &mut Report) -> Result<()> {
 }
 
 /// Adds the logical volumes of idle volumes. Creating that many through the API would take an
-/// emulated host an hour. The daemons change no metadata meanwhile.
+/// emulated host about 20 minutes. The daemons change no metadata meanwhile.
 fn add_logical_volumes(site: &mut Site, numbers: std::ops::Range<usize>) -> Result<()> {
     let script = format!(
         "group=$(vgs --foreign --noheadings -o name | tr -d ' ')

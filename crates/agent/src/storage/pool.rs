@@ -116,7 +116,7 @@ pub struct PoolVolumeRequest {
 }
 
 impl PoolVolumeRequest {
-    /// Turns the percentages of a copy into this volume into a task's progress.
+    /// Returns a callback that reports a copy's percentage as task progress.
     fn copy_progress(&self, progress: Progress) -> impl FnMut(u64) + Send + use<> {
         let size = self.size.0;
         move |percent| progress(Live::at(step::COPY_DISK, size / 100 * percent, size))

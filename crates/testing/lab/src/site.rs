@@ -51,7 +51,7 @@ pub enum Storage {
     San {
         gib: u64,
     },
-    /// A disk of this size that all hosts have, as with Fibre Channel. Its sectors have 4 KiB.
+    /// A disk of this size with 4 KiB sectors that all hosts share, as with Fibre Channel.
     SharedDisk {
         gib: u64,
     },

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
 use novacron_storage::san::Coordinator;
-use novacron_store::{Key, Precondition, Snapshot, object};
+use novacron_store::{CommitError, Key, Precondition, Snapshot, object};
 
 use super::san_coordinator::StoreCoordinator;
 use super::{Opening, Pool};
@@ -89,9 +89,11 @@ async fn claim(node: &Node, state: &Snapshot, pool: &str, done: bool) -> Result<
     };
     let txn = report::section(state, &key, SECTION, &founder)?.require(unchanged);
     let committed = node.commit(txn).await;
-    // All nodes race for the first claim, and the losers need no warning.
-    if done && let Err(error) = &committed {
-        report::warn(&key, error);
+    match &committed {
+        // A worker that has lost the race for the first claim is refused.
+        Err(CommitError::Refused(_)) if !done => {}
+        Err(error) => report::warn(&key, error),
+        Ok(()) => {}
     }
     Ok(committed.is_ok())
 }

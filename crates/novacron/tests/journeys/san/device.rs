@@ -7,7 +7,7 @@ use novacron_lab::site::{Layout, POOL, Site, Storage, VM, VOLUME};
 use super::guest::Guest;
 use crate::support::site::{assert_keeps_writes, launch_writer, run_on_site};
 
-/// Leaves the start of a disk with a volume group in `$1`.
+/// Writes the first 8 MiB of a disk with a volume group to the file `$1`.
 const WRITE_VOLUME_GROUP: &str = "
     vgcreate -q guests /dev/vdb
     head -c 8M /dev/vdb > $1
@@ -41,13 +41,17 @@ fn a_volume_outgrows_its_device_on_the_target_during_a_migration() {
         for blocks in [0..20, 20..36] {
             guest.start_writing(blocks);
             guest.wait_until_written(site)?;
-            while mapped_mib(site, "a")? == 128 {}
+            site.until(&["volume", "show", "data"], "the growth", |volume| {
+                volume["status"]["data"]["used"].as_u64() > Some(128 << 20)
+            })?;
         }
         assert_eq!(mapped_mib(site, "b")?, 128);
         site.host("b")?.heal()?;
         site.wait_until_running_on("b")?;
         guest.assert_written(&[0, 31, 32, 35]);
-        site.host("b")?.run("! grep 'may not write' /shared/daemon.log").map(drop)
+        let log = site.host("b")?.run("cat /shared/daemon.log")?;
+        assert!(!log.contains("may not write"), "{log}");
+        Ok(())
     });
 }
 

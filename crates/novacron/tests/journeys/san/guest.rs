@@ -9,6 +9,8 @@ use crate::support::daemon::{Daemon, guest};
 
 pub const SHOW_VM: [&str; 3] = ["vm", "show", VM];
 
+const POLLS_MAX: u32 = 200;
+
 pub struct Guest(Daemon);
 
 impl Guest {
@@ -35,7 +37,8 @@ impl Guest {
     /// The guest must have seen no error.
     pub fn wait_until_written(&self, site: &Site) -> Result<()> {
         site.until(&SHOW_VM, "the guest", |vm| vm["status"]["state"] != "paused")?;
-        while self.sh("ls /tmp/done 2>/dev/null; sleep 1").is_empty() {}
+        let is_done = |_| !self.sh("ls /tmp/done 2>/dev/null; sleep 1").is_empty();
+        assert!((0..POLLS_MAX).any(is_done), "the guest has not finished its writes");
         assert_eq!(self.sh("ls /tmp/failed 2>/dev/null; dmesg | grep 'I/O error'; true"), "");
         Ok(())
     }

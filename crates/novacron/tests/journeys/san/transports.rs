@@ -34,6 +34,8 @@ fn a_guest_runs_on_ipv6_and_nvme_pools_which_return_after_a_reboot() {
         site.create_iscsi_pool("six", IPV6_PORTALS, 2)?;
         site.host("a")?.run(&format!("set -- {SUBSYSTEM}{NVME_TARGET}"))?;
         site.run(&["pool", "create", "fast", "--nvme-tcp", NVME_PORTALS, "--target", SUBSYSTEM])?;
+        site.wait_for_pool("six")?;
+        site.wait_for_pool("fast")?;
         site.host("b")?.cut_power();
         site.power_on("b")?;
         site.wait_until_ready()?;

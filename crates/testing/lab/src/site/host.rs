@@ -39,7 +39,7 @@ const DISK_LINKS: &str = "
     udevadm trigger --settle --subsystem-match=block
     lvm version > /dev/null
 ";
-/// The daemon logs this each time.
+/// Logged when the daemon resumes a guest after an I/O error.
 const RESUMED: &str = "resuming a guest that an I/O error has paused";
 /// The line that the guide "Two hosts and a witness" adds to LVM's settings.
 const LVM_FILTER: &str = r#"devices { global_filter = [ "r|^/dev/drbd24...$|" ] }"#;
@@ -87,7 +87,7 @@ impl Host {
         }
         match site.storage {
             Storage::Replicated => {}
-            // Over loopback, the NVMe target reads the initiator's own pages, which this forbids.
+            // Hardened usercopy rejects the NVMe target's reads of the initiator's pages.
             Storage::San { .. } => config.kernel_args.push("hardened_usercopy=off".to_owned()),
             Storage::SharedDisk { .. } => config.qemu_args.extend(shared_disk_args(dir)),
         }

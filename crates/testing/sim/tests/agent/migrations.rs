@@ -246,10 +246,12 @@ impl MigrationFixture {
 
     /// Whether the task reports that its guest was restarted.
     fn guest_restarted(&self, task: Uuid) -> bool {
+        self.task_failed_with(task, "restarts from its disks")
+    }
+
+    fn task_failed_with(&self, task: Uuid, text: &str) -> bool {
         let outcome = self.user.get::<Task>(&task.to_string()).unwrap().unwrap().status.outcome;
-        outcome
-            .and_then(|it| it.error)
-            .is_some_and(|error| error.message.contains("restarts from its disks"))
+        outcome.and_then(|outcome| outcome.error).is_some_and(|error| error.message.contains(text))
     }
 
     /// Whether no migration or cleanup is pending.
@@ -321,10 +323,11 @@ async fn guest_runs_once_at_every_crash_point() {
     assert!(outcomes[0] > 10 && outcomes[1] > 10, "some roll back, some succeed: {outcomes:?}");
 }
 
-/// The target commits the switchover itself, or else the planner does after its report.
+/// Covers both commits of the switchover: by the target, and by the planner after its report.
 #[tokio::test(start_paused = true)]
 async fn guest_never_moves_to_a_node_that_cannot_prepare_its_disks() {
     for victim in [Victim::Target, Victim::Planners] {
+        let mut refusals = 0;
         for millis in crash_times() {
             let mut fixture = MigrationFixture::with(1).await;
             fixture.machines[1].pools.fail_switchovers();
@@ -334,7 +337,9 @@ async fn guest_never_moves_to_a_node_that_cannot_prepare_its_disks() {
             let what = format!("{victim:?} after {millis} ms");
             fixture.wait_until_stable(task, &what).await;
             assert!(fixture.node() == "n1" && fixture.memory_survived().await, "{what}");
+            refusals += usize::from(fixture.task_failed_with(task, "cannot be prepared"));
         }
+        assert!(refusals > 0, "{victim:?}");
     }
 }
 
