@@ -42,9 +42,9 @@ pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result
         return invalid("bandwidth_mbps", message);
     }
     match network.spec.kind {
-        NetworkKind::User => Ok(()),
+        NetworkKind::User => check_forward_addresses(nic, field),
         NetworkKind::Bridge => check_bridge_addresses(network, nic, field),
-        NetworkKind::Managed => check_forwards(nic, field),
+        NetworkKind::Managed => check_managed_forwards(nic, field),
     }
 }
 
@@ -65,11 +65,17 @@ fn check_bridge_addresses(network: &Object<Network>, nic: &Nic, field: &str) -> 
         .hint(format!("choose from {}", offered.join(", "))))
 }
 
-fn check_forwards(nic: &Nic, field: &str) -> Result<()> {
-    let field = format!("{field}.ports");
-    if nic.ports.iter().any(|port| port.address.is_ipv6()) {
-        return Err(Error::invalid(field, "a forwarded port needs an IPv4 host address"));
+fn check_forward_addresses(nic: &Nic, field: &str) -> Result<()> {
+    if nic.ports.iter().all(|port| port.address.is_ipv4()) {
+        return Ok(());
     }
+    Err(Error::invalid(format!("{field}.ports"), "a forwarded port needs an IPv4 host address")
+        .hint("use 127.0.0.1, or 0.0.0.0 for all addresses"))
+}
+
+fn check_managed_forwards(nic: &Nic, field: &str) -> Result<()> {
+    check_forward_addresses(nic, field)?;
+    let field = format!("{field}.ports");
     // Such a forward holds no socket, so it would receive the traffic of whatever binds its port.
     if let Some(port) = nic.ports.iter().find(|port| FORWARD_PORTS.contains(&port.host)) {
         let (first, last) = FORWARD_PORTS.into_inner();

@@ -72,6 +72,17 @@ fn an_upgraded_worker_does_not_lift_the_default() {
 }
 
 #[test]
+fn a_forward_from_an_ipv6_address_is_refused_before_the_vm_starts() {
+    let mut world = World::single();
+    world.create::<Vm>("web", forward("127.0.0.1", 30_000)).unwrap();
+    let created = error_text(world.create::<Vm>("new", forward("::1", 30_001)));
+    let changed = error_text(world.set::<Vm>("web", &forward("::", 30_000)));
+    for refusal in [created, changed] {
+        assert!(refusal.contains("needs an IPv4 host address"), "{refusal}");
+    }
+}
+
+#[test]
 fn adding_ipv6_to_a_listener_on_all_addresses_is_checked() {
     let mut world = tenant(json!({"tenant_addresses": ["0.0.0.0/0"]}), json!({}));
     world.create::<LoadBalancer>("shop", listener("0.0.0.0", 30_000)).unwrap();
