@@ -39,7 +39,7 @@ impl TargetOptions<'_> {
     /// data directory.
     pub fn open(self) -> Result<(Client, String)> {
         let (client, context_project) = match self.select()? {
-            // A worker forwards the token to a replica; other daemons trust any user of the socket.
+            // With a token, the caller acts as its user instead of the socket's.
             Target::Socket(path) => {
                 (Client::new(Endpoint::Socket(path), variable(TOKEN_ENV)), None)
             }

@@ -66,12 +66,16 @@ fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
         return Err(Error::unavailable("the store is not ready yet").hint("try again").into());
     }
     let relayed = request.extensions().get::<RelayedCaller>().is_some();
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
     match peer {
         _ if relayed => Ok(Some(Caller::of_node(&api.config.node))),
         Some(Peer::Unix { .. }) if api.config.upstream.is_some() => {
             Ok(Some(Caller::of_node(&api.config.node)))
         }
-        Some(Peer::Unix { uid }) => Ok(Some(Caller::peer(uid))),
+        Some(Peer::Unix { uid }) if !has_token => Ok(Some(Caller::peer(uid))),
+        Some(Peer::Unix { .. }) if !public => {
+            credential(api, request).map(Some).map_err(|_| invalid_token_on_socket())
+        }
         Some(Peer::Member) if public => Ok(forward::caller_of(request)),
         Some(Peer::Member) => {
             forward::caller_of(request).map(Some).ok_or_else(ApiError::unauthenticated)
@@ -79,6 +83,12 @@ fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
         _ if public => Ok(credential(api, request).ok()),
         _ => credential(api, request).map(Some),
     }
+}
+
+fn invalid_token_on_socket() -> ApiError {
+    Error::new(Code::Unauthenticated, "the token is not valid in this cluster")
+        .hint("unset NOVACRON_TOKEN; the local socket needs no token")
+        .into()
 }
 
 /// Whether a request needs no credential: for the console's files, or for a public operation.

@@ -281,6 +281,21 @@ async fn unix_socket_identifies_its_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_on_the_socket_replaces_the_peers_permissions() {
+    let server = Server::start().await;
+    let token = server.user("ana", &[("member", json!({"project": "default"}))]).await;
+    let get = async |path: &str, token: &str| {
+        let request = server.local().get(format!("http://localhost{path}")).bearer_auth(token);
+        ApiResponse::of(request.send().await.unwrap()).await
+    };
+    assert_eq!(get("/v1/session", &token).await.body["user"], "token ana.test");
+    get(VMS, &token).await.expect(StatusCode::OK);
+    get("/v1/join-tokens", &token).await.expect(StatusCode::FORBIDDEN);
+    let refusal = get(VMS, "wrong").await.expect(StatusCode::UNAUTHORIZED);
+    assert!(refusal.to_string().contains("unset NOVACRON_TOKEN"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn socket_works_in_a_long_data_directory() {
     let long = tempfile::tempdir().unwrap();
     let deep = long.path().join("d".repeat(75)).join("e".repeat(75));

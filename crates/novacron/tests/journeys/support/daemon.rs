@@ -367,6 +367,7 @@ pub fn novacron() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_novacron"));
     // Under `sudo make test`, the CLI would use the developer's keys.
     command.env_remove("NOVACRON_DATA_DIR").env_remove("NOVACRON_SOCKET").env_remove("SUDO_USER");
+    command.env_remove("NOVACRON_TOKEN");
     command
 }
 
