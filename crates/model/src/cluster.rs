@@ -84,7 +84,8 @@ pub struct MemberView {
     /// Absent if this node does not know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reachable: Option<bool>,
-    /// Number of log entries that the member has yet to receive. Only the leader knows it.
+    /// Number of log entries that the member has yet to receive. Only the leader knows it, once
+    /// the member has answered it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
     /// The member has not rejoined since the cluster was recovered, which blocks all VM starts.

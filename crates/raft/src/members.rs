@@ -24,7 +24,7 @@ pub struct Member {
     pub voter: bool,
     pub leader: bool,
     pub reachable: bool,
-    /// Log entries that it has not acknowledged yet; known only to the leader.
+    /// Log entries that it has not acknowledged yet. Only a leader that it has answered knows them.
     pub lag: Option<u64>,
 }
 
@@ -50,14 +50,14 @@ pub fn leader_view(
     let member = |(number, node): (&u64, &BasicNode)| {
         let leader = *number == current.id;
         let confirmed = confirmed.get(number).copied().flatten();
-        let upto = confirmed.map_or(0, |id| id.index + 1);
+        let lag = confirmed.map(|id| last.saturating_sub(id.index + 1));
         Member {
             number: *number,
             address: node.addr.clone(),
             voter: voters.contains(number),
             leader,
             reachable: leader || last_contact.within(*number, REACHABLE_TIMEOUT),
-            lag: Some(if leader { 0 } else { last.saturating_sub(upto) }),
+            lag: if leader { Some(0) } else { lag },
         }
     };
     Some(membership.nodes().map(member).collect())

@@ -202,6 +202,9 @@ fn a_cluster_is_recovered_from_one_surviving_node() {
     node.vm_until("late", "the reason for waiting", is_waiting);
     let status = node.json(&["cluster", "status"]);
     assert!(status["summary"].as_str().unwrap().contains("no VM starts until"), "{status}");
+    for member in status["members"].as_array().unwrap() {
+        assert_eq!(member["lag"].is_null(), member["name"] != survivor, "{status}");
+    }
 
     cluster.lab().start(&on).unwrap();
     node.retry_until_success(TIMEOUT, &["node", "fence", dead, "--yes"]);
