@@ -9281,6 +9281,8 @@ export interface components {
         };
         /** @description The result of the gateway node's latest contact with a hypervisor. */
         HypervisorConnection: {
+            /** @description Present if no host has the datastore that the spec names. */
+            datastore_error?: components["schemas"]["Error"] | null;
             /** @description Why the latest contact failed; absent if it succeeded. */
             error?: components["schemas"]["Error"] | null;
             /**
@@ -9429,7 +9431,7 @@ export interface components {
             connection?: components["schemas"]["HypervisorConnection"] | null;
             /** @description The node that talks to the hypervisor. */
             gateway?: components["schemas"]["HypervisorGateway"] | null;
-            /** @description Why the hypervisor is unreachable. */
+            /** @description Why the hypervisor is unreachable, or cannot create VMs. */
             reason?: string | null;
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["HypervisorState"];
@@ -10566,7 +10568,7 @@ export interface components {
             awaited?: boolean;
             /**
              * Format: int64
-             * @description Number of log entries that the member has yet to receive. Only the leader knows it.
+             * @description Number of log entries that the member has yet to receive. Only the leader knows it, once the member has answered it.
              */
             lag?: number | null;
             /** @description Whether the member is the Raft leader. */

@@ -75,8 +75,32 @@ async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
         let stored = stored_vms(&session.service.store.snapshot(), session.name());
         stale.extend(stored.into_iter().map(|vm| vm.id));
     }
+    let is_check_due = changes.complete || session.view().inventory.datastore_error.is_some();
     apply(&mut session.view().inventory, changes, stale);
+    if is_check_due {
+        // The hypervisor stays usable if its user may not read the datastores.
+        match datastore_error(session).await {
+            Ok(error) => session.view().inventory.datastore_error = error,
+            Err(error) => warn!(%error, hypervisor = session.name(), "cannot list the datastores"),
+        }
+    }
     Ok(())
+}
+
+/// Why the datastore in the spec cannot be used for new VMs.
+async fn datastore_error(session: &Session) -> Result<Option<Error>> {
+    let Some(wanted) = &session.hypervisor.spec.datastore else { return Ok(None) };
+    let names = session.connected_driver()?.datastores().await?;
+    let Some(names) = names.filter(|names| !names.contains(wanted)) else { return Ok(None) };
+    let mut known = names.join(", ");
+    clean(&mut known);
+    let hint = if known.is_empty() {
+        "check that its user may see the datastores".to_owned()
+    } else {
+        format!("choose from {known}")
+    };
+    let message = format!("hypervisor \"{}\" has no datastore \"{wanted}\"", session.name());
+    Ok(Some(Error::invalid("spec.datastore", message).hint(hint)))
 }
 
 fn apply(inventory: &mut Inventory, mut changes: Changes, stale: &mut BTreeSet<String>) {

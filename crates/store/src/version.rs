@@ -102,6 +102,8 @@ pub const REPLICATED_POOLS: u32 = 5;
 pub const POWER_FENCING: u32 = 5;
 /// Added SAN pools.
 pub const SAN_POOLS: u32 = 5;
+/// Added the check of a remote hypervisor's datastore.
+pub const DATASTORE_CHECK: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

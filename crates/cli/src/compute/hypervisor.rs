@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use crate::args::{LabelArgs, draft, put};
 use crate::client::ApiRequest;
 use crate::decode::decode;
-use crate::failure::{Failure, Result, TIMEOUT};
+use crate::failure::{Failure, Result, TIMEOUT, reported};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, size, text};
-use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::{input, output, prompt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -86,6 +86,11 @@ pub enum HypervisorCommand {
         user: Option<String>,
         #[command(flatten)]
         settings: HypervisorSettings,
+    },
+    /// Edit a hypervisor in your text editor
+    Edit {
+        /// Name of the hypervisor
+        hypervisor: String,
     },
     /// List the VMs and templates that were discovered on a hypervisor
     Vms {
@@ -191,8 +196,10 @@ pub async fn run(session: &Session, command: HypervisorCommand) -> Result<()> {
             put(&mut spec, "url", url);
             put(&mut spec, "user", user);
             set::patch(session, &NOUN, &hypervisor, &settings.labels, spec).await?;
-            wait_until_connected(session, &hypervisor, "changed").await
+            let changed = wait_until_connected(session, &hypervisor).await?;
+            changed.report(session, "changed")
         }
+        HypervisorCommand::Edit { hypervisor } => edit::edit(session, &NOUN, &hypervisor).await,
         HypervisorCommand::Vms { hypervisor } => {
             session.read(&NOUN, &hypervisor).await?;
             list::list(session, &DISCOVERED, &vms_of(&hypervisor)).await
@@ -222,7 +229,8 @@ async fn add(session: &Session, args: &AddArgs) -> Result<()> {
     spec["url"] = json!(args.url);
     spec["user"] = json!(args.user);
     session.create(&NOUN, &draft(&args.hypervisor, &args.settings.labels, &spec)).await?;
-    let connected = wait_until_connected(session, &args.hypervisor, "added").await;
+    let connected = wait_until_connected(session, &args.hypervisor).await;
+    let connected = connected.and_then(Connected::require_datastore);
     if connected.as_ref().is_err_and(|failure| failure.exit != TIMEOUT) {
         // The corrected command can then be run again.
         let path = NOUN.path(&session.project, &args.hypervisor);
@@ -230,10 +238,34 @@ async fn add(session: &Session, args: &AddArgs) -> Result<()> {
             output::note(format!("{} was kept", NOUN.display_name(&args.hypervisor)));
         }
     }
-    connected
+    connected?.report(session, "added")
 }
 
-async fn wait_until_connected(session: &Session, name: &str, done: &str) -> Result<()> {
+/// A hypervisor whose inventory has been read with its current settings.
+struct Connected {
+    display_name: String,
+    connection: HypervisorConnection,
+    object: Value,
+}
+
+impl Connected {
+    fn require_datastore(self) -> Result<Self> {
+        self.connection.datastore_error.clone().map_or(Ok(self), |error| Err(reported(error)))
+    }
+
+    fn report(&self, session: &Session, done: &str) -> Result<()> {
+        let HypervisorConnection { product, hosts, vms, datastore_error, .. } = &self.connection;
+        let name = &self.display_name;
+        let sentence = format!("{name} {done}: {product}, hosts: {hosts}, VMs: {vms}");
+        session.report(&sentence, &self.object)?;
+        if let Some(error) = datastore_error {
+            output::note(format!("warning: {}", error.with_hint()));
+        }
+        Ok(())
+    }
+}
+
+async fn wait_until_connected(session: &Session, name: &str) -> Result<Connected> {
     let shown = NOUN.display_name(name);
     for _ in 0..POLLS_MAX {
         let value = session.read(&NOUN, name).await?;
@@ -241,10 +273,8 @@ async fn wait_until_connected(session: &Session, name: &str, done: &str) -> Resu
         match status.state {
             HypervisorState::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
             HypervisorState::Ready => {
-                let HypervisorConnection { product, hosts, vms, .. } =
-                    status.connection.unwrap_or_default();
-                let sentence = format!("{shown} {done}: {product}, hosts: {hosts}, VMs: {vms}");
-                return session.report(&sentence, &value);
+                let connection = status.connection.unwrap_or_default();
+                return Ok(Connected { display_name: shown, connection, object: value });
             }
             HypervisorState::Unreachable => {
                 let reason = status.reason.unwrap_or_default();

@@ -49,6 +49,7 @@ impl Fixture {
             memory: Bytes::gib(512),
         };
         let inventory = Inventory {
+            datastore_error: None,
             product: "test".into(),
             hosts: ["host-1", "host-2"].map(|id| (id.to_owned(), host(id))).into(),
             vms: [(db().id, db())].into(),

@@ -112,6 +112,12 @@ pub trait RemoteHypervisor: Send + Sync + 'static {
     /// The usage of these running VMs, and of all hosts if the driver knows it.
     async fn usage(&self, vms: &[String]) -> Result<Vec<Usage>>;
 
+    /// The names of the datastores of the hosts that [`Self::changes`] has reported. `None` if the
+    /// driver takes a directory instead.
+    async fn datastores(&self) -> Result<Option<Vec<String>>> {
+        Ok(None)
+    }
+
     /// Ends the session. Errors are ignored.
     async fn close(&self) {}
 

@@ -1,5 +1,6 @@
 //! Creates and clones VMs: finds the folder, resource pool, datastore and networks of a host.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use novacron_driver::remote::NewVm;
@@ -99,6 +100,19 @@ impl Location {
         }
         Err(Error::conflict(format!("the host has no network \"{name}\"")))
     }
+}
+
+/// The sorted names of these hosts' datastores.
+pub(crate) async fn datastore_names(client: &Client, hosts: &[String]) -> Result<Vec<String>> {
+    let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+    let hosts = client.retrieve(HOST, &hosts, &["datastore"]).await?;
+    let references = hosts.iter().flat_map(|host| host.items("datastore"));
+    let ids: BTreeSet<&str> = references.map(|reference| reference.text.as_str()).collect();
+    let datastores = client.retrieve("Datastore", &Vec::from_iter(ids), &["summary"]).await?;
+    let summaries = datastores.iter().filter_map(|datastore| datastore.values.get("summary"));
+    let names: BTreeSet<String> =
+        summaries.map(|summary| unescape_name(summary.text_at("name"))).collect();
+    Ok(names.into_iter().collect())
 }
 
 async fn port_group_backing(client: &Client, id: &str) -> Result<String> {

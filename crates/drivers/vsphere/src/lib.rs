@@ -111,6 +111,11 @@ impl RemoteHypervisor for Vsphere {
         create::create(&self.client, vm).await
     }
 
+    async fn datastores(&self) -> Result<Option<Vec<String>>> {
+        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        create::datastore_names(&self.client, &hosts).await.map(Some)
+    }
+
     async fn delete(&self, id: &str) -> Result<()> {
         match self.client.run_task("Destroy_Task", &reference("_this", VM, id)).await {
             Err(error) if error.code != Code::NotFound => Err(error),

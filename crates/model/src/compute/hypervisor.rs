@@ -56,7 +56,10 @@ impl Kind for Hypervisor {
         (status.state, status.reason) = match current.map(|connection| &connection.error) {
             None => (HypervisorState::Connecting, None),
             Some(Some(error)) => (HypervisorState::Unreachable, Some(error.with_hint())),
-            Some(None) => (HypervisorState::Ready, None),
+            Some(None) => {
+                let error = current.and_then(|connection| connection.datastore_error.as_ref());
+                (HypervisorState::Ready, error.map(Error::with_hint))
+            }
         };
     }
 }
@@ -116,7 +119,7 @@ pub struct HypervisorStatus {
     /// The overall state, derived from the other fields.
     #[serde(default)]
     pub state: HypervisorState,
-    /// Why the hypervisor is unreachable.
+    /// Why the hypervisor is unreachable, or cannot create VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The node that talks to the hypervisor. Writer: the hypervisor controller.
@@ -166,6 +169,9 @@ pub struct HypervisorConnection {
     /// Why the latest contact failed; absent if it succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
+    /// Present if no host has the datastore that the spec names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub datastore_error: Option<Error>,
 }
 
 /// A node that stands for a host of a remote hypervisor.

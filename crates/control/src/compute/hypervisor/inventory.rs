@@ -11,7 +11,7 @@ use novacron_model::compute::hypervisor::{HypervisorConnection, RemoteHost, to_l
 use novacron_model::{
     DiscoveredVm, Error, Hypervisor, Level, Meta, Name, Node, Object, Result, Time, key,
 };
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object, version};
 use uuid::Uuid;
 
 use super::{CONNECTION, HOSTS_INDEX, REMOTE, discovered_prefix, hosts};
@@ -25,6 +25,7 @@ pub struct Inventory {
     pub product: String,
     pub hosts: BTreeMap<String, HostInfo>,
     pub vms: BTreeMap<String, VmInfo>,
+    pub datastore_error: Option<Error>,
 }
 
 /// The stored VMs of a hypervisor.
@@ -101,7 +102,9 @@ impl Mirror<'_> {
                 self.add_host(&mut txn, host, &mut taken)?;
             }
         }
+        let is_stored = version::active(self.state.state()) >= version::DATASTORE_CHECK;
         let connection = HypervisorConnection {
+            datastore_error: inventory.datastore_error.clone().filter(|_| is_stored),
             product: inventory.product.clone(),
             hosts: inventory.hosts.len() as u64,
             vms: inventory.vms.len() as u64,

@@ -146,8 +146,26 @@ fn a_vm_is_not_adopted_again_through_a_second_registration() {
 }
 
 #[test]
-fn an_empty_datastore_restores_the_default() {
+fn an_unknown_datastore_is_reported_and_an_empty_name_restores_the_default() {
     let fixture = Fixture::start(&[]);
+    let add = [fixture.simulator.add_args("vc2"), vec!["--datastore", "absent"]].concat();
+    let refused = with_password(&fixture.daemon, &add, VsphereSimulator::PASSWORD);
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("has no datastore \"absent\""), "{message}");
+    assert!(message.contains("choose from LocalDS_0"), "{message}");
+    assert_eq!(refused.status.code(), Some(2));
+    assert_eq!(fixture.daemon.json(&["hypervisor", "list"]).as_array().unwrap().len(), 1);
+
+    let show = ["hypervisor", "show", "vc1"];
+    fixture.run("hypervisor set vc1 --datastore absent");
+    let status = fixture.daemon.json(&show)["status"].clone();
+    assert!(status["state"] == "ready" && status["reason"].to_string().contains("absent"));
+    let mut edit = fixture.daemon.command();
+    edit.env("VISUAL", "sed -i s/absent/LocalDS_0/").args(["hypervisor", "edit", "vc1"]);
+    assert!(edit.status().unwrap().success());
+    let edited = fixture.daemon.until(&show, "its login", |vc1| vc1["status"]["state"] == "ready");
+    assert!(edited["spec"]["datastore"] == "LocalDS_0" && edited["status"]["reason"].is_null());
+
     fixture.run("hypervisor set vc1 --datastore absent");
     fixture.daemon.run(&["hypervisor", "set", "vc1", "--datastore", ""]);
     fixture.run("create web --driver vsphere --cpus 1 --memory 256MiB --disk 1GiB");
