@@ -237,8 +237,8 @@ fn host_port_is_forwarded_to_one_guest() {
         ]],
     );
     refused(
-        json!([{"host": 81, "guest": 1}, {"address": "::", "host": 81, "guest": 2}]),
-        expect![[r#"invalid spec.nics[0].ports[1]: port 81 on :: is forwarded twice"#]],
+        json!([{"host": 81, "guest": 1}, {"address": "0.0.0.0", "host": 81, "guest": 2}]),
+        expect![[r#"invalid spec.nics[0].ports[1]: port 81 on 0.0.0.0 is forwarded twice"#]],
     );
     refused(
         json!([{"host": 0, "guest": 1}]),
