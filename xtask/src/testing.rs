@@ -18,6 +18,7 @@ use self::shell::Shell;
 /// The browser tests of `make test`, relative to `console/e2e`. `.config/nextest.toml` selects its
 /// Rust tests.
 const SMOKE_SPECS: &[&str] = &[
+    "cluster/hosts.spec.mjs",
     "cluster/placement.spec.mjs",
     "compute/launch.spec.mjs",
     "console/everyday.spec.mjs",
@@ -28,6 +29,7 @@ const SMOKE_SPECS: &[&str] = &[
     "import/import.spec.mjs",
     "migration/migration.spec.mjs",
     "network/networks.spec.mjs",
+    "network/uplinks.spec.mjs",
     "node/nodes.spec.mjs",
     "storage/snapshots.spec.mjs",
     "vsphere/hypervisors.spec.mjs",

@@ -29,6 +29,8 @@ const PAGES = [
   '/p/default/security-groups',
   '/p/default/floating-ips',
   '/address-pools',
+  '/uplinks',
+  '/uplinks/lan',
   '/p/default/networks',
   '/p/default/groups',
   '/p/default/tasks',
@@ -119,6 +121,9 @@ const DIALOGS = [
   ['/p/default/alert-routes', 'alert-route', button('Create a route')],
   ['/p/default/silences', 'silence', button('Create a silence')],
   ['/cluster', 'add-node', button('Add a node')],
+  ['/cluster', 'update-hosts', button('Update hosts …')],
+  ['/cluster', 'shutdown', button('Shut down cluster …')],
+  ['/uplinks', 'uplink', button('Create an uplink')],
   ['/pools', 'pool', button('Create a pool')],
   ['/tokens', 'token', button('Create a token')],
   ['/users', 'user', button('Create a user')],
@@ -197,6 +202,7 @@ before(async () => {
   await server.cli('volume', 'create', 'data', '--size', '1GiB')
   await server.cli('project', 'create', 'empty')
   await server.cli('group', 'create', 'apart', '--policy', 'anti-affinity')
+  await server.cli('uplink', 'create', 'lan', '--nics', 'eno2', '--no-wait')
   // A pending change, so that all of the VM's pages show its notice.
   await server.cli('set', 'hello', '--cpus', '3')
   const { items } = await server.api(page, 'GET', '/v1/projects/default/tasks')

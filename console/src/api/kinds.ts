@@ -7,6 +7,7 @@ const PLURALS: Record<KindName, string> = {
   'security-group': 'security-groups',
   'floating-ip': 'floating-ips',
   'address-pool': 'address-pools',
+  uplink: 'uplinks',
   vm: 'vms',
   volume: 'volumes',
   image: 'images',
@@ -49,6 +50,7 @@ const PLURALS: Record<KindName, string> = {
 }
 const CLUSTER_WIDE: ReadonlySet<KindName> = new Set([
   'address-pool',
+  'uplink',
   'hypervisor',
   'discovered-vm',
   'model',

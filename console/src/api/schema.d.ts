@@ -440,6 +440,26 @@ export interface paths {
         patch: operations["patch_cluster_settings"];
         trace?: never;
     };
+    "/v1/cluster/shutdown": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Stops all guests, and powers the hosts off.
+         * @description Each node runs the `power_off_command` of its own settings.
+         */
+        post: operations["shut_down_cluster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/tiering-plan": {
         parameters: {
             query?: never;
@@ -454,6 +474,81 @@ export interface paths {
         get: operations["get_tiering_plan"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/update": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows the running update of the hosts. */
+        get: operations["get_cluster_update"];
+        put?: never;
+        /**
+         * Updates the hosts, one at a time.
+         * @description Each node runs the `update_command` of its own settings.
+         */
+        post: operations["update_cluster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/update/dry-run": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Shows what an update of the hosts would do.
+         * @description Nothing is changed.
+         */
+        post: operations["dry_run_cluster_update"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/update/pause": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Pauses the update after its current node. */
+        post: operations["pause_cluster_update"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/update/resume": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Resumes a paused update. */
+        post: operations["resume_cluster_update"];
         delete?: never;
         options?: never;
         head?: never;
@@ -4645,6 +4740,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/system/support-bundle": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Downloads the versions, settings, status and recent logs of all nodes.
+         * @description A gzip-compressed tar archive, without secrets, keys or guests' data.
+         */
+        get: operations["get_support_bundle"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tiering-policies": {
         parameters: {
             query?: never;
@@ -4745,6 +4860,67 @@ export interface paths {
         get: operations["get_trace"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/uplinks": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists uplinks. */
+        get: operations["list_uplinks"];
+        put?: never;
+        /** Creates a uplink. */
+        post: operations["create_uplink"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/uplinks/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one uplink. */
+        get: operations["get_uplink"];
+        put?: never;
+        post?: never;
+        /** Deletes a uplink. */
+        delete: operations["delete_uplink"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a uplink.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_uplink"];
+        trace?: never;
+    };
+    "/v1/uplinks/{name}/retry": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Continues a change that a node has rolled back. */
+        post: operations["retry_uplink"];
         delete?: never;
         options?: never;
         head?: never;
@@ -4933,7 +5109,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback" | "check" | "power_on" | "power_off" | "power_cycle";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback" | "check" | "power_on" | "power_off" | "power_cycle" | "update" | "shutdown";
         /** @description Body of `add-disk`. */
         AddDiskRequest: {
             /** @description The disk's bus; defaults to that of the VM's `preset`. A SATA disk is attached at the next start. */
@@ -7090,6 +7266,8 @@ export interface components {
             /** @description When the BMC first reported `on` while the node was responding. Until then its `off` fences nothing. */
             verified_at?: components["schemas"]["Time"] | null;
         };
+        /** @enum {string} */
+        BondMode: "active_backup" | "lacp";
         /** @description A node's observations of a booting guest. */
         BootProbe: {
             /**
@@ -7661,6 +7839,72 @@ export interface components {
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
             reserve_stopped_vms?: boolean | null;
         };
+        /** @description The progress of a shutdown. */
+        ClusterShutdown: {
+            /** @description How long a guest may take to shut down. */
+            guest_timeout: components["schemas"]["Seconds"];
+            /** @description From this time on, no guest waits for another. */
+            order_ends_at: components["schemas"]["Time"];
+            /** @description What the shutdown is waiting for, or how it ended. */
+            summary: string;
+            /** @description The guests that did not stop, and the hosts that stay on. */
+            warnings?: string[];
+        };
+        /** @description Body of `POST /v1/cluster/shutdown`. */
+        ClusterShutdownRequest: {
+            /** @description How long a guest may take to shut down before it is powered off. Defaults to 60 seconds. */
+            guest_timeout?: components["schemas"]["SecondsInput"] | null;
+            /** @description How long guests wait for those with a higher start order: at most one hour. After that, all shut down at once. Defaults to 3 minutes. */
+            order_timeout?: components["schemas"]["SecondsInput"] | null;
+        };
+        /** @description The progress of an update. */
+        ClusterUpdate: {
+            /** @description No further node is started. */
+            is_paused?: boolean;
+            /** @description The nodes of the update. */
+            nodes: components["schemas"]["NodeUpdate"][];
+            /** @description The options that it was started with. */
+            request: components["schemas"]["ClusterUpdateRequest"];
+            /** @description When the current step began. */
+            step_started_at: components["schemas"]["Time"];
+            /** @description What the update is doing or waiting for, or how it ended. */
+            summary: string;
+        };
+        /** @description Response of `POST /v1/cluster/update/dry-run`. */
+        ClusterUpdatePlan: {
+            /** @description The nodes, in the order of their update. */
+            nodes: components["schemas"]["NodeUpdatePlan"][];
+            /** @description Why the update would be refused. */
+            problems: string[];
+            /** @description What it would interrupt or leave out. */
+            warnings: string[];
+        };
+        /** @description Body of `POST /v1/cluster/update` and of its dry run. It cannot name a command: each node runs the one in its own settings. */
+        ClusterUpdateRequest: {
+            /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
+            allow_quorum_loss?: boolean;
+            /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
+            node_timeout?: components["schemas"]["Seconds"] | null;
+            /** @description The nodes to update. Defaults to all. */
+            nodes?: components["schemas"]["Name"][];
+            /** @description When a node is drained and rebooted. Defaults to `never`. */
+            reboot?: components["schemas"]["RebootPolicy"];
+            /** @description Shut down the VMs that cannot migrate, and start them after their node's reboot. */
+            stop?: boolean;
+        };
+        /** @description Body of `POST /v1/cluster/update` and of its dry run. It cannot name a command: each node runs the one in its own settings. */
+        ClusterUpdateRequestInput: {
+            /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
+            allow_quorum_loss?: boolean;
+            /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
+            node_timeout?: components["schemas"]["SecondsInput"] | null;
+            /** @description The nodes to update. Defaults to all. */
+            nodes?: components["schemas"]["Name"][];
+            /** @description When a node is drained and rebooted. Defaults to `never`. */
+            reboot?: components["schemas"]["RebootPolicy"];
+            /** @description Shut down the VMs that cannot migrate, and start them after their node's reboot. */
+            stop?: boolean;
+        };
         /** @description The cluster version: the format of stored data and of messages between members. */
         ClusterVersion: {
             /**
@@ -7876,6 +8120,16 @@ export interface components {
          * @example 0-3,8
          */
         CpuSet: string;
+        /** @description Response of `GET /v1/cluster/update`. */
+        CurrentUpdate: {
+            /**
+             * Format: uuid
+             * @description The task of the running update, in the project `default`; absent if there is none.
+             */
+            task?: string | null;
+            /** @description Its progress. */
+            update?: components["schemas"]["ClusterUpdate"] | null;
+        };
         /** @description Body of `cutover`. */
         CutoverRequest: {
             /** @description Shut down no source after this time. */
@@ -9198,6 +9452,8 @@ export interface components {
         Hold: {
             /** @description The host boot that the hold applies to; guests start again after the next boot. */
             boot_id: string;
+            /** @description During a shutdown of the cluster: the UIDs of the VMs that keep running for now, because others shut down before them. */
+            deferred_vms?: string[] | null;
             /**
              * Format: int64
              * @description Incremented with every request.
@@ -9210,6 +9466,8 @@ export interface components {
             /** @description How guests are shut down. */
             stop: components["schemas"]["StopOrder"];
         };
+        /** @enum {string} */
+        HostAction: "update" | "reboot" | "power_off";
         /** @description A device of a node. */
         HostDevice: {
             /** @description The name in sysfs: `0000:41:00.0`, a USB port such as `1-2.3`, or a mediated device's UUID. */
@@ -9236,6 +9494,41 @@ export interface components {
             parent?: string | null;
             /** @description Why it cannot be passed through; absent if it can. */
             unavailable?: string | null;
+        };
+        HostNic: {
+            /** @description Whether it has a link. */
+            link: components["schemas"]["HostNicLink"];
+            /** @description Its permanent MAC address. */
+            mac: string;
+            /** @description The interface's name, such as `eno1`. */
+            name: string;
+            /**
+             * Format: int32
+             * @description The negotiated speed in Mbit/s; absent without a link, and for most virtual NICs.
+             */
+            speed_mbps?: number | null;
+            /** @description What the NIC is used for. */
+            usage: components["schemas"]["HostNicUsage"];
+            /** @description The name of its uplink, or the interface or program that uses it. */
+            used_by?: string | null;
+        };
+        /** @enum {string} */
+        HostNicLink: "up" | "down" | "disabled";
+        /** @enum {string} */
+        HostNicUsage: "free" | "host" | "uplink" | "other";
+        /** @description A request that a node runs one of its own commands, once. */
+        HostOrder: {
+            /** @description Which command to run. */
+            action: components["schemas"]["HostAction"];
+            /** @description The host boot that it applies to. The command is not started in any other. */
+            boot_id: string;
+            /** @description When it was requested. */
+            created_at: components["schemas"]["Time"];
+            /**
+             * Format: uuid
+             * @description The task that the request belongs to.
+             */
+            task: string;
         };
         /** @description A node's settings for the use of host ports. A tenant is a project of any organization but the default one. */
         HostPortPolicy: {
@@ -9271,6 +9564,30 @@ export interface components {
         };
         /** @enum {string} */
         HostPowerState: "on" | "off" | "unknown";
+        /** @description What has become of a `HostOrder`. */
+        HostResult: {
+            /** @description The action of the order. */
+            action: components["schemas"]["HostAction"];
+            /** @description Why the command failed. */
+            error?: string | null;
+            /** @description Whether the command has ended. */
+            is_finished: boolean;
+            /** @description Whether the host needed a reboot when the command ended. */
+            needs_reboot?: boolean;
+            /**
+             * Format: uuid
+             * @description The task of the order.
+             */
+            task: string;
+        };
+        HostSystem: {
+            /** @description The actions for which the node's settings have a command. */
+            actions?: components["schemas"]["HostAction"][];
+            /** @description The release of the running kernel. */
+            kernel: string;
+            /** @description Why the host needs a reboot; absent if it needs none. */
+            reboot_reason?: string | null;
+        };
         Hypervisor: {
             /** @description The object's identity, labels and annotations. */
             meta: components["schemas"]["Meta"];
@@ -10556,6 +10873,11 @@ export interface components {
             /** @description The member has not rejoined since the cluster was recovered. */
             awaited?: components["schemas"]["Awaited"] | null;
             /**
+             * Format: ipv4
+             * @description Where it receives migrations, replicated writes and images: its address in the subnet `data_network` of its settings.
+             */
+            data_address?: string | null;
+            /**
              * Format: int32
              * @description The newest cluster version that its binary supports; absent means the first version.
              */
@@ -11039,7 +11361,7 @@ export interface components {
             filter?: boolean;
             /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
             guest_addresses?: string[];
-            /** @description The type of the network. Defaults to `managed` with a subnet, and to `user` otherwise. */
+            /** @description The type of the network. Defaults to `managed` with a subnet, to `bridge` with an uplink, and to `user` otherwise. */
             kind?: components["schemas"]["NetworkKind"];
             /**
              * Format: int32
@@ -11060,9 +11382,11 @@ export interface components {
              * @description For kind `managed`: an optional IPv6 /64.
              */
             subnet6?: string | null;
+            /** @description For kind `bridge`, instead of `bridge`: the uplink that connects the guests to the LAN. */
+            uplink?: components["schemas"]["Name"] | null;
             /**
              * Format: int32
-             * @description For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge.
+             * @description For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge or the uplink.
              */
             vlan?: number | null;
         };
@@ -11075,7 +11399,7 @@ export interface components {
             filter?: boolean | null;
             /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
             guest_addresses?: string[] | null;
-            /** @description The type of the network. Defaults to `managed` with a subnet, and to `user` otherwise. */
+            /** @description The type of the network. Defaults to `managed` with a subnet, to `bridge` with an uplink, and to `user` otherwise. */
             kind?: components["schemas"]["NetworkKind"] | null;
             /** @description For kind `managed`: the guests' MTU. Defaults to the largest that the nodes' links allow, up to 1450. */
             mtu?: (number | null) | null;
@@ -11087,7 +11411,9 @@ export interface components {
             subnet?: (string | null) | null;
             /** @description For kind `managed`: an optional IPv6 /64. */
             subnet6?: (string | null) | null;
-            /** @description For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge. */
+            /** @description For kind `bridge`, instead of `bridge`: the uplink that connects the guests to the LAN. */
+            uplink?: components["schemas"]["Name"] | null;
+            /** @description For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge or the uplink. */
             vlan?: (number | null) | null;
         };
         /** @enum {string} */
@@ -11280,12 +11606,16 @@ export interface components {
             lacks_packet_filter?: boolean;
             /** @description The host's physical memory, in bytes. */
             memory: components["schemas"]["Bytes"];
+            /** @description The host's NICs, sorted by name; at most 256. Absent before cluster version 5. */
+            nics?: components["schemas"]["HostNic"][];
             /** @description Human-readable warnings about this node, such as missing KVM, or no cgroups without root. */
             remarks?: string[];
             /** @description Runs simulated guests only. */
             simulated?: boolean;
             /** @description When the node's daemon started. */
             started: components["schemas"]["Time"];
+            /** @description The host's operating system. Absent for simulated nodes, and before cluster version 5. */
+            system?: components["schemas"]["HostSystem"] | null;
             /** @description The NovaCron version on the node. */
             version: string;
         };
@@ -11330,6 +11660,10 @@ export interface components {
             health?: components["schemas"]["Health"] | null;
             /** @description Set while the node is told to keep its guests stopped. */
             hold?: components["schemas"]["Hold"] | null;
+            /** @description The command that an update or a shutdown of the cluster asks of the host. */
+            host_order?: components["schemas"]["HostOrder"] | null;
+            /** @description What became of the latest such command. */
+            host_result?: components["schemas"]["HostResult"] | null;
             /** @description The node is being drained or restored. */
             maintenance?: components["schemas"]["Maintenance"] | null;
             /** @description Set instead of `report` for a host of a remote hypervisor. */
@@ -11338,6 +11672,31 @@ export interface components {
             report?: components["schemas"]["NodeReport"] | null;
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["NodeState"];
+        };
+        NodeUpdate: {
+            /** @description What was wrong with the node's pools and uplinks before its update. */
+            earlier_faults?: string[];
+            /** @description The update has put the node into maintenance, and will end that. */
+            is_drained?: boolean;
+            /** @description The step has passed its checks, and waits for its result. */
+            is_step_requested?: boolean;
+            /** @description The node's update command has succeeded. */
+            is_updated?: boolean;
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+            /** @description How far the node has got. */
+            step: components["schemas"]["UpdateStep"];
+        };
+        NodeUpdatePlan: {
+            /** @description The running VMs that cannot migrate. With `stop` they are down during the reboot. */
+            blocked_vms: components["schemas"]["Rehearsed"][];
+            /**
+             * Format: int64
+             * @description The number of its VMs that would migrate away and back for a reboot.
+             */
+            migrations: number;
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
         };
         /**
          * @description How a VM's memory and virtual CPUs are placed on NUMA cells. All policies are equivalent on a single-cell node.
@@ -12660,6 +13019,8 @@ export interface components {
              */
             threshold?: number;
         };
+        /** @enum {string} */
+        RebootPolicy: "never" | "if_needed" | "always";
         /** @description Body of `recall` of a volume. */
         RecallRequest: {
             /** @description Write zeros in place of damaged data, and list them in `status.lost`. A damaged archive stays in its repository. */
@@ -13323,6 +13684,8 @@ export interface components {
              * @description The latest spec generation that the agent has applied.
              */
             observed_generation: number;
+            /** @description The node's QEMU was replaced after the guest's process had started. A restart or a live migration puts the guest on the installed one. */
+            outdated_hypervisor?: boolean;
             /**
              * Format: int32
              * @description The ID of the guest's process on the node; absent if it has none.
@@ -14674,10 +15037,14 @@ export interface components {
             migration?: components["schemas"]["Migrated"] | null;
             /** @description How the task ended. */
             outcome?: components["schemas"]["Outcome"] | null;
+            /** @description For a shutdown of the cluster: its progress. */
+            shutdown?: components["schemas"]["ClusterShutdown"] | null;
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["TaskState"];
             /** @description The W3C trace context of the request that started the task. */
             traceparent?: string | null;
+            /** @description For an update of the cluster: its progress. */
+            update?: components["schemas"]["ClusterUpdate"] | null;
         };
         Template: {
             /** @description The object's identity, labels and annotations. */
@@ -15396,6 +15763,127 @@ export interface components {
             name: string;
             /** @description Why it cannot be read. */
             reason: string;
+        };
+        /** @enum {string} */
+        UpdateStep: "waiting" | "draining" | "updating" | "rebooting" | "verifying" | "restoring" | "done" | "failed";
+        Uplink: {
+            /** @description The object's identity, labels and annotations. */
+            meta: components["schemas"]["Meta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["UplinkSpec"];
+            /** @description The observed state. */
+            readonly status: components["schemas"]["UplinkStatus"];
+        };
+        /** @enum {string} */
+        UplinkChange: "waiting" | "verifying" | "applied" | "blocked" | "rolled_back";
+        UplinkDraft: {
+            /** @description The new object's name, labels and annotations. */
+            meta: components["schemas"]["DraftMeta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["UplinkSpec"];
+        };
+        /** @enum {string} */
+        UplinkLink: "up" | "degraded" | "down" | "unused";
+        /** @enum {string} */
+        UplinkMode: "bridge" | "macvtap";
+        /** @description An uplink on one node. */
+        UplinkNode: {
+            /** @description How far the node has got with that spec. Until it is applied, the previous one is in effect. */
+            change: components["schemas"]["UplinkChange"];
+            /**
+             * Format: int64
+             * @description The generation of the spec that `change` refers to.
+             */
+            generation: number;
+            /** @description Whether the links that are in effect carry traffic. */
+            link: components["schemas"]["UplinkLink"];
+            /** @description How guests are attached; absent while the node has no links. */
+            mode?: components["schemas"]["UplinkMode"] | null;
+            /** @description The NICs that are in effect. */
+            nics?: string[];
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+            /** @description What is wrong with the change or the links. */
+            reason?: string | null;
+            /** @description The VLAN tags of the networks that the node knows. */
+            vlans?: number[];
+        };
+        /** @description The NICs of one node. */
+        UplinkOverride: {
+            /** @description The names of its NICs; none if the node does not have the uplink. */
+            nics?: string[];
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+        };
+        UplinkPage: {
+            /** @description The entries of this page. */
+            items: components["schemas"]["Uplink"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        UplinkPatch: {
+            /** @description The changes to labels and annotations. */
+            meta?: {
+                /** @description The entries to set. `null` removes one. */
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                /** @description The entries to set. `null` removes one. */
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            /** @description The changes to the desired state. */
+            spec?: components["schemas"]["UplinkSpecPatch"];
+        };
+        /** @description The permission for one node to apply a spec. */
+        UplinkRollout: {
+            /**
+             * Format: int64
+             * @description The generation of the spec that it may apply.
+             */
+            generation: number;
+            /** @description The node whose turn it is. */
+            node: components["schemas"]["Name"];
+        };
+        UplinkSpec: {
+            /** @description How several NICs are bonded. Defaults to `active_backup`. */
+            bond?: components["schemas"]["BondMode"] | null;
+            /**
+             * Format: int32
+             * @description The MTU of the NICs and the guests. Defaults to the one that the first NIC has.
+             */
+            mtu?: number | null;
+            /** @description The names of the NICs on every node without an override. */
+            nics?: string[];
+            /** @description The nodes that use other NICs. */
+            overrides?: components["schemas"]["UplinkOverride"][];
+        };
+        UplinkSpecPatch: {
+            /** @description How several NICs are bonded. Defaults to `active_backup`. */
+            bond?: components["schemas"]["BondMode"] | null;
+            /** @description The MTU of the NICs and the guests. Defaults to the one that the first NIC has. */
+            mtu?: (number | null) | null;
+            /** @description The names of the NICs on every node without an override. */
+            nics?: string[] | null;
+            /** @description The nodes that use other NICs. */
+            overrides?: components["schemas"]["UplinkOverride"][] | null;
+        };
+        /** @enum {string} */
+        UplinkState: "changing" | "ready" | "degraded" | "failed";
+        UplinkStatus: {
+            /** @description One section per node. */
+            nodes?: components["schemas"]["UplinkNode"][];
+            /** @description Derived: what is wrong on some node. */
+            reason?: string | null;
+            /** @description Set while a node may change its links. */
+            rollout?: components["schemas"]["UplinkRollout"] | null;
+            /** @description The overall state, derived from the other fields. */
+            state?: components["schemas"]["UplinkState"];
         };
         /** @description Progress of an upload. */
         Uploaded: {
@@ -17536,6 +18024,39 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    shut_down_cluster: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ClusterShutdownRequest"];
+            };
+        };
+        responses: {
+            /** @description The task. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     get_tiering_plan: {
         parameters: {
             query?: never;
@@ -17561,6 +18082,149 @@ export interface operations {
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             504: components["responses"]["Timeout"];
+        };
+    };
+    get_cluster_update: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The update, if there is one. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CurrentUpdate"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    update_cluster: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ClusterUpdateRequestInput"];
+            };
+        };
+        responses: {
+            /** @description The update's task. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    dry_run_cluster_update: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ClusterUpdateRequestInput"];
+            };
+        };
+        responses: {
+            /** @description The nodes in order, and what stands in the way. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterUpdatePlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    pause_cluster_update: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The update's task. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    resume_cluster_update: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The update's task. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     list_device_classes: {
@@ -31067,6 +31731,32 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    get_support_bundle: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The archive. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     list_tiering_policies: {
         parameters: {
             query?: {
@@ -31568,6 +32258,280 @@ export interface operations {
             406: components["responses"]["NotAcceptable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_uplinks: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Respond with `text/event-stream` instead of a page: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["UplinkPage"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_uplink: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["UplinkDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Uplink"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Uplink"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_uplink: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Uplink"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_uplink: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_uplink: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["UplinkPatch"];
+                "application/merge-patch+json": components["schemas"]["UplinkPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Uplink"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    retry_uplink: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Uplink"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     get_usage: {

@@ -18,6 +18,7 @@ export type KindName =
   | 'security-group'
   | 'floating-ip'
   | 'address-pool'
+  | 'uplink'
   | 'vm'
   | 'volume'
   | 'image'
@@ -109,6 +110,11 @@ export type Port = Obj<Sent<S['PortSpec']>, Sent<S['PortStatus']>>
 export type SecurityGroup = Obj<Sent<S['SecurityGroupSpec']>, Sent<S['SecurityGroupStatus']>>
 export type FloatingIp = Obj<Sent<S['FloatingIpSpec']>, Sent<S['FloatingIpStatus']>>
 export type AddressPool = Obj<Sent<S['AddressPoolSpec']>, Sent<S['AddressPoolStatus']>>
+/** An empty list of overrides is left out. */
+type UplinkSpec = Sent<Omit<S['UplinkSpec'], 'overrides'>> & {
+  overrides?: Sent<S['UplinkOverride']>[]
+}
+export type Uplink = Obj<UplinkSpec, Sent<S['UplinkStatus']>>
 export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
@@ -121,6 +127,7 @@ export type DiscoveredVm = Obj<Sent<S['DiscoveredVmSpec']>, Sent<S['DiscoveredVm
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
 export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
 export type NodePatch = S['NodePatch']
+export type HostNic = S['HostNic']
 export type Token = Obj<Sent<S['TokenSpec']>>
 export type NewToken = S['NewToken']
 export type User = Obj<Sent<S['UserSpec']>, Sent<S['UserStatus']>>
@@ -188,6 +195,7 @@ export type NodeFit = S['NodeFit']
 export type PlacementDryRun = S['Rehearsal']
 export type Balance = S['Balance']
 export type ClusterVersion = S['ClusterVersion']
+export type NodeUpdate = S['NodeUpdate']
 export type KeyStatus = S['KeyStatus']
 export type ClusterView = S['ClusterView']
 export type MemberView = S['MemberView']
@@ -222,6 +230,7 @@ export interface Kinds {
   'security-group': SecurityGroup
   'floating-ip': FloatingIp
   'address-pool': AddressPool
+  uplink: Uplink
   'load-balancer': LoadBalancer
   snapshot: Snapshot
   repository: Repository

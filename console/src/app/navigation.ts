@@ -163,6 +163,12 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
           keywords: 'public elastic addresses port forwards',
         },
         { to: '/address-pools', label: 'Address pools', system: true, keywords: 'ranges ipam' },
+        {
+          to: '/uplinks',
+          label: 'Uplinks',
+          system: true,
+          keywords: 'nics bond lacp mtu macvtap',
+        },
       ]),
       single(Split, {
         to: `${base}/load-balancers`,
@@ -245,7 +251,8 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
           to: '/cluster',
           label: 'Quorum',
           system: true,
-          keywords: 'high availability ha raft members voters upgrade',
+          keywords:
+            'high availability ha raft members voters upgrade update shutdown support bundle',
         },
         {
           to: '/placement',

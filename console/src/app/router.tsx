@@ -364,6 +364,14 @@ const routes = root.addChildren([
       lazyRouteComponent(() => import('../pages/networks/AddressPoolsPage'), 'AddressPoolsPage'),
     ),
     systemPage(
+      '/uplinks',
+      lazyRouteComponent(() => import('../pages/uplinks/UplinksPage'), 'UplinksPage'),
+    ),
+    systemPage(
+      '/uplinks/$name',
+      lazyRouteComponent(() => import('../pages/uplinks/UplinkPage'), 'UplinkPage'),
+    ),
+    systemPage(
       '/pools',
       lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage'),
     ),

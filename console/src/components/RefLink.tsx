@@ -4,8 +4,7 @@ import { called } from '../api/kinds'
 import type { ObjectRef } from '../api/types'
 import { refHref } from './href'
 
-export function RefLink({ target }: { target: ObjectRef }) {
-  const href = refHref(target)
+export function RefLink({ target, href = refHref(target) }: { target: ObjectRef; href?: string }) {
   return href ? (
     <Link to={href} className="link">
       {called(target)}

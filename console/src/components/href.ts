@@ -1,6 +1,6 @@
 // Maps an object reference to its console URL.
 import { readKind } from '../api/kinds'
-import type { ObjectRef } from '../api/types'
+import type { ObjectRef, Task } from '../api/types'
 
 /** `undefined` for kinds without a page. */
 export function refHref(ref: ObjectRef): string | undefined {
@@ -15,6 +15,8 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/images?q=${ref.name}`
     case 'network':
       return `${base}/networks`
+    case 'uplink':
+      return `/uplinks/${ref.name}`
     case 'group':
       return `${base}/groups`
     case 'backup':
@@ -42,4 +44,9 @@ export function refHref(ref: ObjectRef): string | undefined {
     default:
       return undefined
   }
+}
+
+/** The page of a task's target. The cluster is the target of both rebalancing and the operations on all hosts. */
+export function taskTargetHref({ spec }: Task): string | undefined {
+  return spec.action === 'update' || spec.action === 'shutdown' ? '/cluster' : refHref(spec.target)
 }

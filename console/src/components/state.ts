@@ -76,6 +76,14 @@ const STYLES: Record<string, StateStyle> = {
   rolling_back: { tone: 'busy', shape: 'spin' },
   rolled_back: { tone: 'warn', shape: 'square' },
   in_progress: { tone: 'busy', shape: 'spin' },
+  changing: { tone: 'busy', shape: 'spin' },
+  waiting: { tone: 'idle', shape: 'clock' },
+  verifying: { tone: 'busy', shape: 'spin' },
+  rebooting: { tone: 'busy', shape: 'spin' },
+  applied: { tone: 'ok', shape: 'check' },
+  done: { tone: 'ok', shape: 'check' },
+  down: { tone: 'bad', shape: 'alert' },
+  unused: { tone: 'idle', shape: 'square' },
 }
 
 export function stateStyle(state: string): StateStyle {

@@ -7,10 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_driver::Hypervisor;
 use novacron_driver::remote::RemoteConnector;
+use novacron_host::commands::HostCommands;
 use novacron_host::metrics::Load;
 use novacron_model::cluster::keyring;
 use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::CloudInit;
+use novacron_model::network::Cidr;
 use novacron_model::network::host_ports::HostPortPolicy;
 use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
 use novacron_network::driver::NetworkDriver;
@@ -37,6 +39,8 @@ pub struct AgentConfig {
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,
     pub host: HostFacts,
+    /// Absent for a simulated host.
+    pub host_commands: Option<Arc<HostCommands>>,
     /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
     /// Lease handling; set for a node that may belong to a cluster.
@@ -60,6 +64,8 @@ pub struct HostFacts {
     pub remarks: Vec<String>,
     /// The settings for port forwards and listeners; none for a simulated node.
     pub ports: Option<HostPortPolicy>,
+    /// The subnet in which the node receives bulk data.
+    pub data_network: Option<Cidr>,
     /// Guests are simulated, so host ports are not checked.
     pub simulated: bool,
 }
@@ -75,7 +81,12 @@ pub trait PeerClient: Send + Sync + 'static {
     /// and knows the caller's identity.
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>>;
 
-    /// Like `call`, for bulk data. The connection may never detect an unresponsive peer.
+    /// Like `call`, but over the data network if both nodes have one.
+    async fn call_for_data(&self, node: &Name) -> Result<Box<dyn Duplex>> {
+        self.call(node).await
+    }
+
+    /// Like `call_for_data`, and faster. The connection may never detect an unresponsive peer.
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         self.call(node).await
     }

@@ -61,12 +61,14 @@ impl Agent {
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(cluster::host_report::run(node.clone()));
+        node.spawn(cluster::host_order::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn(cluster::lease::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(storage::replica::run(node.clone()));
         node.spawn(network::run(node.clone()));
         node.spawn(network::guard_ruleset(node.clone()));
+        node.spawn(network::uplink::run(node.clone()));
         node.spawn(compute::affinity::run(node.clone()));
         network::balancer::start(&node);
         AgentHandle { node }

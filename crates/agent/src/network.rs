@@ -6,6 +6,7 @@ pub(crate) mod data_path;
 mod desired;
 mod replication;
 mod status;
+pub(crate) mod uplink;
 
 pub(crate) mod balancer;
 
@@ -30,7 +31,8 @@ use crate::report;
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const RESTORE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The kinds that affect the data path. Load balancers have rows of `network::access_row`.
-const WATCHED: [&str; 5] = ["network", "port", "security-group", "floating-ip", "load-balancer"];
+const WATCHED: [&str; 6] =
+    ["network", "port", "security-group", "floating-ip", "load-balancer", "uplink"];
 
 pub(crate) async fn run(node: Arc<Node>) {
     let bridges = node.drivers.enabled().into_iter().find_map(novacron_driver::Hypervisor::bridges);
@@ -134,9 +136,11 @@ async fn report_all(
     for key in object_keys(applied) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {
             Ok(Some(network)) if network.spec.kind != NetworkKind::User => {
+                let Some(uplink) = uplink::check(node, &state, &network) else { continue };
+                let checked = uplink.and(check(node, &network, failures).await);
                 let name = node.config.node.clone();
                 let inspection = inspection.filter(|_| network.spec.kind == NetworkKind::Managed);
-                let current = match (check(node, &network, failures).await, inspection) {
+                let current = match (checked, inspection) {
                     // A passing failure must not raise the network's MTU.
                     (Err(error), _) => NetworkNode {
                         max_mtu: network.status.on(node.name()).and_then(|last| last.max_mtu),
@@ -171,8 +175,8 @@ fn object_keys(state: &Snapshot) -> Vec<Key> {
 
 /// Checks that NICs can use the network on this node.
 async fn check(node: &Node, network: &Object<Network>, failures: &Failures) -> Result<()> {
-    if let Some(bridge) = &network.spec.bridge {
-        bridges::check(node, bridge).await?;
+    if let Some(bridge) = network.spec.host_link() {
+        bridges::check(node, &bridge).await?;
     }
     if !network.spec.has_ports() {
         return Ok(());

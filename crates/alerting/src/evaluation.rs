@@ -134,10 +134,12 @@ impl Evaluator<'_> {
 
     /// The rule's findings, and whether a node's data is missing from them.
     async fn evaluate(&self, rule: &Object<AlertRule>) -> Result<(Vec<Finding>, bool)> {
-        match built_in::find(rule).map(|known| known.check) {
+        let known = built_in::find(rule);
+        match known.map(|known| known.check) {
             Some(Check::State(check)) => Ok((check(&self.alerting.store.snapshot(), now()), false)),
             Some(Check::Source) => {
-                let Some(source) = self.alerting.sources.get(rule.name()) else {
+                let Some(source) = known.and_then(|known| self.alerting.sources.get(known.name))
+                else {
                     return Ok((Vec::new(), false));
                 };
                 let findings = tokio::time::timeout(QUERY_TIMEOUT, source.findings()).await;

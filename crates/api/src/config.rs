@@ -41,7 +41,9 @@ pub struct ApiConfig {
     /// Free space on the store's disk, and whether it accepts only deletions.
     pub store_space: StoreSpace,
     /// Produces a state backup.
-    pub backup: Backup,
+    pub backup: Download,
+    /// Produces a support bundle.
+    pub support_bundle: Download,
     /// Reads the VMs of remote hypervisors.
     pub sources: Option<Arc<dyn crate::sources::Sources>>,
     /// Connects to the APIs of other nodes.
@@ -64,7 +66,7 @@ pub struct ApiConfig {
     pub readiness: Readiness,
 }
 
-pub type Backup = Arc<dyn Fn() -> Result<ByteStream> + Send + Sync>;
+pub type Download = Arc<dyn Fn() -> Result<ByteStream> + Send + Sync>;
 
 pub type StoreSpace = Arc<dyn Fn() -> (Bytes, bool) + Send + Sync>;
 
@@ -97,6 +99,9 @@ impl ApiConfig {
             store_space: Arc::new(|| (Bytes(0), false)),
             backup: Arc::new(|| {
                 Err(Error::unsupported("this server does not support state backups"))
+            }),
+            support_bundle: Arc::new(|| {
+                Err(Error::unsupported("this server cannot create support bundles"))
             }),
             sources: None,
             nodes: Arc::new(NoPeers),

@@ -11,6 +11,7 @@ mod exec_stream;
 mod exports;
 mod guests;
 mod history;
+mod hosts;
 mod import;
 mod kinds;
 mod logs;
@@ -43,6 +44,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         backup_files::operations,
         guests::operations,
         history::operations,
+        hosts::operations,
         import::operations,
         bulk_imports::operations,
         logs::operations,

@@ -8,6 +8,7 @@ use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::import::bulk;
 use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
+use novacron_control::network::uplink;
 use novacron_control::storage::archive;
 use novacron_control::storage::replication::verbs as replicas;
 use novacron_control::{Admitted, Request, rename, task};
@@ -183,6 +184,7 @@ enum VerbCommand {
     TrainModel,
     TestAlertRoute,
     RetryScalingGroup,
+    RetryUplink,
     Launch(LaunchRequest),
     CancelTask,
     Adopt(AdoptRequest),
@@ -257,6 +259,7 @@ impl VerbCommand {
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (AlertRoute::KIND, "test") => Ok(Self::TestAlertRoute),
             (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
+            (novacron_model::Uplink::KIND, "retry") => Ok(Self::RetryUplink),
             (Volume::KIND, "move") => Ok(Self::MoveVolume(body::strict(body)?)),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
@@ -367,6 +370,7 @@ impl VerbCommand {
                 let group = object::expect(request.state, scope, name)?;
                 Ok(novacron_control::autoscaling::group::retry(request, &group)?)
             }
+            Self::RetryUplink => Ok(uplink::retry(request, &expect(state, None, name)?)?),
             Self::Launch(body) => {
                 Ok(template::launch(request, &expect(state, scope, name)?, body)?)
             }
@@ -409,10 +413,7 @@ impl VerbCommand {
             Self::ResetPassword(_) | Self::ExportBackupKey | Self::PreviewPrune => {
                 Err(Error::internal("the verb is handled separately").into())
             }
-            Self::CancelTask => {
-                let target = object::expect::<Task>(request.state, scope, name)?;
-                Ok(task::cancel(request, &target)?)
-            }
+            Self::CancelTask => Ok(task::cancel(request, &expect(state, scope, name)?)?),
         }
     }
 }

@@ -4,9 +4,12 @@ mod balance;
 mod key;
 pub mod node;
 mod settings;
+mod shutdown;
 pub mod state;
 mod status;
+pub mod support;
 mod token;
+mod update;
 
 use std::path::PathBuf;
 
@@ -30,6 +33,7 @@ pub const NOUN: ResourceKind<Member> = ResourceKind::new(&[
     Column::number("Number", |member| text(&member.spec.number)),
     Column::new("Role", |member| text(&member.spec.role)),
     Column::new("Address", |member| text(&member.spec.address)),
+    Column::detail("Data address", |member| text(&member.status.data_address)),
     Column::AGE,
     Column::LABELS,
     Column::UID,
@@ -61,6 +65,10 @@ pub enum ClusterCommand {
     Remove(RemoveArgs),
     /// Activate the newest cluster version after all members are upgraded (irreversible)
     Activate,
+    /// Update the hosts one at a time, and reboot them if asked to
+    Update(update::UpdateArgs),
+    /// Stop all guests in order and power the hosts off; everything returns with the power
+    Shutdown(shutdown::ShutdownArgs),
     /// Propose live migrations that balance load across nodes
     Balance(balance::BalanceArgs),
     /// Show or configure automatic rebalancing within a budget of moves
@@ -142,6 +150,8 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
             delete::delete(session, &NOUN, &args).await
         }
         ClusterCommand::Activate => activate(session).await,
+        ClusterCommand::Update(args) => update::run(session, &args).await,
+        ClusterCommand::Shutdown(args) => shutdown::run(session, &args).await,
         ClusterCommand::Balance(args) => balance::run(session, &args).await,
         ClusterCommand::Rebalancer(args) => balance::rebalancer(session, &args).await,
         ClusterCommand::Backup { file } => state::run(session, StateCommand::Backup { file }).await,

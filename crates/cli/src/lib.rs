@@ -102,6 +102,9 @@ pub enum Command {
     /// Manage VM networks
     #[command(subcommand)]
     Network(network::command::NetworkCommand),
+    /// Manage uplinks: the NICs, bonds and VLANs that connect guests to a LAN
+    #[command(subcommand)]
+    Uplink(network::uplink::UplinkCommand),
     /// Manage load balancers
     #[command(subcommand, alias = "load-balancer")]
     Lb(Box<network::balancer::BalancerCommand>),
@@ -214,6 +217,8 @@ pub enum Command {
     /// Back up and restore the cluster state
     #[command(subcommand)]
     State(cluster::state::StateCommand),
+    /// Collect versions, settings, status and logs of all nodes into an archive, without secrets
+    SupportBundle(cluster::support::SupportBundleArgs),
     /// Manage API tokens for scripts and contexts
     #[command(subcommand)]
     Token(identity::token::TokenCommand),
@@ -295,6 +300,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Volume(command) => storage::volume::run(&session, command).await,
         Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => command.run(&session).await,
+        Command::Uplink(command) => network::uplink::run(&session, command).await,
         Command::Lb(command) => Box::pin(command.run(&session)).await,
         Command::SecurityGroup(command) => network::security_group::run(&session, command).await,
         Command::FloatingIp(command) => network::floating_ip::run(&session, command).await,
@@ -340,6 +346,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::User(command) => identity::user::run(&session, command).await,
         Command::Provider(command) => identity::provider::run(&session, command).await,
         Command::State(command) => cluster::state::run(&session, command).await,
+        Command::SupportBundle(args) => cluster::support::run(&session, args).await,
         Command::Web => web::run(&session).await,
         // `perform` runs these without a session.
         Command::Completion { .. }

@@ -7,6 +7,7 @@ pub mod floating_ip;
 pub mod nic;
 pub mod port;
 pub mod security_group;
+pub mod uplink;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -50,7 +51,10 @@ impl Resource for Network {
         Column::detail("Gateway", |network| {
             text(&network.status.gateway.as_ref().map(|gateway| &gateway.node))
         }),
-        Column::new("Bridge", |network| text(&network.spec.bridge)),
+        Column::new("Bridge", |network| match &network.spec.uplink {
+            Some(uplink) => format!("uplink {uplink}"),
+            None => text(&network.spec.bridge),
+        }),
         Column::detail("VLAN", |network| text(&network.spec.vlan)),
         Column::detail("Filtered", |network| text(&network.spec.is_filtered())),
         Column::detail("Guest addresses", |network| {
@@ -69,6 +73,9 @@ impl Resource for Network {
     fn create_spec(flags: &CreateFlags) -> Result<Value> {
         let mut spec = match (&flags.bridge, flags.subnets.is_empty()) {
             (Some(bridge), _) => json!({"kind": "bridge", "bridge": bridge}),
+            (None, _) if flags.uplink.is_some() => {
+                json!({"kind": "bridge", "uplink": flags.uplink})
+            }
             (None, false) => json!({"kind": "managed"}),
             (None, true) => json!({"kind": "user"}),
         };
@@ -110,20 +117,23 @@ impl Resource for Network {
 #[derive(Debug, Clone, Args, Serialize)]
 pub struct CreateFlags {
     /// Linux bridge on the nodes to attach guests to (br0); the daemon must run as root
-    #[arg(long)]
+    #[arg(long, group = "lan")]
     bridge: Option<String>,
-    /// VLAN tag of the guests' frames on the bridge (1 to 4094)
-    #[arg(long, value_name = "TAG", requires = "bridge")]
+    /// Uplink that connects the guests to a LAN, in place of a bridge of your own
+    #[arg(long, group = "lan")]
+    uplink: Option<String>,
+    /// VLAN tag of the guests' frames on the bridge or uplink (1 to 4094)
+    #[arg(long, value_name = "TAG", requires = "lan")]
     vlan: Option<u16>,
     /// Block spoofing on the bridge, and allow security groups and bandwidth limits
-    #[arg(long, requires = "bridge")]
+    #[arg(long, requires = "lan")]
     filter: bool,
     /// Addresses that guests may use on a filtered bridge (192.0.2.128/25); repeatable
     #[arg(long, value_name = "CIDR", value_parser = typed::<Cidr>, requires = "filter")]
     guest_addresses: Vec<Cidr>,
     /// IPv4 subnet of a managed network (10.10.0.0/24); repeat it to add an IPv6 /64
     #[arg(long = "subnet", value_name = "CIDR", value_parser = typed::<Cidr>)]
-    #[arg(conflicts_with = "bridge")]
+    #[arg(conflicts_with = "lan")]
     subnets: Vec<Cidr>,
     /// MTU of a managed network [default: what the nodes' links allow, up to 1450]
     #[arg(long, value_name = "BYTES", requires = "subnets")]

@@ -169,6 +169,9 @@ pub fn note_above_progress(line: &String) {
 }
 
 fn format_target(target: &ObjectRef) -> String {
+    if target.is_cluster() {
+        return "the cluster".to_owned();
+    }
     format!("{} \"{}\"", display_kind(&target.kind), target.name)
 }
 

@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use novacron_agent::{ByteStream, Duplex, PeerClient};
 use novacron_api::{Nodes, agents};
+use novacron_model::cluster::member::data_endpoint;
 use novacron_model::{Error, Member as MemberKind, Name, Object, Result};
 use novacron_pki::member_name;
 use novacron_raft::Peer;
@@ -26,17 +27,25 @@ pub struct PeerDirectory {
     /// The store in which members are looked up. A worker's store lists only the members that
     /// concern it.
     store: OnceLock<Arc<dyn Store>>,
+    /// The name of this node.
+    node: OnceLock<Name>,
 }
 
 impl PeerDirectory {
     pub fn new(connections: Arc<PeerConnections>) -> Arc<Self> {
-        Arc::new(Self { connections, store: OnceLock::new() })
+        Arc::new(Self { connections, store: OnceLock::new(), node: OnceLock::new() })
     }
 
     /// Sets the store in which members are looked up.
     pub fn set_store(&self, store: Arc<dyn Store>) {
         // Set once, by the server that opened the store.
         let _ = self.store.set(store);
+    }
+
+    /// Sets the node whose data network carries bulk data.
+    pub fn set_node(&self, node: Name) {
+        // Set once, when the node's agent starts.
+        let _ = self.node.set(node);
     }
 
     pub fn snapshot(&self) -> Result<Snapshot> {
@@ -49,6 +58,16 @@ impl PeerDirectory {
     pub fn peer(&self, node: &str) -> Result<Peer> {
         let member = object::expect::<MemberKind>(&self.snapshot()?, None, node)?;
         Ok(Peer { number: member.spec.number, address: member.spec.address })
+    }
+
+    /// Like [`Self::peer`], with the address for bulk data.
+    fn data_peer(&self, node: &Name) -> Result<Peer> {
+        let state = self.snapshot()?;
+        let member = |name: &Name| object::expect::<MemberKind>(&state, None, name.as_str());
+        let to = member(node)?;
+        let own = self.node.get().and_then(|own| member(own).ok());
+        let address = own.map_or_else(|| to.spec.address.clone(), |own| data_endpoint(&own, &to));
+        Ok(Peer { number: to.spec.number, address })
     }
 
     /// The member with this number, unless it has been removed.
@@ -82,7 +101,7 @@ impl PeerDirectory {
 #[async_trait]
 impl PeerClient for PeerDirectory {
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
-        let peer = self.peer(node.as_str())?;
+        let peer = self.data_peer(node)?;
         let files = self
             .connections
             .download(&peer, &format!("{}/{pool}/{image}", route::path(IMAGES)))
@@ -96,8 +115,13 @@ impl PeerClient for PeerDirectory {
         Ok(Box::new(self.tunnel(node.as_str(), Service::Agent).await?))
     }
 
+    async fn call_for_data(&self, node: &Name) -> Result<Box<dyn Duplex>> {
+        let stream = self.connections.tunnel(&self.data_peer(node)?, Service::Agent).await;
+        Ok(Box::new(stream.map_err(|error| Error::unavailable(error.to_string()))?))
+    }
+
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
-        let stream = self.connections.pipe(&self.peer(node.as_str())?, Service::Agent).await;
+        let stream = self.connections.pipe(&self.data_peer(node)?, Service::Agent).await;
         Ok(Box::new(stream.map_err(|error| Error::unavailable(error.to_string()))?))
     }
 }

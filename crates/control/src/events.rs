@@ -33,5 +33,8 @@ pub(crate) fn note(txn: &mut Txn, now: Time, note: EventDraft<'_>) -> Result<()>
 
 /// Formats an object for messages: `VM "web"`.
 pub(crate) fn display_ref(object: &ObjectRef) -> String {
+    if object.is_cluster() {
+        return "the cluster".to_owned();
+    }
     format!("{} \"{}\"", novacron_model::key::display_kind(&object.kind), object.name)
 }

@@ -39,6 +39,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::SecurityGroup => V::visit::<model::SecurityGroup>(),
         KindId::FloatingIp => V::visit::<model::FloatingIp>(),
         KindId::AddressPool => V::visit::<model::AddressPool>(),
+        KindId::Uplink => V::visit::<model::Uplink>(),
         KindId::Snapshot => V::visit::<model::Snapshot>(),
         KindId::Group => V::visit::<model::Group>(),
         KindId::Template => V::visit::<model::Template>(),

@@ -12,6 +12,7 @@ mod checks;
 mod dashboard;
 pub mod evaluate;
 mod finding;
+mod host_health;
 pub mod notify;
 mod predictions;
 pub mod quorum_loss;

@@ -13,6 +13,7 @@ pub(crate) mod port;
 mod router;
 pub(crate) mod routing;
 mod security_group;
+pub mod uplink;
 
 use novacron_model::network::routing::{SEGMENT, Segment};
 use novacron_model::network::{NetworkKind, NetworkSpec, addressing};
@@ -45,6 +46,9 @@ impl Resource for Network {
         if draft["spec"]["kind"].is_null() && draft["spec"]["subnet"].is_string() {
             draft["spec"]["kind"] = NetworkKind::Managed.as_str().into();
         }
+        if draft["spec"]["kind"].is_null() && draft["spec"]["uplink"].is_string() {
+            draft["spec"]["kind"] = NetworkKind::Bridge.as_str().into();
+        }
         Ok(())
     }
 
@@ -61,6 +65,7 @@ impl Resource for Network {
         }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        uplink::admit_network(request.state, &mut txn, &draft.spec)?;
         let network =
             Object::<Self> { meta, spec: draft.spec, status: network::NetworkStatus::default() };
         let rows = spec_rows(request, &mut txn, &network)?;

@@ -170,7 +170,9 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     let Some(mut task) = object::by_key::<Task>(state, task_key)? else {
         return Ok(Plan::default());
     };
-    if task.status.outcome.is_some() {
+    // See `cluster::host_operation`.
+    let is_host_operation = matches!(task.spec.action, Action::Update | Action::Shutdown);
+    if task.status.outcome.is_some() || is_host_operation {
         return Ok(Plan::default());
     }
     if task.spec.action == Action::Balance {

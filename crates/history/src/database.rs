@@ -58,6 +58,10 @@ impl Database {
     /// A URL without the parts that may hold a password.
     pub fn redact_url(url: &str) -> String {
         let location = url.split_once("://").map_or(url, |(_, location)| location);
+        // Either the password before the host has a `?`, or one in the query has an `@`.
+        if location.split_once('?').is_some_and(|(_, query)| query.contains('@')) {
+            return "postgres://(hidden)".to_owned();
+        }
         let location = location.rsplit_once('@').map_or(location, |(_, location)| location);
         format!("postgres://{}", location.split('?').next().unwrap_or_default())
     }

@@ -1,6 +1,7 @@
 //! Cluster status: members, leader, quorum and failure tolerance.
 
 pub mod bmc;
+pub mod host;
 pub mod join_string;
 pub mod join_token;
 pub mod keyring;
@@ -8,6 +9,8 @@ pub mod lease;
 pub mod member;
 pub mod node;
 pub mod settings;
+pub mod shutdown;
+pub mod update;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -78,6 +78,7 @@ pub use network::balancer::LoadBalancer;
 pub use network::floating_ip::FloatingIp;
 pub use network::port::Port;
 pub use network::security_group::SecurityGroup;
+pub use network::uplink::Uplink;
 pub use secret::{DataKey, Secret};
 pub use storage::image::Image;
 pub use storage::pool::Pool;

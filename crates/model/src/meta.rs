@@ -137,6 +137,17 @@ pub struct ObjectRef {
     pub uid: Uuid,
 }
 
+impl ObjectRef {
+    /// The target of a task that concerns all nodes.
+    pub fn cluster() -> Self {
+        Self { kind: "cluster".into(), project: None, name: "all nodes".into(), uid: Uuid::nil() }
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.kind == "cluster" && self.uid.is_nil()
+    }
+}
+
 const LABELS_MAX: usize = 64;
 
 /// Checks label keys and values: up to 63 of `A-Za-z0-9-_.`; a key may have a `prefix/`.

@@ -9,10 +9,12 @@ pub mod check;
 mod cidr;
 pub mod dns;
 pub mod floating_ip;
+pub mod host_nic;
 pub mod host_ports;
 pub mod port;
 pub mod routing;
 pub mod security_group;
+pub mod uplink;
 mod validate;
 
 use std::net::IpAddr;
@@ -25,8 +27,8 @@ pub use cidr::Cidr;
 use routing::{NetworkGateway, Segment};
 
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, FieldRule, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
+    Redaction, Reference, Verb, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -80,25 +82,26 @@ impl Kind for Network {
         display_name: "network",
         allows: Allows::ALL,
         verbs: &[Verb::RENAME],
-        // `bridge`: attach it to a host bridge.
+        // `bridge`: attach it to a host bridge or an uplink.
         rbac: Rbac { extra: &["bridge"], system_only: &["bridge"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,
         write_check: WriteCheck::OnCreate {
             permission: "bridge",
-            // Only bridge networks have this field, however `kind` is encoded.
-            applies: |spec| !spec["bridge"].is_null(),
+            // Only bridge networks have these fields, however `kind` is encoded.
+            applies: |spec| !spec["bridge"].is_null() || !spec["uplink"].is_null(),
         },
         project_deletion: ProjectDeletion::Blocks,
         fields: &[
             FieldRule::immutable("kind").server_default().hint(CHANGE_HINT),
             FieldRule::immutable("bridge").hint(CHANGE_HINT),
+            FieldRule::immutable("uplink").hint(CHANGE_HINT),
             FieldRule::immutable("vlan").hint(CHANGE_HINT),
             FieldRule::immutable("filter").hint(CHANGE_HINT),
             FieldRule::immutable("guest_addresses").hint(CHANGE_HINT),
             FieldRule::immutable("subnet6").hint(CHANGE_HINT),
         ],
-        references: &[],
+        references: &[Reference::new("uplink", KindId::Uplink, OnDelete::Restrict)],
         agent: AgentWork::None,
     };
     type Spec = NetworkSpec;
@@ -127,14 +130,18 @@ impl Kind for Network {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkSpec {
-    /// The type of the network. Defaults to `managed` with a subnet, and to `user` otherwise.
+    /// The type of the network. Defaults to `managed` with a subnet, to `bridge` with an uplink, and
+    /// to `user` otherwise.
     #[serde(default)]
     pub kind: NetworkKind,
     /// For kind `bridge`: the Linux bridge, which must exist on every node that uses the network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 15)]
     pub bridge: Option<String>,
-    /// For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge.
+    /// For kind `bridge`, instead of `bridge`: the uplink that connects the guests to the LAN.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<Name>,
+    /// For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge or the uplink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 4094)]
     pub vlan: Option<u16>,
@@ -211,7 +218,18 @@ impl NetworkSpec {
 
     /// Whether its NICs have ports. Each node then keeps the network in a namespace of its own.
     pub fn has_ports(&self) -> bool {
-        self.is_filtered() || self.vlan.is_some()
+        self.is_filtered() || self.bridge_vlan().is_some()
+    }
+
+    /// The host's link that the guests of a bridge network are attached to.
+    pub fn host_link(&self) -> Option<String> {
+        let segment = |name: &Name| uplink::segment_name(name.as_str(), self.vlan);
+        self.uplink.as_ref().map(segment).or_else(|| self.bridge.clone())
+    }
+
+    /// The tag of the guests' frames on [`Self::host_link`]. An uplink adds the tag further on.
+    pub fn bridge_vlan(&self) -> Option<u16> {
+        self.vlan.filter(|_| self.uplink.is_none())
     }
 }
 

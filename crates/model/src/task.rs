@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::cluster::shutdown::ClusterShutdown;
+use crate::cluster::update::ClusterUpdate;
 use crate::compute::balance::Balance;
 use crate::compute::vm::{MigrationMethod, MigrationStats};
 use crate::error::Error;
@@ -134,6 +136,10 @@ pub enum Action {
     PowerOff,
     /// Powers a node's machine off and on.
     PowerCycle,
+    /// Updates the hosts of the cluster, one at a time.
+    Update,
+    /// Stops all guests, and powers the hosts off.
+    Shutdown,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -156,6 +162,12 @@ pub struct TaskStatus {
     /// creates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Balance>,
+    /// For an update of the cluster: its progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<ClusterUpdate>,
+    /// For a shutdown of the cluster: its progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<ClusterShutdown>,
     /// The W3C trace context of the request that started the task. Writer: the API or the planner
     /// that creates the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]

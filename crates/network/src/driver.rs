@@ -14,6 +14,7 @@ use novacron_model::{Error, Name, Result};
 use uuid::Uuid;
 
 use crate::linux::{VXLAN_PORT, own_addresses};
+use crate::uplinks::HostUplinks;
 
 /// Builds a node's data path. The data path keeps forwarding when the driver is gone, and a new
 /// driver adopts it.
@@ -34,6 +35,11 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// The names of the host's bridges, sorted. Empty if they cannot be read.
     async fn host_bridges(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Absent if the host's links cannot be read.
+    fn uplinks(&self) -> Option<&HostUplinks> {
+        None
     }
 
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
@@ -182,7 +188,7 @@ pub struct NetworkConfig {
     pub name: Name,
     /// Whether spoofing is blocked and security groups apply.
     pub filtered: bool,
-    pub uplink: Uplink,
+    pub transport: Transport,
     /// The ports on all nodes.
     pub ports: Vec<PortConfig>,
     /// The ports of the networks in [`Overlay::linked`].
@@ -203,9 +209,9 @@ pub struct HostAddresses {
 
 impl NetworkConfig {
     pub fn overlay(&self) -> Option<&Overlay> {
-        match &self.uplink {
-            Uplink::Overlay(overlay) => Some(overlay),
-            Uplink::Bridge { .. } => None,
+        match &self.transport {
+            Transport::Overlay(overlay) => Some(overlay),
+            Transport::Bridge { .. } => None,
         }
     }
 
@@ -216,9 +222,9 @@ impl NetworkConfig {
 
 /// The connection of a network's ports to those on other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Uplink {
+pub enum Transport {
     Overlay(Overlay),
-    /// The operator's bridge.
+    /// The operator's bridge, or that of an uplink.
     Bridge {
         bridge: String,
         vlan: Option<u16>,

@@ -2,23 +2,25 @@
 //! open and that the kernel removes with its last descriptor. No tap outlives its guest, whichever
 //! process dies first, so none needs cleanup.
 //!
-//! * `tap`: creates a named tap.
+//! * `tap`, `macvtap`: create the device of a NIC.
 //! * `links`: queries bridges and taps over netlink, and attaches taps to bridges.
 //! * [`privileges`]: checks that this process has the required privileges.
 //! * [`driver`], [`linux`], [`namespace`]: managed networks, and bridge networks with ports.
+//! * [`uplinks`]: the bonds, VLANs and bridges that connect guests to a LAN.
 //!
-//! This crate changes no link and no table except its own, and in a [`firewall`] of the host only
-//! the rules that it has added. The host's administrator creates the bridges of bridge networks and
-//! assigns their addresses.
+//! This crate changes no link and no table except its own and the unused NICs that an uplink names,
+//! and in a [`firewall`] of the host only the rules that it has added.
 
 mod arp;
 pub mod driver;
 pub mod firewall;
 mod links;
 pub mod linux;
+mod macvtap;
 pub mod namespace;
 pub mod privileges;
 mod tap;
+pub mod uplinks;
 
 pub use links::Links;
 pub use tap::Tap;

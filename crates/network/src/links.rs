@@ -6,6 +6,7 @@ use std::io;
 use futures::FutureExt;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use novacron_model::network::MTU_MAX;
+use novacron_model::network::uplink::is_segment_name;
 use novacron_model::{Error, Result};
 use rtnetlink::packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoKind, LinkAttribute, LinkInfo, LinkMessage,
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::namespace::Namespace;
-use super::{Port, Tap, tap};
+use super::{Port, Tap, macvtap, tap};
 use novacron_model::network::bridge::{NicLink, no_such_bridge};
 
 /// The links of one network namespace.
@@ -34,10 +35,18 @@ struct Link {
     index: u32,
     name: String,
     is_bridge: bool,
+    is_macvlan: bool,
     mtu: u32,
     /// Index of the bridge that it is in.
     master: Option<u32>,
     alias: String,
+}
+
+impl Link {
+    /// Whether it stands for an uplink that shares its NIC with the host.
+    fn is_macvtap_parent(&self) -> bool {
+        self.is_macvlan && is_segment_name(&self.name)
+    }
 }
 
 impl Links {
@@ -75,6 +84,9 @@ impl Links {
 
     /// Checks that a tap can be attached to this bridge now.
     pub async fn check(&self, bridge: &str) -> Result<()> {
+        if self.macvtap_parent(bridge).await?.is_some() {
+            return Ok(());
+        }
         self.bridge(bridge).await.map(drop)
     }
 
@@ -85,6 +97,12 @@ impl Links {
 
     /// Like [`Links::open`], for a NIC with this many queues.
     pub async fn open_queues(&self, port: &Port<'_>, queues: u32) -> Result<Tap> {
+        if let Some(parent) = self.macvtap_parent(port.bridge).await? {
+            let mac = port.mac;
+            let open = move || macvtap::open(&parent.name, mac, parent.mtu, queues);
+            let opened = tokio::task::spawn_blocking(open).await;
+            return opened.map_err(|error| Error::internal(error.to_string()))?;
+        }
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
         let made = self.namespace.enter(|| tap::make(&name, queues));
@@ -122,7 +140,16 @@ impl Links {
 
     /// Returns whether a live guest's tap is attached to its bridge.
     pub async fn link_state(&self, port: &Port<'_>) -> Result<NicLink> {
-        let Some(link) = self.find_own_tap(port).await? else {
+        let tap = self.find_own_tap(port).await?;
+        match (&tap, self.macvtap_parent(port.bridge).await?) {
+            (_, None) => {}
+            (None, Some(_)) => return Ok(NicLink::Attached),
+            (Some(_), Some(_)) => {
+                let text = "its uplink has changed to macvtap: restart or migrate the VM";
+                return Ok(NicLink::Unavailable(text.to_owned()));
+            }
+        }
+        let Some(link) = tap else {
             let text = format!("the tap of NIC {} was deleted: restart the VM", port.index);
             return Ok(NicLink::Unavailable(text));
         };
@@ -178,10 +205,20 @@ impl Links {
         Ok(found.filter(|link| link.alias == port.alias()))
     }
 
+    async fn macvtap_parent(&self, name: &str) -> Result<Option<Link>> {
+        if !is_segment_name(name) {
+            return Ok(None);
+        }
+        Ok(self.find(name).await?.filter(Link::is_macvtap_parent))
+    }
+
     async fn bridge(&self, name: &str) -> Result<Link> {
         match self.find(name).await? {
             None => Err(no_such_bridge(name)),
             Some(link) if link.is_bridge => Ok(link),
+            Some(link) if link.is_macvtap_parent() => {
+                Err(Error::unsupported("only QEMU VMs can use an uplink in macvtap mode"))
+            }
             Some(_) => Err(Error::conflict(format!("\"{name}\" is not a Linux bridge"))
                 .hint("add it to a bridge and use that bridge; see docs/network/networks.md")),
         }
@@ -231,11 +268,23 @@ async fn watch_bridges(
     }
 }
 
-/// The names of the host's bridges, sorted.
+/// Yields after any link or address of the host has changed.
+pub(crate) fn notifications() -> io::Result<BoxStream<'static, ()>> {
+    let groups = [MulticastGroup::Link, MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr];
+    let (connection, handle, messages) = new_multicast_connection(&groups)?;
+    let keep_open = (handle, spawn_until_dropped(connection));
+    let hint = move |_| {
+        let _open = &keep_open;
+    };
+    Ok(messages.ready_chunks(1024).map(hint).boxed())
+}
+
+/// The names of the host's bridges, sorted, without those of uplinks.
 pub(crate) async fn host_bridges() -> io::Result<Vec<String>> {
     let (connection, handle, _) = new_connection()?;
     let _stop = spawn_until_dropped(connection);
-    Ok(list_bridges(&handle).await.map_err(io::Error::other)?.into_keys().collect())
+    let bridges = list_bridges(&handle).await.map_err(io::Error::other)?;
+    Ok(bridges.into_keys().filter(|name| !is_segment_name(name)).collect())
 }
 
 async fn list_bridges(handle: &Handle) -> Result<BTreeMap<String, u32>, rtnetlink::Error> {
@@ -264,6 +313,7 @@ fn read(message: &LinkMessage) -> Link {
             LinkAttribute::Controller(index) => link.master = Some(*index),
             LinkAttribute::LinkInfo(infos) => {
                 link.is_bridge |= infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
+                link.is_macvlan |= infos.contains(&LinkInfo::Kind(InfoKind::MacVlan));
             }
             _ => {}
         }

@@ -14,7 +14,7 @@
 //! to floating IPs or to its own address.
 //!
 //! * `process`: the process that keeps a namespace alive.
-//! * `overlay`, `bridged`: the links of the two kinds of uplink.
+//! * `overlay`, `bridged`: the links of the two transports.
 //! * `router_links`: the links between routed networks.
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
@@ -58,9 +58,10 @@ use uuid::Uuid;
 
 use crate::driver::{
     Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Overlay,
-    Uplink,
+    Transport,
 };
 use crate::namespace::{self, Namespace};
+use crate::uplinks::HostUplinks;
 use host::Host;
 pub(crate) use host::own_addresses;
 pub use inspection::host_networks;
@@ -90,6 +91,7 @@ pub struct LinuxNetworks {
     guests_are_root: bool,
     /// Exists while the node may have a table.
     table_marker: PathBuf,
+    uplinks: HostUplinks,
 }
 
 impl LinuxNetworks {
@@ -116,6 +118,7 @@ impl LinuxNetworks {
             state: Arc::new(Mutex::new(state)),
             guests_are_root: options.guest_user.is_none(),
             table_marker,
+            uplinks: HostUplinks::new(data_dir),
         }
     }
 
@@ -188,6 +191,10 @@ impl NetworkDriver for LinuxNetworks {
 
     async fn host_bridges(&self) -> Vec<String> {
         crate::links::host_bridges().await.unwrap_or_default()
+    }
+
+    fn uplinks(&self) -> Option<&HostUplinks> {
+        namespace::find_program("ip").map(|_| &self.uplinks)
     }
 
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
@@ -426,11 +433,11 @@ impl State {
             }
             apply_rules(namespace, network, applied)?;
         }
-        match &network.uplink {
-            Uplink::Bridge { bridge, vlan, .. } => {
+        match &network.transport {
+            Transport::Bridge { bridge, vlan, .. } => {
                 bridged::ensure(holder, network.uid, bridge, *vlan)
             }
-            Uplink::Overlay(config) => {
+            Transport::Overlay(config) => {
                 let applied = applied.filter(|applied| applied.overlay() == Some(config));
                 if applied.is_none() {
                     overlay::ensure_links(holder, network.uid, config)?;

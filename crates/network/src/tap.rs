@@ -54,6 +54,12 @@ pub(super) fn make(name: &str, queues: u32) -> io::Result<(OwnedFd, Vec<OwnedFd>
 
 fn open_queue(name: &str, more_flags: libc::c_int) -> io::Result<OwnedFd> {
     let fd = open()?;
+    configure(&fd, name, more_flags)?;
+    Ok(fd)
+}
+
+/// Sets the flags of a tap's or a macvtap's queue.
+pub(super) fn configure(fd: &OwnedFd, name: &str, more_flags: libc::c_int) -> io::Result<()> {
     let mut request = libc::ifreq {
         ifr_name: [0; libc::IFNAMSIZ],
         // Frames carry the virtio header instead of the tun driver's: QEMU needs it to offload
@@ -71,7 +77,7 @@ fn open_queue(name: &str, more_flags: libc::c_int) -> io::Result<OwnedFd> {
     // SAFETY: TUNSETIFF reads and writes one `ifreq`, which is fully initialized, has a
     // NUL-terminated name and outlives the call; the descriptor is open.
     let done = unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
-    if done == 0 { Ok(fd) } else { Err(io::Error::last_os_error()) }
+    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// The kernel's field has 16 bits, of which the topmost is one of the flags.

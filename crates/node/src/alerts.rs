@@ -1,6 +1,7 @@
 //! The `alerts` service of a node, and the sources of built-in rules that ask other members.
 
 mod certificate;
+mod health;
 mod hosts;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use novacron_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 
 pub use certificate::certificate_expiry;
+pub use health::{ClockSkew, FailingDisks};
 pub use hosts::{HostDirectory, LocalHost};
 
 /// Serves the facts of this host on every node, and runs alerting on a replica.
@@ -41,9 +43,13 @@ impl NodeService for AlertService {
     }
 
     async fn run(&self, stop: CancellationToken) -> Result<()> {
-        if let Some((store, alerting)) = &self.replica {
-            stop.run_until_cancelled(run_alerting(store, alerting)).await;
-        }
+        let alerting = async {
+            if let Some((store, alerting)) = &self.replica {
+                run_alerting(store, alerting).await;
+            }
+        };
+        let work = futures::future::join(alerting, self.host.watch_disks());
+        stop.run_until_cancelled(Box::pin(work)).await;
         Ok(())
     }
 }

@@ -1,14 +1,17 @@
 //! What a node runs besides its agent, its metrics and the leader's work.
 //!
-//! The API reaches the node through [`agents`], [`history`], [`log_ring`], [`state_backup`] and
-//! [`status`]. [`alerts`], [`contact`], [`history`], [`state_backup`] and [`trace_export`] hold the
-//! work of node services. The `novacron` crate constructs them from its settings.
+//! The API reaches the node through [`agents`], [`history`], [`log_ring`], [`state_backup`],
+//! [`status`] and [`support`]. [`alerts`], [`contact`], [`history`], [`host_operations`],
+//! [`state_backup`] and [`trace_export`] hold the work of node services. The `novacron` crate
+//! constructs them from its settings.
 
 pub mod agents;
 pub mod alerts;
 pub mod contact;
 pub mod history;
+pub mod host_operations;
 pub mod log_ring;
 pub mod state_backup;
 pub mod status;
+pub mod support;
 pub mod trace_export;

@@ -2,6 +2,7 @@
 //! defaults.
 
 mod alerts;
+mod host;
 mod metrics;
 mod values;
 
@@ -12,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use novacron_api::RateLimits;
 use novacron_cli::{Globals, expand_home};
 use novacron_cluster::ClusterConfig;
+use novacron_model::network::Cidr;
 use novacron_model::units::Measure;
 use novacron_model::{Bytes, Name, Seconds, text};
 use novacron_storage::catalogue::Catalogue;
@@ -22,6 +24,9 @@ pub use metrics::Metrics;
 
 /// The documented defaults, as `novacron config show --defaults` prints them.
 pub const DEFAULTS: &str = include_str!("defaults.toml");
+
+/// Stands for a secret in printed settings.
+pub const HIDDEN: &str = "(hidden)";
 
 /// The settings of an installed service.
 pub const SYSTEM_FILE: &str = "/etc/novacron/novacron.toml";
@@ -40,6 +45,8 @@ pub struct Config {
     pub cluster: Cluster,
     #[serde(default)]
     pub ha: Ha,
+    #[serde(default)]
+    pub host: host::Host,
     #[serde(default)]
     pub tls: Tls,
     #[serde(default)]
@@ -92,11 +99,13 @@ pub struct Cluster {
     pub listen: SocketAddr,
     /// `HOST` or `HOST:PORT`. Default: the source address of the default route.
     pub advertise: Option<String>,
+    /// The subnet for migration, replication and image copies. Default: that of `advertise`.
+    pub data_network: Option<Cidr>,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { listen: SocketAddr::from(([0, 0, 0, 0], 7601)), advertise: None }
+        Self { listen: SocketAddr::from(([0, 0, 0, 0], 7601)), advertise: None, data_network: None }
     }
 }
 
@@ -246,8 +255,24 @@ impl Config {
     }
 
     pub fn cluster_config(&self) -> ClusterConfig {
-        let Cluster { listen, advertise } = self.cluster.clone();
+        let Cluster { listen, advertise, .. } = self.cluster.clone();
         ClusterConfig { name: self.name.clone(), listen, advertise }
+    }
+
+    /// The settings without their credentials, for printing.
+    pub fn redacted(&self) -> Self {
+        let mut config = self.clone();
+        config.history.url =
+            self.history.url.as_deref().map(novacron_history::Database::redact_url);
+        let Metrics { remote_write_url, remote_query_url, remote_headers, .. } =
+            &mut config.metrics;
+        let Tracing { endpoint, headers } = &mut config.tracing;
+        let urls = [remote_write_url, remote_query_url, endpoint, &mut config.images.catalogue];
+        urls.into_iter().flatten().for_each(values::redact_url);
+        for value in remote_headers.values_mut().chain(headers.values_mut()) {
+            HIDDEN.clone_into(value);
+        }
+        config
     }
 
     /// Replaces a leading `~` in every path.
@@ -266,6 +291,10 @@ impl Config {
         let mut config: Self = toml::from_str(text)?;
         config.expand_paths();
         config.network.check()?;
+        config.host.check()?;
+        if config.cluster.data_network.is_some_and(|subnet| !subnet.is_ipv4()) {
+            bail!("[cluster] data_network must be an IPv4 subnet, such as 10.1.0.0/24");
+        }
         config.alerts.check()?;
         config.tracing.check()?;
         config.log.level = values::log_filter(&config.log.level)?;

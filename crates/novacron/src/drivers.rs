@@ -40,6 +40,15 @@ pub struct HostDrivers {
     pub guest_user: Option<GuestUser>,
 }
 
+pub fn qemu_config(config: &Config, data: &DataDir) -> QemuConfig {
+    QemuConfig {
+        binary: config.qemu.binary.clone(),
+        cpu_without: config.qemu.cpu_without.clone(),
+        own_users: config.qemu.own_users,
+        ..QemuConfig::new(data.path())
+    }
+}
+
 /// Fails if QEMU is enabled, unusable, and the only driver. Other problems become `remarks`.
 pub async fn open(
     config: &Config,
@@ -57,13 +66,7 @@ pub async fn open(
     if !config.qemu.enabled {
         return Ok(drivers);
     }
-    let qemu = QemuConfig {
-        binary: config.qemu.binary.clone(),
-        cpu_without: config.qemu.cpu_without.clone(),
-        own_users: config.qemu.own_users,
-        ..QemuConfig::new(data.path())
-    };
-    match QemuHypervisor::new(qemu).await {
+    match QemuHypervisor::new(qemu_config(config, data)).await {
         Ok(qemu) => {
             remarks.extend(qemu.remarks());
             drivers.guest_user = qemu.guest_user();

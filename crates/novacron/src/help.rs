@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Auto-scaling", "template scaling-group"),
     ("Storage", "volume image snapshot pool tiering"),
     ("Backup", "backup repository dr"),
-    ("Network", "network security-group floating-ip address-pool port lb"),
+    ("Network", "network uplink security-group floating-ip address-pool port lb"),
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
     ("Remote hypervisor", "hypervisor import-plan"),
     ("Monitoring", "top metrics logs task events audit history"),
@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),
     ("Client", "apply login logout whoami context web completion version"),
-    ("Server", "server config doctor db"),
+    ("Server", "server config doctor support-bundle db"),
 ];
 
 /// Each command and the arguments of its examples. VM commands are listed without the word `vm`.
@@ -111,6 +111,12 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &["vc1 --kind vsphere --url https://vc.example.com --user novacron --password-stdin"],
     ),
     ("hypervisor adopt", &["vc1 billing-db", "vc1 vm-42 --name db"]),
+    ("cluster update", &["--reboot --dry-run", "--reboot", "--node n2 --reboot-if-needed"]),
+    ("cluster shutdown", &["--yes --guest-timeout 2m"]),
+    (
+        "uplink create",
+        &["lan --nics eno2,eno3 --bond lacp", "lan --nics eno2 --node-nics n2=enp5s0"],
+    ),
     ("cluster join", &["TOKEN"]),
     ("cluster token create", &["--ttl 2h", "--role worker --uses 10"]),
     ("server", &["--config novacron.toml", "--name n1 --advertise 10.0.0.1", "--sim 3"]),

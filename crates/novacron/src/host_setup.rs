@@ -10,6 +10,7 @@ use novacron_base::file::AtomicFile;
 use novacron_cli::Globals;
 use novacron_network::firewall::cluster_port;
 use novacron_network::linux::LinuxNetworks;
+use novacron_network::uplinks::HostUplinks;
 
 use crate::config::Config;
 use crate::data_dir;
@@ -44,6 +45,7 @@ pub fn run(args: &Args, globals: &Globals) -> Result<()> {
     let results = [
         update_apparmor(None),
         LinuxNetworks::remove_all(&data).context("cannot remove the managed networks"),
+        HostUplinks::remove_all(&data).context("cannot remove the uplinks"),
         cluster_port::close(&data).context("cannot close the cluster port"),
     ];
     results.into_iter().collect()

@@ -15,6 +15,7 @@ mod help;
 mod history;
 mod host_setup;
 mod join;
+mod last_guests;
 mod logging;
 mod nbd_server;
 mod network;
@@ -65,6 +66,9 @@ enum Command {
     /// Prepare this host or undo that, for the installers
     #[command(hide = true)]
     HostSetup(host_setup::Args),
+    /// Shut down the guests of a stopped daemon
+    #[command(hide = true)]
+    ShutDownGuests(last_guests::Args),
     /// Run the fencing watchdog, which kills guests when their node's lease expires
     #[command(hide = true)]
     Keeper(watchdog::Args),
@@ -153,6 +157,7 @@ fn main() -> ExitCode {
         },
         Command::Server(args) => runtime.block_on(server::run(&args, &cli.globals)),
         Command::Db(command) => runtime.block_on(db::run(command, &cli.globals)),
+        Command::ShutDownGuests(args) => runtime.block_on(last_guests::run(&args, &cli.globals)),
         Command::HostSetup(args) => host_setup::run(&args, &cli.globals),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
@@ -193,9 +198,7 @@ fn show_config(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::R
         print!("{}", config::DEFAULTS);
         return Ok(());
     }
-    let mut config = Config::read(file)?;
-    config.history.url = config.history.url.as_deref().map(novacron_history::Database::redact_url);
-    config.metrics.redact();
+    let config = Config::read(file)?.redacted();
     let text = toml::to_string(&config)?;
     let mut value = serde_json::to_value(&config)?;
     // Scripts may still read the section by its deprecated name.

@@ -32,6 +32,7 @@ pub async fn start_agent(
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
     host.ports = Some(crate::network::host_port_policy(config, data.path()));
+    host.data_network = config.cluster.data_network;
     let drivers = if config.xen.enabled {
         crate::xen::open(data, &mut host).await?
     } else {
@@ -59,6 +60,7 @@ pub async fn start_agent(
         secrets,
         clock: Arc::new(clock::HostClocks),
         host,
+        host_commands: Some(Arc::new(config.host.commands(data.path()))),
         load: Arc::new(HostLoad),
         leasing: Some(lease_config(config, data, lessor)?),
         timing: timing(config),
@@ -98,6 +100,7 @@ fn host_facts(hardware: Hardware) -> HostFacts {
         cells: hardware.cells,
         remarks,
         ports: None,
+        data_network: None,
         simulated: false,
     }
 }

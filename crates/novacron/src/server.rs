@@ -26,6 +26,7 @@ use novacron_cluster::{clock, register_node};
 use novacron_history::HistorySync;
 use novacron_metrics::NodeMetrics;
 use novacron_model::{JoinString, Name};
+use novacron_network::uplinks::HostUplinks;
 use novacron_node::log_ring::LogRing;
 use novacron_node::state_backup::BackupSource;
 use novacron_node::status::NodeStatus;
@@ -76,6 +77,7 @@ pub struct Args {
 /// The running daemon, which provides the services' dependencies.
 pub struct Node {
     pub config: Config,
+    pub config_file: Option<PathBuf>,
     pub data: DataDir,
     pub role: Role,
     pub status: Arc<NodeStatus>,
@@ -89,7 +91,7 @@ pub struct Node {
     /// The directory for daily state backups; set on a replica from [`Stage::Synced`] on.
     pub backup_dir: Option<BackupDir>,
     simulated_hosts: Option<usize>,
-    log: LogRing,
+    pub log: LogRing,
 }
 
 /// Why the daemon stopped serving.
@@ -140,6 +142,10 @@ impl Node {
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
         let status = NodeStatus::new(data.path().join(STOP_REASON_FILE));
         state::restore::finish(data.path())?;
+        // Before the cluster is needed: an interrupted change may have cut this node off.
+        if let Err(error) = HostUplinks::new(data.path()).restore().await {
+            tracing::warn!(%error, "cannot restore the uplinks");
+        }
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
         let settings = config.metrics.settings();
@@ -147,6 +153,7 @@ impl Node {
         Ok(Self {
             metrics,
             config,
+            config_file: args.config.clone(),
             data,
             role,
             status,
@@ -238,6 +245,7 @@ impl Node {
             register_node(&*store, &member.name).await?;
         }
         let deps = self.role.agent_deps();
+        self.role.peers().set_node(deps.node.clone());
         let agent = nodes::start_agent(&self.config, &self.data, deps, connector, &store).await?;
         self.role.peer_services().serve_agent(agent.clone());
         Ok(vec![agent])
@@ -273,6 +281,9 @@ fn settings(args: &Args) -> Result<Config> {
     }
     config.cluster.advertise = args.advertise.clone().or(config.cluster.advertise);
     config.name = args.name.clone().or(config.name);
+    if config.cluster.data_network.is_some() && !config.cluster.listen.ip().is_unspecified() {
+        bail!("[cluster] data_network needs a cluster port on all addresses, such as 0.0.0.0:7601");
+    }
     if args.sim == Some(0) {
         bail!("--sim needs at least one host");
     }

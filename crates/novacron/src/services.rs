@@ -5,6 +5,7 @@ mod autoscaler;
 mod backup_metrics;
 mod check_in;
 mod history;
+mod host_operations;
 pub mod hypervisors;
 mod leader;
 mod load_balancers;
@@ -14,6 +15,7 @@ mod power;
 mod removal;
 mod state_backup;
 mod store;
+pub mod support;
 mod tiering;
 mod traces;
 
@@ -45,6 +47,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::StoreOpen, store::failure_monitor),
     (Stage::StoreOpen, store::view_sync),
     (Stage::StoreOpen, traces::export_service),
+    (Stage::StoreOpen, support::register),
     (Stage::StoreOpen, removal::worker_monitor),
     (Stage::StoreOpen, check_in::replica_service),
     (Stage::Synced, leader::service),
@@ -60,6 +63,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, models::service),
     (Stage::AgentsStarted, tiering::service),
     (Stage::AgentsStarted, power::service),
+    (Stage::AgentsStarted, host_operations::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, hypervisors::service),
     (Stage::AgentsStarted, load_balancers::register),

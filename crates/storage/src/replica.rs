@@ -31,7 +31,7 @@ pub struct Endpoint {
 pub struct Peer {
     pub node: Name,
     pub endpoint: Endpoint,
-    /// The cluster addresses of this node and of the peer, each as `HOST:PORT`.
+    /// The cluster or data addresses of this node and of the peer, each as `HOST:PORT`.
     pub local_address: String,
     pub address: String,
 }

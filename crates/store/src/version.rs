@@ -104,6 +104,15 @@ pub const POWER_FENCING: u32 = 5;
 pub const SAN_POOLS: u32 = 5;
 /// Added the check of a remote hypervisor's datastore.
 pub const DATASTORE_CHECK: u32 = 5;
+/// Added uplinks, and the host's NICs to a node's report.
+pub const UPLINKS: u32 = 5;
+/// Added the data address of a member.
+pub const DATA_NETWORK: u32 = 5;
+/// Added updates and the shutdown of the cluster, the report on a host's operating system, and the
+/// marker of guests that run on an outdated QEMU.
+pub const HOST_OPERATIONS: u32 = 5;
+/// Added the alerts on disks, NICs and clocks, and the route for support bundles.
+pub const HOST_HEALTH: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -106,6 +106,12 @@ pub const AREAS: &[Area] = &[
         ..DEFAULTS
     },
     Area {
+        name: "hosts",
+        covers: "Uplinks, the data network, updates, the shutdown, host health and support bundles",
+        other_tests: Some("test(/^host_operations::/)"),
+        ..DEFAULTS
+    },
+    Area {
         name: "hyperv",
         covers: "The Hyper-V driver, against WinRM recordings and in PowerShell",
         packages: &["novacron-driver-hyperv"],

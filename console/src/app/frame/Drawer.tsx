@@ -7,7 +7,7 @@ import type { Task } from '../../api/types'
 import { useNow, useStored } from '../../components/hooks'
 import { Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
-import { actionBeforeTarget } from '../../components/task/progress'
+import { actionBeforeTarget, taskTitle } from '../../components/task/progress'
 import {
   CancelTask,
   taskMark,
@@ -64,9 +64,7 @@ function Newest({ task }: { task: Task }) {
   return (
     <>
       <span className="inline-flex shrink-0">{taskMark(task)}</span>
-      <span className="min-w-0 truncate text-dim">
-        {task.spec.action} {task.spec.target.name}
-      </span>
+      <span className="min-w-0 truncate text-dim">{taskTitle(task)}</span>
       <span className="hidden w-96 sm:block">
         <TaskProgress task={task} />
       </span>
@@ -137,7 +135,7 @@ function DrawerRow({ task, onDismiss }: { task: Task; onDismiss?: () => void }) 
   const now = useNow()
   const [open, setOpen] = useState(false)
   const error = task.status.outcome?.error
-  const what = `${task.spec.action} ${task.spec.target.name}`
+  const what = taskTitle(task)
   const Arrow = open ? ChevronDown : ChevronRight
   return (
     <li className="border-b border-line last:border-0">

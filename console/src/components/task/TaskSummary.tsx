@@ -3,10 +3,11 @@ import { cancelTask } from '../../api/actions'
 import type { Task } from '../../api/types'
 import { percent, span } from '../format'
 import { useNow } from '../hooks'
+import { taskTargetHref } from '../href'
 import { notifyError } from '../notices'
 import { RefLink } from '../RefLink'
 import { StateMark } from '../StateMark'
-import { timeLeft } from './progress'
+import { taskTitle, timeLeft } from './progress'
 
 export function taskMark(task: Task) {
   const state = task.status.state
@@ -23,7 +24,7 @@ export function took(task: Task, now: number): string {
 }
 
 export function TaskTarget({ task }: { task: Task }) {
-  return <RefLink target={task.spec.target} />
+  return <RefLink target={task.spec.target} href={taskTargetHref(task)} />
 }
 
 /** `whole` wraps long text instead of truncating it. */
@@ -65,7 +66,7 @@ export function CancelTask({ task }: { task: Task }) {
   if (task.status.state !== 'running') return null
   const cancel = () => {
     cancelTask(task).catch((error: unknown) =>
-      notifyError(`Cannot cancel ${task.spec.action} ${task.spec.target.name}`, error),
+      notifyError(`Cannot cancel ${taskTitle(task)}`, error),
     )
   }
   return (

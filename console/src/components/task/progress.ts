@@ -38,6 +38,12 @@ export function timeLeft(live: Live, now: number): number | undefined {
   return elapsed < TRUSTED_AFTER ? undefined : (elapsed * (live.total - live.done)) / live.done
 }
 
+const actionVerb = ({ spec }: Task): string =>
+  spec.action === 'shutdown' ? 'shut down' : spec.action
+
+/** The action and the target's name: `stop web`. */
+export const taskTitle = (task: Task): string => `${actionVerb(task)} ${task.spec.target.name}`
+
 /** The action, for use before the target's kind and name. The task that creates a backup has the action `backup`. */
-export const actionBeforeTarget = ({ spec }: Task): string =>
-  spec.action === spec.target.kind ? 'create' : spec.action
+export const actionBeforeTarget = (task: Task): string =>
+  task.spec.action === task.spec.target.kind ? 'create' : actionVerb(task)

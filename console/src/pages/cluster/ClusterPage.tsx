@@ -1,9 +1,9 @@
-// Cluster members, their voting status and reachability, and the quorum's failure tolerance.
+// Cluster members, their voting status and reachability, the quorum's failure tolerance, and the operations on all hosts.
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { useState } from 'react'
 import { request } from '../../api/client'
-import { useList } from '../../api/queries'
+import { useList, useSystemRole } from '../../api/queries'
 import type { ClusterView, MemberView } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
@@ -11,6 +11,7 @@ import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { AddNode } from './AddNode'
+import { HostOperations } from './HostOperations'
 import { MemberMenu } from './MemberMenu'
 import { Version } from './Version'
 
@@ -19,6 +20,7 @@ const POLL_MS = 3000
 
 export function ClusterPage() {
   const [adding, setAdding] = useState(false)
+  const hasSystemRole = useSystemRole()
   const query = useQuery({
     queryKey: ['cluster'],
     queryFn: ({ signal }) => request<ClusterView>('GET', '/v1/cluster', { signal }),
@@ -33,7 +35,10 @@ export function ClusterPage() {
         </button>
       }
     >
-      <Loaded query={query}>{(view) => <Members view={view} />}</Loaded>
+      <div className="space-y-4">
+        <Loaded query={query}>{(view) => <Members view={view} />}</Loaded>
+        {hasSystemRole && <HostOperations />}
+      </div>
       {adding && <AddNode onClose={() => setAdding(false)} />}
     </Page>
   )

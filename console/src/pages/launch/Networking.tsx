@@ -4,6 +4,7 @@ import type { Network } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
 import { splitList } from '../../components/form/parse'
 import { PickList } from '../../components/form/PickList'
+import { lanLink } from '../../components/lanLink'
 import { isFiltered, PortFields } from '../../components/vm/PortFields'
 import { portForm } from '../../components/vm/portForm'
 import type { PartProps } from './LaunchPage'
@@ -19,7 +20,7 @@ interface Props extends PartProps {
 export function Networking({ form, set, errors, project, network }: Props) {
   const networks = useList('network', project).data?.items ?? []
   const chosen = networks.find((item) => item.meta.name === network)
-  const bridge = chosen?.spec.bridge ?? undefined
+  const link = lanLink(chosen)
   const isPortField = (field: string) =>
     [...Object.keys(portForm()), 'mac'].some((name) => field.endsWith(`.${name}`))
   const nic = Object.entries(errors).find(
@@ -32,7 +33,7 @@ export function Networking({ form, set, errors, project, network }: Props) {
         <SelectField
           label="Network"
           value={form.network}
-          hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
+          hint={link && `On ${link}: the guest gets a LAN address by DHCP`}
           onChange={(event) =>
             set({
               network: event.target.value,
@@ -50,9 +51,9 @@ export function Networking({ form, set, errors, project, network }: Props) {
           value={form.ports}
           placeholder="8080:80 2222:22"
           error={nic}
-          disabled={bridge !== undefined}
+          disabled={link !== undefined}
           hint={
-            bridge
+            link
               ? 'A bridged guest has its own address and needs no port forwarding'
               : '[ADDRESS:]HOST:GUEST[/udp]; the default address is 127.0.0.1'
           }
@@ -95,9 +96,8 @@ export function Networking({ form, set, errors, project, network }: Props) {
 function networkLabel(network: Network): string {
   if (network.spec.kind === 'user') return `${network.meta.name} (NAT with port forwarding)`
   if (network.spec.subnet) return `${network.meta.name} (${network.spec.subnet})`
-  return network.spec.bridge
-    ? `${network.meta.name} (bridge ${network.spec.bridge})`
-    : network.meta.name
+  const link = lanLink(network)
+  return link ? `${network.meta.name} (${link})` : network.meta.name
 }
 
 function onBridge(networks: Network[], name: string): boolean {

@@ -1,5 +1,6 @@
 // The form for a new network.
 import { createObject } from '../../api/objects'
+import { useSystemRole } from '../../api/queries'
 import type { Schemas, Spec } from '../../api/requestTypes'
 import { CommandLine } from '../../components/Copy'
 import type { Choice } from '../../components/form/choices'
@@ -10,6 +11,7 @@ import { useForm } from '../../components/form/useForm'
 import { BridgeField } from './BridgeField'
 import { EMPTY_MANAGED, ManagedFields, managedFlags, managedSpec } from './ManagedFields'
 import { flags } from './syntax'
+import { UplinkField } from './UplinkField'
 
 const KINDS: Choice<Schemas['NetworkKind']>[] = [
   { value: 'user', label: 'user: NAT with port forwarding' },
@@ -24,6 +26,7 @@ const EMPTY = {
   name: '',
   kind: 'user' as Schemas['NetworkKind'],
   bridge: '',
+  uplink: '',
   vlan: '',
   filter: '',
   guest_addresses: '',
@@ -36,6 +39,7 @@ type Form = typeof EMPTY
 function specOf({
   kind,
   bridge,
+  uplink,
   vlan,
   filter,
   guest_addresses,
@@ -46,7 +50,8 @@ function specOf({
   if (kind === 'bridge')
     return {
       kind,
-      bridge,
+      bridge: uplink ? undefined : bridge,
+      uplink: uplink || undefined,
       vlan: wholeNumberField('spec.vlan', vlan),
       ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}),
     }
@@ -59,6 +64,7 @@ function commandOf({
   name,
   kind,
   bridge,
+  uplink,
   vlan,
   filter,
   guest_addresses,
@@ -67,8 +73,9 @@ function commandOf({
   ...managed
 }: Form): string {
   const command = `novacron network create ${name || 'NAME'}`
+  const link = uplink ? flags('--uplink', uplink) : flags('--bridge', bridge)
   if (kind === 'bridge')
-    return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
+    return `${command}${link}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
   return kind === 'managed'
     ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${managedFlags(managed)}`
     : command
@@ -76,9 +83,10 @@ function commandOf({
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
   const { values: form, set } = useForm(EMPTY)
+  const hasSystemRole = useSystemRole()
   const incomplete =
     !form.name ||
-    (form.kind === 'bridge' && !form.bridge) ||
+    (form.kind === 'bridge' && !form.bridge && !form.uplink) ||
     (form.kind === 'managed' && !form.subnet)
   return (
     <FormDialog
@@ -118,7 +126,8 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
             )}
             {form.kind === 'bridge' && (
               <>
-                <BridgeField {...field('bridge')} />
+                {hasSystemRole && <UplinkField {...field('uplink')} />}
+                {!form.uplink && <BridgeField {...field('bridge')} />}
                 <TextField
                   label="VLAN tag"
                   inputMode="numeric"

@@ -70,7 +70,8 @@ function NodesReady({ network }: { network: Network }) {
 }
 
 function subnetOrBridge({ spec }: Network): string {
-  return spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? spec.subnet ?? '')
+  const link = spec.uplink ? `uplink ${spec.uplink}` : spec.bridge
+  return spec.vlan ? `${link}, VLAN ${spec.vlan}` : (link ?? spec.subnet ?? '')
 }
 
 function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[] {
@@ -93,7 +94,7 @@ function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[]
     {
       id: 'subnet',
       title: 'Subnet or bridge',
-      width: '10rem',
+      width: '12rem',
       sort: subnetOrBridge,
       cell: (network) => subnetOrBridge(network) || <Dash />,
     },

@@ -4,6 +4,7 @@ import { Globe, Router, Server } from 'lucide-react'
 import { useList } from '../../api/queries'
 import type { FloatingIp, Network, Port, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
+import { lanLink } from '../../components/lanLink'
 import { Loaded, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { ConnectionCheck } from './ConnectionCheck'
@@ -63,10 +64,11 @@ export function TopologyPage() {
   )
 }
 
-function uplinkText({ spec, status }: Network): string {
+function gatewayText(network: Network): string {
+  const { spec, status } = network
   if (spec.kind === 'user') return 'NAT in each guest’s own process'
   if (spec.kind === 'bridge')
-    return `bridge ${spec.bridge}${spec.vlan ? `, VLAN ${spec.vlan}` : ''}${spec.filter ? ', filtered' : ''}`
+    return `${lanLink(network)}${spec.vlan ? `, VLAN ${spec.vlan}` : ''}${spec.filter ? ', filtered' : ''}`
   return status.gateway?.node ? `NAT on node ${status.gateway.node}` : 'no gateway'
 }
 
@@ -95,7 +97,7 @@ function Diagram({
         </span>
         <span className="w-8 border-t border-line-strong" />
         <span className={box}>
-          <Router size={14} aria-hidden="true" /> {uplinkText(network)}
+          <Router size={14} aria-hidden="true" /> {gatewayText(network)}
         </span>
       </div>
       <div className="ml-40 border-l border-line-strong py-1.5 pl-2 text-dim">

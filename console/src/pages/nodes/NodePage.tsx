@@ -1,6 +1,6 @@
 // The node page: allocation, metrics, hardware and logs.
 import { Link, useParams } from '@tanstack/react-router'
-import { lazy, Suspense } from 'react'
+import { lazy, Suspense, type ReactNode } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
 import { useFreshAllocations } from '../../api/useFreshAllocations'
@@ -16,6 +16,7 @@ import { Maintenance } from './Maintenance'
 import { Held, NodeActions } from './NodeActions'
 import { NodeCells } from './NodeCells'
 import { NodeLogs } from './NodeLogs'
+import { NodeNics } from './NodeNics'
 import { NodeSettings } from './NodeSettings'
 import { NodeVms } from './NodeVms'
 
@@ -142,6 +143,7 @@ function Overview({ node }: { node: Node }) {
               : [
                   ['Host name', report?.hostname ?? '–'],
                   ['Version', report?.version ?? '–'],
+                  ...systemDetails(node),
                   ['Agent started', report ? dateTime(report.started) : '–'],
                   ...(health
                     ? [[`${words(health.state)} since`, dateTime(health.since)] as [string, string]]
@@ -162,6 +164,20 @@ function Overview({ node }: { node: Node }) {
       )}
     </div>
   )
+}
+
+function systemDetails(node: Node): [string, ReactNode][] {
+  const system = node.status.report?.system
+  if (!system) return []
+  const reboot = system.reboot_reason ? (
+    <span className="text-warn">needed: {system.reboot_reason}</span>
+  ) : (
+    'not needed'
+  )
+  return [
+    ['Kernel', system.kernel],
+    ['Reboot', reboot],
+  ]
 }
 
 function Hardware({ node }: { node: Node }) {
@@ -202,6 +218,7 @@ function Hardware({ node }: { node: Node }) {
         </Panel>
       ))}
       <NodeCells node={node} />
+      <NodeNics node={node} />
       <NodeDevices node={node} />
     </div>
   )

@@ -17,6 +17,9 @@ import { ListPage } from '../../components/table/ListPage'
 import { holdOf } from './hold'
 
 const HELD = 'guests held stopped'
+const NEEDS_REBOOT = 'needs reboot'
+
+const rebootReason = (node: Node) => node.status.report?.system?.reboot_reason ?? undefined
 
 const COLUMNS: Column<Node>[] = [
   {
@@ -42,6 +45,11 @@ const COLUMNS: Column<Node>[] = [
           {node.meta.name}
         </Link>
         {holdOf(node) && <span className="ml-2 text-warn">{HELD}</span>}
+        {rebootReason(node) && (
+          <span className="ml-2 text-xs text-warn" title={rebootReason(node)}>
+            {NEEDS_REBOOT}
+          </span>
+        )}
       </>
     ),
   },
@@ -137,6 +145,7 @@ export function NodesPage() {
         acceleratorOf(node),
         node.status.report?.hostname ?? '',
         holdOf(node) ? HELD : '',
+        rebootReason(node) ? NEEDS_REBOOT : '',
       ]}
       signature={(node) =>
         [node.status.state, node.status.allocated.vms, holdOf(node)?.number].join('|')

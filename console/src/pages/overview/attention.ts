@@ -10,7 +10,8 @@ import type {
   Vm,
 } from '../../api/types'
 import { alertState, withoutCopies } from '../../components/alertState'
-import { refHref } from '../../components/href'
+import { taskTargetHref } from '../../components/href'
+import { taskTitle } from '../../components/task/progress'
 
 export interface AttentionItem {
   id: string
@@ -130,9 +131,9 @@ function taskItems({ tasks, project, now }: AttentionInput): AttentionItem[] {
   return failed.map((task) => ({
     id: task.meta.uid,
     state: 'failed',
-    what: `${task.spec.action} ${task.spec.target.name}`,
+    what: taskTitle(task),
     text: task.status.outcome?.error?.message ?? 'the task failed',
-    to: refHref(task.spec.target) ?? `/p/${project}/tasks`,
+    to: taskTargetHref(task) ?? `/p/${project}/tasks`,
   }))
 }
 

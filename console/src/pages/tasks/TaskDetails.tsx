@@ -10,6 +10,7 @@ import { dateTime } from '../../components/format'
 import { useNow } from '../../components/hooks'
 import { DetailList } from '../../components/Page'
 import { ProblemBox, sentence } from '../../components/Problem'
+import { HostProgress } from '../../components/task/HostProgress'
 import { Moves } from '../../components/task/Moves'
 import { eventsDuring, formatMigrationStats, taskLog } from '../../components/task/progress'
 import { taskMark, TaskProgress, took } from '../../components/task/TaskSummary'
@@ -18,7 +19,7 @@ type Detail = [string, ReactNode]
 
 export function TaskDetails({ task }: { task: Task }) {
   const now = useNow()
-  const { state, live, outcome, balance } = task.status
+  const { state, live, outcome, balance, update, shutdown } = task.status
   const error = outcome?.error
   return (
     <div className="grid gap-x-6 gap-y-3 py-3 md:grid-cols-[22rem_minmax(0,1fr)]">
@@ -54,6 +55,7 @@ export function TaskDetails({ task }: { task: Task }) {
       </div>
       <div className="min-w-0 space-y-3">
         <Log lines={taskLog(task)} />
+        {(update ?? shutdown) && <HostProgress task={task} />}
         {balance ? <Balanced balance={balance} /> : <TargetEvents task={task} />}
       </div>
     </div>

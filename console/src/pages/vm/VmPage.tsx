@@ -12,6 +12,7 @@ import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
 import { endpoints } from '../../components/vm/connect'
 import { driverOf, supports, type Capability } from '../../components/vm/driver'
+import { OutdatedHypervisor } from './OutdatedHypervisor'
 import { Pending } from './Pending'
 import { VmActions } from './VmActions'
 import { VmEvents } from './VmEvents'
@@ -107,6 +108,7 @@ export function VmPage() {
           <>
             <Reason vm={current} />
             <ImportLock vm={current} />
+            <OutdatedHypervisor vm={current} />
             <Pending vm={current} />
             <Tabs
               label="VM"

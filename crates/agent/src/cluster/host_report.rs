@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_driver::Hypervisor;
-use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::host::HostSystem;
+use novacron_model::cluster::member::{DATA_ADDRESS, MemberRole};
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
+use novacron_model::network::host_nic::HostNic;
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{
     Error, Kind, Member, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key,
 };
-use novacron_store::version::{HOST_PORT_POLICY, OVERLAY_EXCLUSION, REPORTED_BRIDGES};
+use novacron_store::version::{
+    DATA_NETWORK, HOST_OPERATIONS, HOST_PORT_POLICY, OVERLAY_EXCLUSION, REPORTED_BRIDGES, UPLINKS,
+};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -34,11 +38,36 @@ const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(5);
 
 const BRIDGES_MAX: usize = 256;
 
-/// The node's addresses and bridges, and when they were read.
-struct Interfaces {
+/// The facts that change while the daemon runs, and when they were read.
+struct HostState {
     read: Instant,
     addresses: Vec<Ipv4Addr>,
     bridges: Vec<String>,
+    nics: Vec<HostNic>,
+    system: Option<HostSystem>,
+}
+
+impl HostState {
+    async fn read(node: &Node) -> Self {
+        let network = &node.config.network;
+        let nics = match network.uplinks() {
+            Some(uplinks) => uplinks.nics().await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let system = node.config.host_commands.as_ref().map(|commands| HostSystem {
+            kernel: novacron_host::system::kernel_release(),
+            reboot_reason: novacron_host::system::reboot_reason(),
+            actions: commands.actions(),
+        });
+        let addresses = network.node_addresses().await;
+        Self {
+            read: Instant::now(),
+            addresses,
+            bridges: network.host_bridges().await,
+            nics,
+            system,
+        }
+    }
 }
 
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
@@ -50,9 +79,9 @@ pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
     let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
-    let mut interfaces = None;
+    let mut host = None;
     while !node.shutdown.is_cancelled() {
-        let result = report(&node, started, &mut queries, &mut interfaces).await;
+        let result = report(&node, started, &mut queries, &mut host).await;
         let next = match result {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
@@ -89,38 +118,72 @@ async fn report(
     node: &Arc<Node>,
     started: Time,
     queries: &mut UsageQueries,
-    interfaces: &mut Option<Interfaces>,
+    host: &mut Option<HostState>,
 ) -> Result<()> {
-    report_node(node, started, interfaces).await?;
+    report_node(node, started, host).await?;
     report_pools(node, queries).await?;
     volume_usage::sample(node).await
 }
 
-async fn report_node(node: &Node, started: Time, cache: &mut Option<Interfaces>) -> Result<()> {
+async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
     let mut report = node_report(node, started);
     if let Some(passthrough) = node.config.hypervisor.passthrough() {
         report.devices = passthrough.inventory().await;
     }
-    let interfaces = match cache.take().filter(|known| known.read.elapsed() < ADDRESSES_MAX_AGE) {
-        Some(known) => known,
-        None => Interfaces {
-            read: Instant::now(),
-            addresses: node.config.network.node_addresses().await,
-            bridges: node.config.network.host_bridges().await,
-        },
-    };
-    report.addresses.clone_from(&interfaces.addresses);
-    if node.has_version(REPORTED_BRIDGES) {
-        report.bridges = interfaces.bridges.iter().take(BRIDGES_MAX).cloned().collect();
+    let qemu = &node.config.hypervisor;
+    if let Some(version) = qemu.installed_version().await {
+        let mut drivers = report.hypervisors.iter_mut();
+        if let Some(entry) = drivers.find(|entry| entry.driver == qemu.capabilities().driver) {
+            entry.version = version;
+        }
     }
-    *cache = Some(interfaces);
+    let host = match cache.take().filter(|known| known.read.elapsed() < ADDRESSES_MAX_AGE) {
+        Some(known) => known,
+        None => HostState::read(node).await,
+    };
+    report.addresses.clone_from(&host.addresses);
+    if node.has_version(REPORTED_BRIDGES) {
+        report.bridges = host.bridges.iter().take(BRIDGES_MAX).cloned().collect();
+    }
+    if node.has_version(UPLINKS) {
+        report.nics.clone_from(&host.nics);
+    }
+    report.system = host.system.clone().filter(|_| node.has_version(HOST_OPERATIONS));
+    *cache = Some(host);
+    report_data_address(node, &state, &mut report).await?;
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
     let key = Key::from(key::object::<NodeKind>(None, node.name()));
     let txn = report::section(&state, &key, "report", &report)?;
+    commit(node, &key, txn).await
+}
+
+/// Publishes the node's address in its data network. It keeps one that is gone for the moment, so
+/// that bulk data does not move to the cluster's network whenever a link flaps.
+async fn report_data_address(node: &Node, state: &Snapshot, report: &mut NodeReport) -> Result<()> {
+    let member = object::get::<Member>(state, None, node.name())?;
+    let Some(member) = member.filter(|_| node.has_version(DATA_NETWORK)) else { return Ok(()) };
+    let subnet = node.config.host.data_network;
+    let is_in_subnet = |address: &Ipv4Addr| subnet.is_some_and(|subnet| subnet.contains(*address));
+    let stored = member.status.data_address;
+    let present: Vec<Ipv4Addr> = report.addresses.iter().copied().filter(is_in_subnet).collect();
+    if let Some(subnet) = subnet.filter(|_| present.is_empty()) {
+        report.remarks.push(format!("has no address in its data_network {subnet}"));
+    }
+    let kept =
+        stored.filter(is_in_subnet).filter(|old| present.is_empty() || present.contains(old));
+    let address = kept.or(present.first().copied());
+    if address == stored {
+        return Ok(());
+    }
+    let key = Key::from(key::object::<Member>(None, node.name()));
+    let txn = match address {
+        Some(address) => report::section(state, &key, DATA_ADDRESS, &address)?,
+        None => novacron_store::Txn::new().delete(key::section(key.as_str(), DATA_ADDRESS)),
+    };
     commit(node, &key, txn).await
 }
 
@@ -139,6 +202,8 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         devices: Vec::new(),
         addresses: Vec::new(),
         bridges: Vec::new(),
+        nics: Vec::new(),
+        system: None,
         host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
         lacks_packet_filter: !node.config.network.can_filter()
             && node.has_version(OVERLAY_EXCLUSION),

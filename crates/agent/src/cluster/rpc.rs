@@ -38,7 +38,12 @@ pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, connection: B
 }
 
 async fn serve(node: &Node, from: &Name, mut connection: Box<dyn Duplex>) -> io::Result<()> {
-    match timeout(TIMEOUT, frame::read_json(&mut connection)).await?? {
+    let request = match timeout(TIMEOUT, frame::read_json(&mut connection)).await? {
+        // The caller has only tested the connection.
+        Err(error) if error.kind() != io::ErrorKind::InvalidData => return Ok(()),
+        request => request?,
+    };
+    match request {
         PeerRequest::MigrationStream(request) => {
             migration_transport::accept_stream(node, from, request, connection).await?;
         }

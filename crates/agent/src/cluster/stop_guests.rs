@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use novacron_model::cluster::node::Hold;
-use novacron_model::{Kind, Node as NodeKind, Vm, key};
+use novacron_model::{Kind, Node as NodeKind, Object, Vm, key};
 use novacron_store::{Precondition, Selection, Snapshot};
 
 use crate::node::Node;
@@ -23,6 +23,11 @@ pub(crate) fn active_hold(node: &Node, state: &Snapshot) -> Option<Hold> {
         tracing::warn!(key = %record.key, %error, "the hold cannot be read by this version");
     }
     hold.ok().filter(|hold| hold.holds(&node.config.host.boot_id))
+}
+
+/// The hold that applies to this VM now.
+pub(crate) fn hold_on_vm(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<Hold> {
+    active_hold(node, state).filter(|hold| hold.covers(vm.meta.uid))
 }
 
 /// A precondition that the hold has not changed since `state`.

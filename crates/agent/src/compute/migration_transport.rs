@@ -288,7 +288,7 @@ impl TargetClient {
         let connecting = async {
             let mut connection = match kind {
                 StreamKind::Probe | StreamKind::Memory => self.peers.pipe(&self.to).await?,
-                _ => self.peers.call(&self.to).await?,
+                _ => self.peers.call_for_data(&self.to).await?,
             };
             let request = StreamRequest { vm: self.key.clone(), task: self.task, kind };
             write_json(&mut connection, &PeerRequest::MigrationStream(request))

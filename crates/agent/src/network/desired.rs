@@ -13,7 +13,7 @@ use novacron_model::{
 };
 use novacron_network::driver::{
     HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, Translation,
-    Uplink,
+    Transport,
 };
 use novacron_store::{Key, Snapshot, object};
 
@@ -142,7 +142,8 @@ impl Builder<'_> {
             }
             routed_ports.clear();
         }
-        let Some(uplink) = self.uplink(&network, &members, gateway, &routed, is_routing) else {
+        let Some(transport) = self.transport(&network, &members, gateway, &routed, is_routing)
+        else {
             return Ok(());
         };
         desired.members.extend(members.iter().filter_map(address_of));
@@ -160,7 +161,7 @@ impl Builder<'_> {
             uid: network.meta.uid,
             name: Name::new(network.name())?,
             filtered: network.spec.is_filtered(),
-            uplink,
+            transport,
             groups: self.groups(&ports)?,
             ports,
             routed_ports: self.port_configs(routed_ports, &members),
@@ -214,18 +215,18 @@ impl Builder<'_> {
         Ok(names.into_iter().filter_map(read).collect())
     }
 
-    fn uplink(
+    fn transport(
         &self,
         network: &Object<Network>,
         members: &[UnderlayNode],
         gateway: Option<&Name>,
         routed: &[Object<Network>],
         is_routing: bool,
-    ) -> Option<Uplink> {
-        if let Some(bridge) = &network.spec.bridge {
-            return Some(Uplink::Bridge {
-                bridge: bridge.clone(),
-                vlan: network.spec.vlan,
+    ) -> Option<Transport> {
+        if let Some(bridge) = network.spec.host_link() {
+            return Some(Transport::Bridge {
+                bridge,
+                vlan: network.spec.bridge_vlan(),
                 guest_addresses: network.spec.guest_addresses.clone(),
             });
         }
@@ -237,7 +238,7 @@ impl Builder<'_> {
             Some((addressing::node_address(peer.number), *self.resolved.get(&peer.address)?))
         });
         let own = members.iter().find(|member| member.node == *self.node);
-        Some(Uplink::Overlay(Overlay {
+        Some(Transport::Overlay(Overlay {
             number: network.status.segment?.number,
             subnet: network.spec.subnet?,
             subnet6: network.spec.subnet6,

@@ -1,5 +1,7 @@
 //! The ports of this node's replicated volumes, which only their peers may reach.
 
+use std::net::Ipv4Addr;
+
 use novacron_model::storage::replication::{INDEX, PORTS};
 use novacron_model::{Member, Name, Volume};
 use novacron_network::driver::ReplicationPorts;
@@ -12,6 +14,8 @@ pub(super) struct ReplicaLink {
     port: u16,
     /// The peer's cluster address.
     pub peer_address: String,
+    /// A connection stays on the network on which it was made, so both addresses may be in use.
+    peer_data_address: Option<Ipv4Addr>,
     peer_port: u16,
 }
 
@@ -20,8 +24,13 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
         let port =
             |node| volume.status.replica_report(node)?.port.filter(|port| PORTS.contains(port));
         let peer = volume.status.replication()?.0.peer_of(node)?;
-        let peer_address = object::get::<Member>(state, None, peer.as_str()).ok()??.spec.address;
-        Some(ReplicaLink { port: port(node)?, peer_address, peer_port: port(peer)? })
+        let member = object::get::<Member>(state, None, peer.as_str()).ok()??;
+        Some(ReplicaLink {
+            port: port(node)?,
+            peer_address: member.spec.address,
+            peer_data_address: member.status.data_address,
+            peer_port: port(peer)?,
+        })
     };
     object::indexed::<Volume>(state, INDEX, node.as_str()).iter().filter_map(link).collect()
 }
@@ -29,7 +38,7 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
 pub(super) fn ports(links: &[ReplicaLink], resolved: &Resolved) -> ReplicationPorts {
     let mut ports = ReplicationPorts::default();
     for link in links {
-        if let Some(&peer) = resolved.get(&link.peer_address) {
+        for &peer in resolved.get(&link.peer_address).into_iter().chain(&link.peer_data_address) {
             ports.inbound.insert((peer, link.port));
             ports.outbound.insert((peer, link.peer_port));
         }

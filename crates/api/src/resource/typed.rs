@@ -4,7 +4,7 @@ use std::any::Any;
 use std::marker::PhantomData;
 
 use async_trait::async_trait;
-use novacron_control::cluster::maintenance;
+use novacron_control::cluster::{host_operation, maintenance};
 use novacron_control::storage::pending_image;
 use novacron_control::{DeleteOptions, Request, Resource, reference};
 use novacron_model::meta::check_name;
@@ -281,7 +281,8 @@ pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
         own => own.or_else(awaited).or_else(|| {
             let state = api.store.snapshot();
             let pending = || Some(Live::at(&pending_image::why_pending(&state, task)?, 0, 0));
-            maintenance::live(&state, task, entropy::now()).or_else(pending)
+            let drain = maintenance::live(&state, task, entropy::now());
+            drain.or_else(|| host_operation::live(&state, task)).or_else(pending)
         }),
     }
 }

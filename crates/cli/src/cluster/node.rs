@@ -5,9 +5,11 @@ mod capacity;
 mod fence;
 mod guests;
 mod maintenance;
+mod nics;
 mod power;
 
 use clap::{Args, Subcommand};
+use novacron_model::cluster::host::HostSystem;
 use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::{Bytes, Node, Object};
 use serde_json::{Value, json};
@@ -33,6 +35,11 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
         None => text(&node.status.report.as_ref().map(|report| &report.version)),
     }),
     Column::detail("Hypervisor", hypervisors),
+    Column::detail("Kernel", |node| text(&system(node).map(|system| &system.kernel))),
+    Column::new("Reboot", |node| {
+        text(&system(node).and_then(|system| system.reboot_reason.as_ref()).map(|_| "needed"))
+    }),
+    Column::detail("Reboot reason", |node| text(&system(node).map(|system| &system.reboot_reason))),
     Column::unlisted(Column::elapsed("Uptime", |node| Some(node.status.report.as_ref()?.started))),
     Column::detail("State since", |node| {
         text(&node.status.health.as_ref().map(|health| &health.since))
@@ -76,6 +83,12 @@ pub enum NodeCommand {
         /// Name of the node
         #[arg(value_name = "NODE")]
         name: String,
+    },
+    /// List the NICs of the hosts, with their link, speed and use
+    Nics {
+        /// Name of the node [default: all nodes]
+        #[arg(value_name = "NODE")]
+        name: Option<String>,
     },
     /// Show current node metrics, sorted by CPU usage
     Top,
@@ -148,6 +161,7 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
     match command {
         NodeCommand::List(args) => list::list(session, &NOUN, &args).await,
         NodeCommand::Show { name } => session.show(&NOUN, &name).await,
+        NodeCommand::Nics { name } => nics::list(session, name).await,
         NodeCommand::Top => metrics::nodes(session).await,
         NodeCommand::Metrics { name } => metrics::print_last_hour(session, &NOUN, &name).await,
         NodeCommand::Logs { name, log } => {
@@ -179,6 +193,10 @@ async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
         return Err(Failure::usage("set the BMC in a command of its own"));
     }
     bmc::set(session, &args.name, &args.bmc).await
+}
+
+fn system(node: &Object<Node>) -> Option<&HostSystem> {
+    node.status.report.as_ref()?.system.as_ref()
 }
 
 fn guest_hold(node: &Object<Node>) -> String {

@@ -50,29 +50,39 @@ pub async fn run(session: &Session, command: StateCommand) -> Result<()> {
 }
 
 async fn back_up(session: &Session, target: &Path) -> Result<()> {
-    let mut content = session.client.stream(ApiRequest::get("/v1/system/backup")).await?;
+    if let Some(size) = download(session, "/v1/system/backup", target).await? {
+        output::note(format!(
+            "state backed up to {} ({size}); it can decrypt every secret, so keep it safe",
+            target.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Saves a response in a file that only this user can read, and returns its size; `None` for `-`.
+pub(super) async fn download(
+    session: &Session,
+    path: &str,
+    target: &Path,
+) -> Result<Option<Bytes>> {
+    let mut content = session.client.stream(ApiRequest::get(path)).await?;
     if target == Path::new("-") {
         while let Some(bytes) = next(&mut content).await? {
             output::bytes(&bytes)?;
         }
-        return Ok(());
+        return Ok(None);
     }
     let mut part = target.as_os_str().to_owned();
     part.push(format!(".{}.part", std::process::id()));
     let part = PathBuf::from(part);
     let written = write(&mut content, &part).await;
     let Ok(size) = written else {
-        // A partial backup is worse than none.
+        // A partial file is worse than none.
         let _ = tokio::fs::remove_file(&part).await;
-        return written.map(drop);
+        return written.map(|_| None);
     };
     tokio::fs::rename(&part, target).await?;
-    output::note(format!(
-        "state backed up to {} ({}); it can decrypt every secret, so keep it safe",
-        target.display(),
-        Bytes(size)
-    ));
-    Ok(())
+    Ok(Some(Bytes(size)))
 }
 
 async fn write(content: &mut Incoming, path: &Path) -> Result<u64> {

@@ -11,7 +11,7 @@
 //! ([`DrainRecord`](novacron_model::compute::vm::DrainRecord)). After a crash at any point, the next
 //! reconciliation resumes from the stored state.
 
-use novacron_model::cluster::node::Maintenance;
+use novacron_model::cluster::node::{Hold, Maintenance};
 use novacron_model::compute::vm::StopOptions;
 use novacron_model::request::DrainRequest;
 use novacron_model::task::Action;
@@ -143,6 +143,10 @@ fn end_maintenance(txn: &mut Txn, state: &Snapshot, node_key: &str) {
 pub(crate) fn plan(state: &Snapshot, node_key: &str, now: Time) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(state, node_key)? else { return Ok(Plan::default()) };
     let Some(desired) = &node.status.maintenance else { return Ok(Plan::default()) };
+    // No VM can move or start while the cluster shuts down.
+    if node.status.held().is_some_and(Hold::is_cluster_wide) {
+        return Ok(Plan::default());
+    }
     let mut plan = if desired.returning {
         move_back::plan(state, node_key, &node, desired, now)?
     } else {

@@ -71,7 +71,8 @@ pub fn stop_guests(
     let report = node.status.report.as_ref().ok_or_else(unknown)?;
     let number = node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1;
     let (boot_id, stop) = (report.boot_id.clone(), vm::stop_order(body)?);
-    let hold = Hold { number, boot_id, since: request.now, stop, released: false };
+    let hold =
+        Hold { number, boot_id, since: request.now, stop, released: false, deferred_vms: None };
     put_hold(request, node, &hold, "node.stop_guests", "was asked to shut its guests down")
 }
 
@@ -89,13 +90,23 @@ fn put_hold(
     kind: &str,
     description: &str,
 ) -> Result<Admitted> {
-    let node_key = key::object::<Node>(None, node.name());
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&node_key)));
-    require_unchanged_record(&mut txn, request.state, &key::section(&node_key, HOLD));
-    object::put_section(&mut txn, request.state, &node_key, HOLD, hold, Vec::new())?;
+    let mut txn = Txn::new();
+    put_hold_section(&mut txn, request.state, node.name(), hold)?;
     let text = format!("node \"{}\" {description}", node.name());
     request.record_event(&mut txn, kind, &node.reference(), text)?;
     Ok(Admitted::done(txn))
+}
+
+pub(super) fn put_hold_section(
+    txn: &mut Txn,
+    state: &Snapshot,
+    node: &str,
+    hold: &Hold,
+) -> Result<()> {
+    let node_key = key::object::<Node>(None, node);
+    txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
+    require_unchanged_record(txn, state, &key::section(&node_key, HOLD));
+    object::put_section(txn, state, &node_key, HOLD, hold, Vec::new())
 }
 
 impl Resource for Node {

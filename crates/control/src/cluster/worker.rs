@@ -5,7 +5,7 @@
 //! | its own node and member | commands for the node |
 //! | VMs, volumes and images that are on it, moving to it or awaiting its cleanup | its workload |
 //! | their disks, images, networks, snapshots, projects and open tasks | its workload |
-//! | pools and bridges, with only its own status sections | the resources it can offer |
+//! | pools, bridges and uplinks, with only its own status sections | the resources it can offer |
 //! | members that have a replica, are awaited, or hold an image or guest for it | its peers |
 //! | the active cluster version | knowing which fields it may write |
 //! | one node per hardware class | choosing the guest CPU model |

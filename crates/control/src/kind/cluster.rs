@@ -1,5 +1,7 @@
 //! Hooks of nodes, members and join tokens.
 
+use novacron_model::cluster::host;
+use novacron_model::cluster::member::DATA_ADDRESS;
 use novacron_model::{Image, JoinToken, Member, Node, Result, Time, Volume};
 use novacron_store::{Key, Record, Snapshot, object};
 
@@ -33,6 +35,7 @@ impl Controlled for Node {
                 ("report", Write::OwnObject),
                 ("absence", Write::OwnObject),
                 ("hold", Write::OwnObject),
+                (host::RESULT, Write::ValidOnOwnObject(decodes_as::<host::HostResult>)),
                 ("fence", Write::DeleteFromOwnObject),
             ],
         }),
@@ -57,7 +60,10 @@ impl Controlled for Member {
             references: None,
             follow_from_index: false,
             assignment: None,
-            writes: &[("awaited", Write::DeleteFromOwnObject)],
+            writes: &[
+                ("awaited", Write::DeleteFromOwnObject),
+                (DATA_ADDRESS, Write::ValidOnOwnObject(decodes_as::<std::net::Ipv4Addr>)),
+            ],
         }),
     };
 }
@@ -76,6 +82,10 @@ impl Controlled for JoinToken {
     };
 }
 
+fn decodes_as<T: serde::de::DeserializeOwned>(json: &str) -> bool {
+    serde_json::from_str::<T>(json).is_ok()
+}
+
 /// Plans failover first, then maintenance.
 fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache) -> Result<Plan> {
     let plan = failover::plan(state, key, now, node_cache)?;
@@ -87,6 +97,7 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     related.extend(crate::network::balancer::all(state));
     related.extend(crate::compute::hypervisor::all(state));
     related.extend(crate::storage::san::pool_keys(state));
+    related.extend(crate::network::uplink::all(state));
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     for index in [index::NODE, index::REPLICA, index::FAILOVER] {

@@ -13,14 +13,14 @@ use uuid::Uuid;
 
 use super::{Controlled, Hooks, QuotaUsage, Since};
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
-use crate::index::row;
+use crate::index::{self, OPEN, row};
 use crate::network::{floating_ip, routing};
 
 impl Controlled for Network {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
         planner: Some(|state, key, now, _| routing::plan(state, key, now)),
-        related: None,
+        related: Some(waiting_for_uplink),
         quota: QuotaUsage::One(QuotaResource::Networks),
         tasks: None,
         worker: Some(WorkerRules {
@@ -81,6 +81,14 @@ impl Controlled for AddressPool {
         tasks: None,
         worker: None,
     };
+}
+
+/// A VM may wait for a node on which the network's uplink is up.
+fn waiting_for_uplink(state: &Snapshot, network_key: &str) -> Vec<Key> {
+    let network = object::get_spec::<Network>(state, network_key).ok().flatten();
+    let has_uplink = network.is_some_and(|network| network.spec.uplink.is_some());
+    let waiting = [index::PENDING, index::LOST].into_iter().filter(|_| has_uplink);
+    waiting.flat_map(|name| state.indexed(name, OPEN, "")).collect()
 }
 
 fn is_bridge(records: &[&Record]) -> bool {

@@ -10,7 +10,7 @@ use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seco
 use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
-use super::{Finding, checks, predictions};
+use super::{Finding, checks, host_health, predictions};
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
 use crate::storage::replication::monitoring as replication;
@@ -45,6 +45,9 @@ pub const ALL: &[BuiltIn] = &[
     checks::QUORUM_AT_RISK,
     bmc::checks::UNREACHABLE,
     super::quorum_loss::RULE,
+    host_health::DISK_FAILING,
+    host_health::NIC_DOWN,
+    host_health::CLOCK_SKEW,
     checks::POOL_FILLING,
     replication::DEGRADED,
     san::DEGRADED,
@@ -78,6 +81,9 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (replication::DEGRADED.name, replication::has_pool),
     (san::DEGRADED.name, san::has_pool),
     (bmc::checks::UNREACHABLE.name, bmc::checks::has_bmc),
+    (host_health::DISK_FAILING.name, host_health::is_supported),
+    (host_health::NIC_DOWN.name, host_health::is_supported),
+    (host_health::CLOCK_SKEW.name, host_health::is_supported),
 ];
 
 /// Whether every cluster has a built-in rule of this name.

@@ -43,8 +43,10 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
         (Action::Run, BootTest::KIND) => delete_target::<BootTest>(request, txn, task),
-        // The import controller undoes the work, and a check changes nothing.
-        (Action::Import | Action::Cutover, BulkImport::KIND) | (Action::Check, Bmc::KIND) => Ok(()),
+        // The controllers of imports and updates undo their work, and a check changes nothing.
+        (Action::Import | Action::Cutover, BulkImport::KIND)
+        | (Action::Check, Bmc::KIND)
+        | (Action::Update, _) => Ok(()),
         // Running migrations, backups, restores and trainings finish; no new ones start.
         (Action::Balance | Action::Train | Action::Run | Action::Test | Action::Failover, _) => {
             Ok(())

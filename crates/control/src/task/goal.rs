@@ -160,6 +160,8 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::PowerOn => "power-on",
         Action::PowerOff => "power-off",
         Action::PowerCycle => "power cycle",
+        Action::Update => "update",
+        Action::Shutdown => "shutdown",
     }
 }
 

@@ -92,6 +92,8 @@ impl World {
             devices: vec![],
             addresses: vec![],
             bridges: vec![],
+            nics: vec![],
+            system: None,
             host_ports: None,
             lacks_packet_filter: false,
             hypervisors: vec![driver],

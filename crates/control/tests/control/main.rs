@@ -23,6 +23,7 @@ mod groups;
 mod hardware;
 mod health;
 mod host_devices;
+mod host_operations;
 mod host_ports;
 mod hotplug;
 mod hypervisors;

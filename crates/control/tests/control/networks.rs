@@ -27,7 +27,7 @@ fn kind_and_bridge_must_match_and_are_immutable() {
     refused(
         world.create::<Network>("lan", json!({"kind": "bridge"})),
         &expect![
-            "spec.bridge: a network of kind bridge needs the name of its bridge; `ip -brief link show type bridge` lists the bridges of a node"
+            "spec.bridge: a network of kind bridge needs the name of its bridge or uplink; `ip -brief link show type bridge` lists the bridges of a node"
         ],
     );
     refused(

@@ -33,7 +33,7 @@ macro_rules! with_kind {
             Vm Template Group Profile DeviceClass Hypervisor ScalingGroup Pool Image Volume Snapshot
             TieringPolicy Repository BackupKey Backup BootTest BackupPolicy BackupJob DrPlan Network
             SecurityGroup AddressPool FloatingIp LoadBalancer Organization Project User Role Token
-            Grant Provider BulkImport
+            Grant Provider BulkImport Uplink
         )
     };
     ($kind:expr, $world:expr, $method:ident $arguments:tt; $($name:ident)*) => {

@@ -97,6 +97,16 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Returns the guest's current state. Never starts anything.
     async fn observe(&self, handle: &Handle) -> Result<Observed>;
 
+    /// Whether a live guest runs a program that has been replaced on disk.
+    fn is_outdated(&self, _handle: &Handle) -> bool {
+        false
+    }
+
+    /// The version that new guests get, if it can differ from that in [`Self::capabilities`].
+    async fn installed_version(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the machine type of a live guest, if the driver has machine types.
     async fn platform(&self, _handle: &Handle) -> Result<Option<Platform>> {
         Ok(None)

@@ -41,6 +41,7 @@ mod fdset;
 mod freeze;
 mod guest;
 mod hotplug;
+mod installed;
 mod log;
 mod memory_snapshot;
 mod metrics;
@@ -189,6 +190,7 @@ struct Shared {
     devices: passthrough::HostDevices,
     /// The host's network links; `None` without the privileges to use bridges.
     links: Option<Arc<Links>>,
+    installed: installed::InstalledVersion,
     /// The maximum file size of the file system that holds `runs`. See [`log`].
     largest_file: Option<u64>,
     events: broadcast::Sender<GuestEvent>,
@@ -231,6 +233,7 @@ impl QemuHypervisor {
             cgroups: Cgroups::probe(),
             devices: passthrough::HostDevices::new(&config),
             links: open_links()?.map(Arc::new),
+            installed: installed::InstalledVersion::default(),
             largest_file: log::largest_file(&runs),
             runs,
             config,
@@ -337,6 +340,14 @@ impl Hypervisor for QemuHypervisor {
         }
         let reason = self.shared.exit_reason(handle.uid, handle.boot_id == hardware::boot_id());
         Ok(Observed::absent(reason))
+    }
+
+    fn is_outdated(&self, handle: &Handle) -> bool {
+        handle.process().is_some_and(installed::is_replaced)
+    }
+
+    async fn installed_version(&self) -> Option<String> {
+        self.shared.installed.read(&self.shared.config.binary).await
     }
 
     async fn platform(&self, handle: &Handle) -> Result<Option<Platform>> {

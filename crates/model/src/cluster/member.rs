@@ -10,7 +10,7 @@ use crate::kind::{
     AgentWork, Allows, Area, Descriptor, FieldRule, KindId, ProjectDeletion, Rbac, Redaction, Verb,
     VerbResponse, Visibility, WriteCheck,
 };
-use crate::meta::{Kind, Scope};
+use crate::meta::{Kind, Object, Scope};
 use crate::units::Time;
 
 /// A cluster member; it has the same name as its node.
@@ -110,6 +110,23 @@ pub struct MemberStatus {
     /// the member at startup; a worker writes it through its voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
+    /// Where it receives migrations, replicated writes and images: its address in the subnet
+    /// `data_network` of its settings. Writer: the member's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = Ipv4)]
+    pub data_address: Option<Ipv4Addr>,
+}
+
+/// The status section with [`MemberStatus::data_address`].
+pub const DATA_ADDRESS: &str = "data_address";
+
+/// The `HOST:PORT` at which `from` sends bulk data to `to`. It is in the data network if both are.
+pub fn data_endpoint(from: &Object<Member>, to: &Object<Member>) -> String {
+    let data_address = from.status.data_address.and(to.status.data_address);
+    match data_address.zip(to.spec.address.rsplit_once(':')) {
+        Some((address, (_, port))) => format!("{address}:{port}"),
+        None => to.spec.address.clone(),
+    }
 }
 
 /// Marks a member that has not rejoined after a recovery. No VM starts while any member is awaited.

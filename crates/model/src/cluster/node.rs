@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::cluster::host::{HostOrder, HostResult, HostSystem};
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::host_device::HostDevice;
 use crate::compute::hypervisor::RemoteHost;
@@ -16,6 +17,7 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::network::host_nic::HostNic;
 use crate::network::host_ports::HostPortPolicy;
 use crate::request::{DrainRequest, StopRequest};
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
@@ -158,13 +160,19 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absence: Option<PlannedRestart>,
     /// Set while the node is told to keep its guests stopped. Writer: admission of `stop-guests`
-    /// and `start-guests`.
+    /// and `start-guests`, and the leader during a shutdown of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
     /// The node is being drained or restored. Writer: admission of `drain` and `restore`; the
     /// maintenance controller removes it once all VMs have returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
+    /// The command that an update or a shutdown of the cluster asks of the host. Writer: the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_order: Option<HostOrder>,
+    /// What became of the latest such command. Writer: the node's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_result: Option<HostResult>,
     /// Resources allocated to the VMs on this node. Derived from the store's counters when read.
     #[serde(default)]
     pub allocated: Allocation,
@@ -220,12 +228,26 @@ pub struct Hold {
     /// The hold was released by `start-guests`.
     #[serde(default)]
     pub released: bool,
+    /// During a shutdown of the cluster: the UIDs of the VMs that keep running for now, because
+    /// others shut down before them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_vms: Option<Vec<Uuid>>,
 }
 
 impl Hold {
     /// Whether guests must stay stopped during this host boot.
     pub fn holds(&self, boot_id: &str) -> bool {
         !self.released && self.boot_id == boot_id
+    }
+
+    /// Whether it belongs to a shutdown of the cluster.
+    pub fn is_cluster_wide(&self) -> bool {
+        self.deferred_vms.is_some()
+    }
+
+    /// Whether it is the turn of this VM.
+    pub fn covers(&self, vm: Uuid) -> bool {
+        !self.deferred_vms.iter().flatten().any(|deferred| *deferred == vm)
     }
 }
 
@@ -366,6 +388,12 @@ pub struct NodeReport {
     /// The host's Linux bridges, sorted; at most 256. Absent before cluster version 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bridges: Vec<String>,
+    /// The host's NICs, sorted by name; at most 256. Absent before cluster version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nics: Vec<HostNic>,
+    /// The host's operating system. Absent for simulated nodes, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<HostSystem>,
     /// Absent for simulated nodes, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_ports: Option<HostPortPolicy>,

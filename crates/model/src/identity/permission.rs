@@ -12,15 +12,16 @@ const NON_RESOURCES: &[(&str, Rbac)] = &[
     (
         "cluster",
         Rbac {
-            extra: &["read", "update", "balance", "activate"],
+            extra: &["read", "update", "balance", "activate", "update-hosts", "shutdown"],
+            admin_only: &["shutdown"],
             ..Rbac::of(Area::Infrastructure)
         },
     ),
     (
         "system",
         Rbac {
-            extra: &["backup", "rotate-key", "metrics"],
-            admin_only: &["backup", "rotate-key"],
+            extra: &["backup", "rotate-key", "metrics", "support-bundle"],
+            admin_only: &["backup", "rotate-key", "support-bundle"],
             ..Rbac::of(Area::Infrastructure)
         },
     ),

@@ -151,6 +151,8 @@ const DEVICES: &[Metric] = &[
     counter("novacron_nic_dropped_packets_total", NIC, "Packets dropped by the tap."),
 ];
 
+const DISK: LabelNames = &["node", "device"];
+
 const NODES: &[Metric] = &[
     gauge("novacron_node_up", NODE, "Whether the node renews its lease."),
     gauge("novacron_node_load1", NODE, "Load average of the last minute."),
@@ -173,6 +175,20 @@ const NODES: &[Metric] = &[
         "novacron_node_pressure_seconds_total",
         &["node", "resource"],
         "Time with a stalled task.",
+    ),
+    gauge("novacron_node_nic_up", &["node", "nic"], "Whether a NIC that is in use has a link."),
+    gauge("novacron_node_disk_healthy", DISK, "Whether the disk passes its SMART health check."),
+    gauge("novacron_node_disk_temperature_celsius", DISK, "Temperature of the disk."),
+    gauge("novacron_node_disk_wear_ratio", DISK, "Used part of an SSD's rated endurance."),
+    gauge(
+        "novacron_node_disk_media_errors",
+        DISK,
+        "Reallocated and pending sectors, grown defects, or NVMe media errors.",
+    ),
+    gauge(
+        "novacron_node_clock_offset_seconds",
+        NODE,
+        "How far the clock is ahead of the median of all members.",
     ),
 ];
 

@@ -1,6 +1,7 @@
 //! Validation of network specs.
 
 use super::addressing::RESERVED;
+use super::uplink::is_segment_name;
 use super::{Cidr, MTU_MAX, NetworkKind, NetworkSpec};
 use crate::error::{Error, Result};
 
@@ -13,6 +14,7 @@ impl NetworkSpec {
     pub fn check(&self) -> Result<()> {
         let fields = [
             ("bridge", self.bridge.is_some(), NetworkKind::Bridge),
+            ("uplink", self.uplink.is_some(), NetworkKind::Bridge),
             ("vlan", self.vlan.is_some(), NetworkKind::Bridge),
             ("filter", self.filter, NetworkKind::Bridge),
             ("guest_addresses", !self.guest_addresses.is_empty(), NetworkKind::Bridge),
@@ -42,12 +44,20 @@ impl NetworkSpec {
         }
         self.check_guest_addresses()?;
         let message = match &self.bridge {
+            None if self.uplink.is_some() => return Ok(()),
+            Some(_) if self.uplink.is_some() => {
+                return Err(Error::invalid("spec.bridge", "set either a bridge or an uplink"));
+            }
+            Some(bridge) if is_segment_name(bridge) => {
+                let message = format!("bridge \"{bridge}\" belongs to an uplink");
+                return Err(Error::invalid("spec.bridge", message).hint("use --uplink"));
+            }
             Some(bridge) if is_link_name(bridge) => return Ok(()),
             Some(_) => format!(
                 "a bridge's name has 1 to {LINK_NAME_MAX} ASCII characters, without spaces, \
                  \"/\" and \":\""
             ),
-            None => "a network of kind bridge needs the name of its bridge".to_owned(),
+            None => "a network of kind bridge needs the name of its bridge or uplink".to_owned(),
         };
         Err(Error::invalid("spec.bridge", message)
             .hint("`ip -brief link show type bridge` lists the bridges of a node"))
@@ -99,7 +109,7 @@ fn is_unicast_64(subnet: Cidr) -> bool {
 }
 
 /// Whether the kernel accepts the interface name (`dev_valid_name`); ASCII only.
-fn is_link_name(name: &str) -> bool {
+pub(super) fn is_link_name(name: &str) -> bool {
     let invalid = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
     !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(invalid)
 }

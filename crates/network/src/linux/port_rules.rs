@@ -18,7 +18,7 @@ use novacron_model::network::{Cidr, addressing};
 
 use super::nftables::{Definition, Table, base_chain, chain, named_set, set};
 use super::{bridged, lines, router_rules};
-use crate::driver::{NetworkConfig, PortConfig, Uplink};
+use crate::driver::{NetworkConfig, PortConfig, Transport};
 
 /// The virtual router MAC addresses of VRRP, for IPv4 and IPv6.
 const VRRP_MACS: &str = "00:00:5e:00:01:00-00:00:5e:00:02:ff";
@@ -95,9 +95,9 @@ fn mac_of(port: &PortSpec) -> [u8; 6] {
 
 /// The base chains of every network. A tap without a port can neither send nor receive.
 fn dispatch(network: &NetworkConfig) -> [Definition; 3] {
-    let (uplink, from_uplink) = match &network.uplink {
-        Uplink::Overlay(_) => ("vx0", "goto router_receive"),
-        Uplink::Bridge { vlan, .. } => (bridged::uplink(*vlan), "accept"),
+    let (uplink, from_uplink) = match &network.transport {
+        Transport::Overlay(_) => ("vx0", "goto router_receive"),
+        Transport::Bridge { vlan, .. } => (bridged::uplink(*vlan), "accept"),
     };
     let by_port = |selector: &str, for_uplink: &str, prefix: &str| {
         let taps = network.local_ports().map(|port| tap_name(&port.spec));
@@ -135,7 +135,7 @@ fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
         port.addresses().into_iter().chain([IpAddr::V6(addressing::link_local(mac_of(port)))]);
     let mut blocks: Vec<Cidr> = own.map(Cidr::host).chain(port.allowed_addresses.clone()).collect();
     // A bridge network assigns no addresses. A NIC that names none may use all that it offers.
-    if let Uplink::Bridge { guest_addresses, .. } = &network.uplink {
+    if let Transport::Bridge { guest_addresses, .. } = &network.transport {
         let names_ipv6 = port.allowed_addresses.iter().any(|block| !block.is_ipv4());
         let is_open =
             |block: &Cidr| if block.is_ipv4() { port.ipv4.is_none() } else { !names_ipv6 };

@@ -1,9 +1,9 @@
 //! The facts about each host that alerting needs: its addresses, which the routes of projects must
-//! not reach, and when its certificate expires.
+//! not reach, when its certificate expires, the health of its disks, and its clock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -15,35 +15,92 @@ use novacron_alerting::guard::{Hosts, local_addresses};
 use novacron_alerting::{AlertSource, Finding};
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, clock};
+use novacron_host::smart::{self, DiskHealth};
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
-use novacron_model::{Member as MemberKind, Object, Result, Seconds, Time};
+use novacron_model::network::host_nic::{HostNicLink, HostNicUsage};
+use novacron_model::{Member as MemberKind, Node, Object, Result, Seconds, Time};
 use novacron_raft::transport::{Body, full};
-use novacron_store::object;
+use novacron_store::{Store, object};
 use novacron_trace::recorder;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 const ROUTE: &str = "host-facts";
 const FACTS_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+const SMART_INTERVAL: Duration = Duration::from_mins(10);
+/// After a slower response, the reported time says too little about the clock.
+const ROUND_TRIP_MAX_MS: u64 = 500;
 const EXPIRY_WARNING: Seconds = Seconds(21 * 86_400);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Facts {
+pub(super) struct Facts {
     addresses: Vec<IpAddr>,
     certificate_expires: Option<Time>,
+    #[serde(default)]
+    pub disks: Vec<DiskHealth>,
+    #[serde(default)]
+    time: Option<Time>,
 }
 
 /// Reports this host's facts to replicas.
 pub struct LocalHost {
-    pub certificate_expires: Option<Time>,
+    certificate_expires: Option<Time>,
+    store: Arc<dyn Store>,
+    disks: watch::Sender<Vec<DiskHealth>>,
 }
 
 impl LocalHost {
+    pub fn new(certificate_expires: Option<Time>, store: Arc<dyn Store>) -> Self {
+        Self { certificate_expires, store, disks: watch::Sender::default() }
+    }
+
+    /// Reads the disks periodically, and never returns.
+    pub(super) async fn watch_disks(&self) {
+        loop {
+            let previous = self.disks.borrow().clone();
+            self.disks.send_replace(smart::read(&previous).await);
+            tokio::time::sleep(SMART_INTERVAL).await;
+        }
+    }
+
+    fn collect_health(&self, out: &mut Scrape) {
+        let node = recorder::node();
+        for disk in self.disks.borrow().iter() {
+            let values = [
+                ("novacron_node_disk_healthy", Some(f64::from(disk.is_healthy))),
+                ("novacron_node_disk_temperature_celsius", disk.temperature_celsius.map(f64::from)),
+                (
+                    "novacron_node_disk_wear_ratio",
+                    disk.wear_percent.map(|used| f64::from(used) / 100.0),
+                ),
+                ("novacron_node_disk_media_errors", disk.media_errors.map(float)),
+            ];
+            for (name, value) in values.into_iter().filter_map(|(name, value)| Some((name, value?)))
+            {
+                out.record(name, &[("node", node), ("device", &disk.device)], value);
+            }
+        }
+        let own = object::get::<Node>(&self.store.snapshot(), None, node).ok().flatten();
+        let nics = own.and_then(|own| own.status.report).map(|report| report.nics);
+        for nic in nics.iter().flatten() {
+            if nic.usage != HostNicUsage::Free && nic.link != HostNicLink::Disabled {
+                let is_up = f64::from(nic.link == HostNicLink::Up);
+                out.record("novacron_node_nic_up", &[("node", node), ("nic", &nic.name)], is_up);
+            }
+        }
+    }
+
     fn facts(&self) -> Facts {
         let addresses = local_addresses().unwrap_or_default();
-        Facts { addresses, certificate_expires: self.certificate_expires }
+        let disks = self.disks.borrow().clone();
+        Facts {
+            addresses,
+            certificate_expires: self.certificate_expires,
+            disks,
+            time: Some(clock::now()),
+        }
     }
 }
 
@@ -69,6 +126,7 @@ impl Route for LocalHost {
 #[async_trait]
 impl MetricSource for LocalHost {
     async fn collect(&self, out: &mut Scrape) {
+        self.collect_health(out);
         if let Some(expires) = self.certificate_expires {
             out.record(
                 "novacron_api_certificate_expiry_timestamp_seconds",
@@ -85,14 +143,28 @@ pub struct HostDirectory {
     local: Arc<LocalHost>,
     /// By member name, with the time of the latest request.
     known: Mutex<BTreeMap<String, (Instant, Facts)>>,
+    /// By member name: when it was measured, and the milliseconds that its clock is ahead of this.
+    clocks: std::sync::Mutex<BTreeMap<String, (Instant, i64)>>,
 }
 
 impl HostDirectory {
     pub fn new(member: Arc<Member>, local: Arc<LocalHost>) -> Self {
-        Self { member, local, known: Mutex::default() }
+        Self { member, local, known: Mutex::default(), clocks: std::sync::Mutex::default() }
     }
 
-    async fn current(&self) -> Vec<(String, Facts)> {
+    /// The recent measurements of the members' clocks. Only the leader makes them.
+    pub(super) fn clock_offsets(&self) -> Vec<(String, i64)> {
+        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        clocks.retain(|_, (measured, _)| measured.elapsed() < 2 * REFRESH_INTERVAL);
+        clocks.iter().map(|(node, (_, offset))| (node.clone(), *offset)).collect()
+    }
+
+    fn set_clock_offset(&self, node: &str, offset: i64) {
+        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        clocks.insert(node.to_owned(), (Instant::now(), offset));
+    }
+
+    pub(super) async fn current(&self) -> Vec<(String, Facts)> {
         let state = self.member.peers.snapshot();
         let members =
             state.map(|state| object::list::<MemberKind>(&state, None)).unwrap_or_default();
@@ -114,6 +186,7 @@ impl HostDirectory {
     async fn refresh(&self, member: &Object<MemberKind>, old: Option<Facts>) -> (String, Facts) {
         let name = member.name().to_owned();
         if member.spec.number == self.member.number {
+            self.set_clock_offset(&name, 0);
             return (name, self.local.facts());
         }
         let (reported, resolved) = tokio::join!(
@@ -132,9 +205,15 @@ impl HostDirectory {
 
     async fn fetch(&self, node: &str) -> Option<Facts> {
         let path = route::path(ROUTE);
+        let sent = clock::now();
         let response = self.member.peers.request(node, Method::GET, &path, full("")).await.ok()?;
         let body = Limited::new(response.into_body(), FACTS_BYTES_MAX).collect().await.ok()?;
-        serde_json::from_slice(&body.to_bytes()).ok()
+        let received = clock::now();
+        let facts: Facts = serde_json::from_slice(&body.to_bytes()).ok()?;
+        if let Some(time) = facts.time.filter(|_| received.since(sent) <= ROUND_TRIP_MAX_MS) {
+            self.set_clock_offset(node, time.0.saturating_sub(sent.0.midpoint(received.0)));
+        }
+        Some(facts)
     }
 }
 

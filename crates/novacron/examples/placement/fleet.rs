@@ -73,6 +73,8 @@ fn report(name: &Name, size: Size) -> NodeReport {
         devices: Vec::new(),
         addresses: Vec::new(),
         bridges: Vec::new(),
+        nics: Vec::new(),
+        system: None,
         memory: size.memory,
         cells: Vec::new(),
         hypervisors: vec![driver],

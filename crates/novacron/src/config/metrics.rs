@@ -86,20 +86,6 @@ impl Metrics {
         }
     }
 
-    /// Removes credentials, for printing.
-    pub fn redact(&mut self) {
-        for text in [&mut self.remote_write_url, &mut self.remote_query_url].into_iter().flatten() {
-            if let Ok(mut url) = Url::parse(text) {
-                let _ = (url.set_username(""), url.set_password(None));
-                url.set_query(None);
-                *text = url.into();
-            }
-        }
-        for value in self.remote_headers.values_mut() {
-            "(hidden)".clone_into(value);
-        }
-    }
-
     pub(super) fn check(&self) -> Result<()> {
         if !(1..=60).contains(&self.scrape_interval().as_secs()) {
             bail!("[metrics] scrape_interval must be a number of seconds from 1 to 60");
@@ -137,8 +123,7 @@ mod tests {
     fn printed_settings_have_no_credentials() {
         let text = "[metrics]\nremote_write_url = 'https://u:secret@host/write?key=secret'\n\
             remote_headers = { Authorization = 'secret' }";
-        let mut metrics = Config::parse(text).unwrap().metrics;
-        metrics.redact();
+        let metrics = Config::parse(text).unwrap().redacted().metrics;
         let printed = toml::to_string(&metrics).unwrap();
         assert!(printed.contains("https://host/write") && !printed.contains("secret"), "{printed}");
     }

@@ -50,6 +50,15 @@ pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     Seconds::deserialize(from).map(|seconds| seconds.0)
 }
 
+/// Removes the user, the password and the query from a URL. Any other text stays as it is.
+pub fn redact_url(text: &mut String) {
+    if let Ok(mut url) = reqwest::Url::parse(text) {
+        let _ = (url.set_username(""), url.set_password(None));
+        url.set_query(None);
+        *text = url.into();
+    }
+}
+
 /// Decodes a number of days, or a duration such as `"2w"` that is one.
 pub fn days<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     let text = match toml::Value::deserialize(from)? {

@@ -7,7 +7,7 @@ use novacron_api::{ApiConfig, Keys, ServerHandle, StandbyServer, TlsFiles};
 use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
 use novacron_node::agents::LocalAgents;
-use novacron_node::history;
+use novacron_node::{history, support};
 use tracing::info;
 
 use super::{Node, Role};
@@ -38,7 +38,12 @@ fn role_config(node: &Node) -> ApiConfig {
     match &node.role {
         Role::Replica { member, store } => {
             let (monitored, source) = (store.clone(), node.backup_source());
+            let report = crate::services::support::local_report(node);
+            let collector = member.clone();
             ApiConfig {
+                support_bundle: Arc::new(move || {
+                    Ok(support::bundle(collector.clone(), report.clone()))
+                }),
                 store_space: Arc::new(move || {
                     let health = monitored.health();
                     (Bytes(health.free_bytes), health.full)

@@ -10,7 +10,8 @@ use novacron_cluster::ReplicaClusterApi;
 use novacron_cluster::service::NodeService;
 use novacron_leader::series::AlertSeries;
 use novacron_node::alerts::{
-    AlertService, HostDirectory, LocalHost, QuorumAtRisk, certificate_expiry,
+    AlertService, ClockSkew, FailingDisks, HostDirectory, LocalHost, QuorumAtRisk,
+    certificate_expiry,
 };
 
 use crate::server::{Node, Role};
@@ -23,13 +24,14 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let uses_tls = !node.config.api.listen.ip().is_loopback();
     let file = node.config.tls.cert.as_deref();
     let certificate_expires = if uses_tls { certificate_expiry(file) } else { None };
-    let host = Arc::new(LocalHost { certificate_expires });
+    let host = Arc::new(LocalHost::new(certificate_expires, node.role.store()));
     node.metrics.register(host.clone());
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));
     };
     node.metrics.register(Arc::new(AlertSeries::new(store.clone())));
     let hosts = Arc::new(HostDirectory::new(member.clone(), host.clone()));
+    node.metrics.register(Arc::new(ClockSkew(hosts.clone())));
     let settings = &node.config.alerts;
     let alerting = Alerting {
         store: store.clone(),
@@ -48,6 +50,8 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
 fn sources(node: &Node, hosts: &Arc<HostDirectory>) -> Sources {
     let mut sources = Sources::new();
     sources.insert("certificate-expiry", hosts.clone());
+    sources.insert("disk-failing", Arc::new(FailingDisks(hosts.clone())));
+    sources.insert("clock-skew", Arc::new(ClockSkew(hosts.clone())));
     if let Role::Replica { member, .. } = &node.role {
         let quorum = QuorumAtRisk(ReplicaClusterApi { member: member.clone() });
         sources.insert("quorum-at-risk", Arc::new(quorum));

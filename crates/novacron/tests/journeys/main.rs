@@ -11,6 +11,7 @@ mod backup;
 mod cluster;
 mod compute;
 mod containers;
+mod hosts;
 mod hyperv;
 mod identity;
 mod import;

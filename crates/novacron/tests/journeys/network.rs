@@ -1,7 +1,7 @@
 //! Managed networks, bridges and port forwards.
 
 mod agreement;
-mod balancer;
+pub mod balancer;
 pub mod bridges;
 mod defaults;
 pub mod fixture;

@@ -8,6 +8,7 @@ import { Checkbox } from '../../../components/form/Checkbox'
 import { SelectField, TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { validationError } from '../../../components/form/parse'
+import { lanLink } from '../../../components/lanLink'
 import { StateMark } from '../../../components/StateMark'
 import { isFiltered, PortFields } from '../../../components/vm/PortFields'
 import { portForm, portSettings, type PortForm } from '../../../components/vm/portForm'
@@ -103,9 +104,9 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
       ...form.nics.map((nic) => nic.network),
     ]),
   ]
-  const bridge = (name: string) => networks.find((item) => item.meta.name === name)?.spec.bridge
+  const link = (name: string) => lanLink(networks.find((item) => item.meta.name === name))
   const filtered = (name: string) => isFiltered(networks.find((item) => item.meta.name === name))
-  const label = (name: string) => (bridge(name) ? `${name} (bridge ${bridge(name)})` : name)
+  const label = (name: string) => (link(name) ? `${name} (${link(name)})` : name)
   const change = (index: number, part: Partial<NicForm>) =>
     set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
   return (
@@ -121,7 +122,7 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
             onChange={(event) =>
               change(index, {
                 network: event.target.value,
-                ports: bridge(event.target.value) ? '' : nic.ports,
+                ports: link(event.target.value) ? '' : nic.ports,
                 port: filtered(event.target.value) ? nic.port : portForm(),
               })
             }
@@ -130,8 +131,8 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
             label="Ports"
             value={nic.ports}
             placeholder="8080:80 2222:22"
-            disabled={bridge(nic.network) !== undefined}
-            hint={bridge(nic.network) ? 'Not used on a bridge' : '[ADDRESS:]HOST:GUEST[/udp]'}
+            disabled={link(nic.network) !== undefined}
+            hint={link(nic.network) ? 'Not used on a bridge' : '[ADDRESS:]HOST:GUEST[/udp]'}
             error={errorAt(problem, `spec.nics.${index}.ports`, `spec.nics[${index}].ports`)}
             onChange={(event) => change(index, { ports: event.target.value })}
           />

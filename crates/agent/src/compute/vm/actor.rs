@@ -145,7 +145,7 @@ impl Actor {
         let observations = self.observe(&state, &vm, lease_state).await?;
         self.record_migration(&state, &vm, observations.guest.as_ref());
         let (before, local_state) = (self.runtime.clone(), self.local_state.clone());
-        let hold = stop_guests::active_hold(&node, &state);
+        let hold = stop_guests::hold_on_vm(&node, &state, &vm);
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
@@ -223,6 +223,10 @@ impl Actor {
         let guarded = guest.as_ref().is_some_and(|guest| leases.guards(&guest.handle));
         let lease = lease::for_guest(lease_state, vm.spec.ha, guarded);
         self.track_guest(guest.as_ref());
+        self.runtime.outdated_hypervisor = guest.as_ref().is_some_and(|guest| {
+            self.node.driver(vm).is_outdated(&guest.handle)
+                && self.node.has_version(version::HOST_OPERATIONS)
+        });
         self.track_agent_installation(state, vm);
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();

@@ -409,7 +409,7 @@ pub(super) fn nics(
             mac: nic.mac.map_or_else(|| mac(vm.meta.uid, index), MacAddress::octets),
             model: nic.model.unwrap_or_else(|| vm.spec.preset.nic_model()),
             pci_slot: nic.pci_slot,
-            bridge: network.spec.bridge.filter(|_| namespace.is_none()),
+            bridge: network.spec.host_link().filter(|_| namespace.is_none()),
             namespace,
             // A NIC's port has its forwards.
             forwards: if namespace.is_some() { Vec::new() } else { forwards(&nic.ports) },

@@ -111,7 +111,8 @@ impl StartOrder {
 /// What this VM is about to do together with the node's other guests.
 fn direction(view: &View<'_>) -> Option<Direction> {
     match (view.hold, view.guest) {
-        (Some(hold), Some(_)) => Some(Direction::Stop(hold.number)),
+        // In a shutdown of the cluster, the leader keeps the order across all nodes.
+        (Some(hold), Some(_)) if !hold.is_cluster_wide() => Some(Direction::Stop(hold.number)),
         (None, None) if view.vm.spec.run != Run::Stopped => {
             let boots = view.runtime.held || ran_before_this_boot(view.runtime, view.boot_id);
             boots.then_some(Direction::Start)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use novacron_model::cluster::member::data_endpoint;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::replication::{
     PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
@@ -275,15 +276,16 @@ fn has_guest(state: &Snapshot, key: &Key, volume: &Object<Volume>) -> Result<boo
 }
 
 fn peer_of(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {
-    let address = |node: &Name| {
-        let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
-        member.map(|member| member.spec.address).unwrap_or_default()
+    let member = |node: &Name| object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let address = |from: &Name, to: &Name| match (member(from), member(to)) {
+        (Some(from), Some(to)) => data_endpoint(&from, &to),
+        (_, to) => to.map(|to| to.spec.address).unwrap_or_default(),
     };
     Some(Peer {
         node: report.node.clone(),
         endpoint: Endpoint { port: report.port?, public_key: report.public_key.clone()? },
-        local_address: address(here),
-        address: address(&report.node),
+        local_address: address(&report.node, here),
+        address: address(here, &report.node),
     })
 }
 

@@ -69,6 +69,11 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Guest agent", missing_agent),
     Column::detail("Guest OS", |vm| text(&agent(vm).map(|agent| &agent.os))),
     Column::detail("Hostname", |vm| text(&agent(vm).map(|agent| &agent.hostname))),
+    Column::detail("QEMU", |vm| {
+        let is_outdated =
+            vm.status.runtime.as_ref().is_some_and(|runtime| runtime.outdated_hypervisor);
+        text(&is_outdated.then_some("older than the installed one; restart or migrate the VM"))
+    }),
     Column::detail("PID", |vm| text(&vm.status.runtime.as_ref().map(|runtime| &runtime.pid))),
     Column::LABELS,
     Column::OWNER,

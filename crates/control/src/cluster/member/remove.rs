@@ -65,10 +65,11 @@ pub(super) fn vms_on(state: &Snapshot, node: &str) -> Vec<Object<Vm>> {
     object::indexed::<Vm>(state, index::NODE, node)
 }
 
-/// Deletes the node's status sections on networks, pools, image copies and BMCs.
+/// Deletes the node's status sections on networks, uplinks, pools, image copies and BMCs.
 fn delete_node_reports(txn: &mut Txn, state: &Snapshot, node: &str) {
     let report_lists = [
         (network::NODES, key::prefix::<Network>(None)),
+        (network::uplink::NODES, key::prefix::<novacron_model::Uplink>(None)),
         (pool::NODES, key::prefix::<Pool>(None)),
         (image::COPIES, key::prefix::<Image>(None)),
         (bmc::checks::CHECKS, key::prefix::<Bmc>(None)),

@@ -18,6 +18,7 @@ use crate::storage::{archive, volume_search};
 /// Needs cluster version 5 on every member that will read the state.
 pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     volume_search::request_all(txn, state, now)?;
+    crate::cluster::host_operation::abandon(txn, state, now)?;
     for vm in object::list::<Vm>(state, None) {
         cancel_rollback(txn, state, &vm, now)?;
     }

@@ -1,6 +1,6 @@
 //! The rules that a resource kind declares for workers: what they can read and write.
 
-use novacron_model::{Kind, Object, Project, key};
+use novacron_model::{Kind, Name, Object, Project, key};
 use novacron_store::view::NodeView;
 use novacron_store::{Key, Record, Snapshot};
 use uuid::Uuid;
@@ -53,6 +53,10 @@ pub(crate) enum Write {
     Assigned,
     /// The object has the node's name.
     OwnObject,
+    /// As `OwnObject`, for JSON that the function accepts.
+    ValidOnOwnObject(fn(&str) -> bool),
+    /// The section is `LIST/NODE`, and the function finds the node's name in its JSON.
+    OwnReport(fn(&str) -> Option<Name>),
     /// As `OwnObject`, but deletion only.
     DeleteFromOwnObject,
     /// The section is `LIST/NODE`. It may have a row for the node in this index.

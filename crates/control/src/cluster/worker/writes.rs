@@ -3,6 +3,7 @@
 //! | section | for |
 //! |---|---|
 //! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
+//! | `node#host_result`, `member#data_address`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
 //! | deleting `vm#left/NODE` | itself |
@@ -128,11 +129,20 @@ impl Writer<'_> {
                 (is_own_section && has_copy && names_itself && rows.is_empty())
                     .then_some(WritePermission::WhileUnchanged(placement))
             }
+            Write::OwnReport(reporter) => {
+                let names_itself = reporter(put?.value.get())?.as_str() == self.node;
+                (is_own_section && names_itself && rows.is_empty())
+                    .then_some(WritePermission::Unconditional)
+            }
             Write::DeletePerNode => {
                 (is_own_section && put.is_none()).then_some(WritePermission::Unconditional)
             }
             _ if section_node.is_some() || !rows.is_empty() => None,
             Write::OwnObject => is_own_object.then_some(WritePermission::Unconditional),
+            Write::ValidOnOwnObject(is_valid) => {
+                let is_valid = put.is_none_or(|put| is_valid(put.value.get()));
+                (is_own_object && is_valid).then_some(WritePermission::Unconditional)
+            }
             Write::DeleteFromOwnObject => {
                 (is_own_object && put.is_none()).then_some(WritePermission::Unconditional)
             }

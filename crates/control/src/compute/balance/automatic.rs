@@ -55,7 +55,10 @@ pub fn configure(request: &Request<'_>, settings: RebalancerSettings) -> Result<
 /// Whether a run may start: the budget has a move left, and no VMs are being moved.
 pub fn may_run(state: &Snapshot, now: Time) -> Result<bool> {
     let moves_vms = |task: &Object<Task>| {
-        matches!(task.spec.action, Action::Balance | Action::Drain | Action::Migrate)
+        matches!(
+            task.spec.action,
+            Action::Balance | Action::Drain | Action::Migrate | Action::Update | Action::Shutdown
+        )
     };
     Ok(status(state, now)?.moves_left > 0
         && !object::indexed::<Task>(state, index::TASK, index::OPEN).iter().any(moves_vms))

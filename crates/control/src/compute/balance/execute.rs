@@ -6,7 +6,6 @@ use novacron_model::task::{Action, Outcome, TaskSpec, TaskState};
 use novacron_model::{Error, Object, ObjectRef, Project, Result, Task, Time, Vm, key};
 use novacron_store::version::LEARNED_MODELS;
 use novacron_store::{Snapshot, Txn, object};
-use uuid::Uuid;
 
 use super::{imbalance, percent, propose_for};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
@@ -43,12 +42,7 @@ pub(super) fn start(request: &mut Request<'_>, balance: Balance) -> Result<Admit
     if balance.moves.is_empty() {
         return Err(Error::conflict(balance.summary));
     }
-    let target = ObjectRef {
-        kind: "cluster".to_owned(),
-        project: None,
-        name: "all nodes".to_owned(),
-        uid: Uuid::nil(),
-    };
+    let target = ObjectRef::cluster();
     let spec = TaskSpec { action: Action::Balance, target, generation: 0, order: 0, cancel: false };
     let mut txn = Txn::new();
     let watched = balance.moves.iter().filter_map(|vm_move| vm_key_of(state, &vm_move.vm));

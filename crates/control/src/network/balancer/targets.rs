@@ -244,6 +244,9 @@ fn endpoint(
             mac: None,
         });
     }
+    if network.spec.uplink.is_some() {
+        return Err("the nodes have no address on the network of an uplink".into());
+    }
     let runtime = runtime.ok_or("the VM is starting")?;
     let mac = runtime.nics.get(nic).ok_or("the VM is starting")?.mac.clone();
     let claimed = runtime.agent.iter().flat_map(|agent| &agent.addresses);

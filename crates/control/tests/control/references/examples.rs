@@ -105,7 +105,11 @@ fn network(kind: KindId) -> Value {
     let listeners = json!([{"protocol": "http", "port": 8080}]);
     let backend = json!({"name": "web", "labels": {"tier": "web"}, "port": 80});
     match kind {
-        KindId::Network => json!([{"kind": "managed", "subnet": "10.COUNT.0.0/24"}]),
+        KindId::Network => json!([
+            {"kind": "managed", "subnet": "10.COUNT.0.0/24"},
+            {"kind": "bridge", "uplink": "other"},
+        ]),
+        KindId::Uplink => json!([{"nics": ["enoCOUNT"]}]),
         KindId::SecurityGroup => {
             json!([{}, {"rules": [{"protocol": "tcp", "port": 22, "group": "other"}]}])
         }

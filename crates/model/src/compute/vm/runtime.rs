@@ -38,6 +38,10 @@ pub struct Runtime {
     /// The ID of the guest's process on the node; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
+    /// The node's QEMU was replaced after the guest's process had started. A restart or a live
+    /// migration puts the guest on the installed one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated_hypervisor: bool,
     /// When the guest was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,

@@ -2,7 +2,7 @@
 
 mod certificate_files;
 mod certificates;
-mod client;
+pub mod client;
 mod failures;
 mod lifecycle;
 mod monitoring;

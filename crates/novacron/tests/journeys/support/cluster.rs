@@ -46,7 +46,8 @@ impl TestCluster {
         Self::of(tempfile::tempdir().unwrap(), program.as_ref())
     }
 
-    fn of(dir: TempDir, program: &Path) -> Self {
+    /// A network without nodes, whose daemons will run this program.
+    pub fn of(dir: TempDir, program: &Path) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("novacron-{}-lab{number}", std::process::id());

@@ -1,5 +1,5 @@
 //! Filter for bridge networks: rejects a node that lacks a bridge that other nodes have. If no node
-//! has it, the VM is placed anywhere and reports the error when it starts.
+//! has it, the VM is placed anywhere and reports the error when it starts. An uplink must be up.
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 
@@ -8,11 +8,13 @@ pub(super) fn check<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     for network in &request.constraints.networks {
-        let Some(here) = network.status.on(candidate.name.as_str()).filter(|here| !here.ready)
-        else {
-            continue;
+        let has_uplink = network.spec.uplink.is_some();
+        let here = match network.status.on(candidate.name.as_str()) {
+            Some(here) if !here.ready => here,
+            None if has_uplink => return Err(Rejection::Other("it has not built an uplink yet")),
+            _ => continue,
         };
-        if network.status.nodes.iter().any(|other| other.ready) {
+        if has_uplink || network.status.nodes.iter().any(|other| other.ready) {
             return Err(Rejection::Other(
                 here.reason.as_deref().unwrap_or("a network is missing there"),
             ));

@@ -102,6 +102,15 @@ resource "novacron_hypervisor" "main" {
   password = "sesame"
 }
 
+resource "novacron_uplink" "main" {
+  name      = "lan"
+  labels    = local.labels
+  nics      = ["eno2", "eno3"]
+  bond      = "lacp"
+  mtu       = var.second ? 9000 : 1500
+  overrides = [{ node = "n1", nics = ["enp5s0"] }]
+}
+
 resource "novacron_bmc" "main" {
   name          = "n1"
   labels        = local.labels

@@ -36,7 +36,7 @@ pub struct Background<T> {
 }
 
 impl<T: Default + Send + 'static> Background<T> {
-    fn start(
+    pub fn start(
         lab: &Lab,
         node: &str,
         pause: Duration,

@@ -1,0 +1,42 @@
+// The operations on all hosts, and the one that is running.
+import { Download } from 'lucide-react'
+import { useEffect, useState } from 'react'
+import { withBase } from '../../api/base'
+import { useRunningUpdate } from '../../api/hosts'
+import { DialogButton } from '../../components/form/DialogButton'
+import { Panel } from '../../components/Page'
+import { HostTaskPanel } from './HostTaskPanel'
+import { ShutDownCluster } from './ShutDownCluster'
+import { UpdateHosts } from './UpdateHosts'
+
+export function HostOperations() {
+  const runningUpdate = useRunningUpdate()
+  // The task stays on the page after it has ended, to show its result.
+  const [shownTask, setShownTask] = useState<string>()
+  useEffect(() => {
+    if (runningUpdate) setShownTask(runningUpdate)
+  }, [runningUpdate])
+  return (
+    <>
+      <Panel title="Hosts">
+        <p className="mb-3 text-dim">
+          For an update or a shutdown, each node runs the commands under [host] in its settings. A
+          support bundle holds the versions, settings, status and recent logs of all nodes, without
+          secrets. Only administrators can shut the cluster down or download a bundle.
+        </p>
+        <div className="flex flex-wrap gap-2">
+          <DialogButton label="Update hosts …">
+            {(close) => <UpdateHosts onStarted={setShownTask} onClose={close} />}
+          </DialogButton>
+          <DialogButton label="Shut down cluster …">
+            {(close) => <ShutDownCluster onStarted={setShownTask} onClose={close} />}
+          </DialogButton>
+          <a className="btn" href={withBase('/v1/system/support-bundle')} download="">
+            <Download size={14} aria-hidden="true" /> Download support bundle
+          </a>
+        </div>
+      </Panel>
+      {shownTask && <HostTaskPanel name={shownTask} onDismiss={() => setShownTask(undefined)} />}
+    </>
+  )
+}

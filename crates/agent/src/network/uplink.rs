@@ -1,0 +1,209 @@
+//! Keeps this node's uplinks built, applies a change when it is this node's turn, and reports.
+
+mod trial;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use novacron_model::monitoring::event::Level;
+use novacron_model::network::uplink::{self, UplinkChange, UplinkLink, UplinkMode, UplinkNode};
+use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
+use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
+use novacron_store::{Key, Selection, Snapshot, object};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::node::Node;
+use crate::report;
+
+/// LACP changes its state without a notification, so an impaired uplink is checked this often.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Collects the notifications of several changes to the host's links.
+const NOTIFICATION_DELAY: Duration = Duration::from_millis(300);
+
+/// The rollbacks that the store does not have yet, with their generations and reasons.
+type Rollbacks = BTreeMap<Uuid, (u64, String)>;
+
+pub(crate) async fn run(node: Arc<Node>) {
+    let mut links = match node.config.network.uplinks() {
+        Some(driver) => driver.changes(),
+        None => Box::pin(futures::stream::pending()),
+    };
+    let mut rollbacks = Rollbacks::new();
+    while !node.shutdown.is_cancelled() {
+        let state = node.store.snapshot();
+        let prefix = key::prefix::<Uplink>(None);
+        let has_uplinks = state.scan(&prefix, &prefix).next().is_some();
+        let kinds = ["uplink/", "network/"].into_iter().take(1 + usize::from(has_uplinks));
+        let watch = |kind: &str| node.store.watch(Selection::Prefix(kind.into()), state.revision());
+        let mut watches: Vec<_> = kinds.map(watch).collect();
+        let is_healthy = reconcile(&node, &state, &mut rollbacks).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "the uplinks are not reported yet");
+            false
+        });
+        let interval = if is_healthy { node.config.timing.usage } else { RECHECK_INTERVAL };
+        tokio::select! {
+            () = node.shutdown.cancelled() => return,
+            () = sleep(interval) => {}
+            is_open = super::next_change(&mut watches) => if !is_open { return; },
+            Some(()) = links.next() => if has_uplinks { sleep(NOTIFICATION_DELAY).await },
+        }
+    }
+}
+
+/// Returns whether every uplink is as it should be.
+async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> Result<bool> {
+    // A state without this node says nothing about its uplinks.
+    if state.get(&key::object::<NodeKind>(None, node.name())).is_none() {
+        return Ok(false);
+    }
+    let uplinks = read_all(state)?;
+    let desired: Vec<_> = uplinks.iter().map(|uplink| desired(node, state, uplink)).collect();
+    let observed = match node.config.network.uplinks() {
+        Some(driver) => driver.reconcile(desired.clone()).await,
+        None => Err(Error::unsupported("the node cannot configure its host's links")),
+    };
+    let observed = observed.unwrap_or_else(|error| vec![Err(error); uplinks.len()]);
+    let mut is_healthy = true;
+    for ((uplink, desired), observed) in uplinks.iter().zip(desired).zip(observed) {
+        let observed = observed.unwrap_or_else(|error| unknown(&desired, error));
+        let current = describe(node, uplink, &desired, observed, rollbacks);
+        is_healthy &= current.reason.is_none();
+        if uplink.status.on(node.name()) != Some(&current) {
+            store(node, state, uplink, &current).await?;
+        } else if current.change == UplinkChange::Waiting && has_turn(node, uplink) {
+            if let Some(reason) = trial::apply(node, uplink, desired, current).await {
+                rollbacks.insert(uplink.meta.uid, (uplink.meta.generation, reason));
+            }
+            // The other observations are old by now.
+            return Ok(false);
+        }
+        rollbacks.remove(&uplink.meta.uid);
+    }
+    Ok(is_healthy)
+}
+
+/// Fails if one cannot be decoded, because its links would be removed.
+fn read_all(state: &Snapshot) -> Result<Vec<Object<Uplink>>> {
+    let prefix = key::prefix::<Uplink>(None);
+    let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    specs.filter_map(|record| object::by_key(state, record.key.as_str()).transpose()).collect()
+}
+
+fn desired(node: &Node, state: &Snapshot, uplink: &Object<Uplink>) -> DesiredUplink {
+    let tag = |network_key: &Key| {
+        let spec = object::get_spec::<Network>(state, network_key.as_str()).ok()??.spec;
+        spec.vlan.filter(|_| spec.uplink.is_some_and(|name| name.as_str() == uplink.name()))
+    };
+    let nics = uplink.spec.nics_of(node.name()).to_vec();
+    DesiredUplink {
+        name: uplink.name().to_owned(),
+        uid: uplink.meta.uid,
+        settings: UplinkSettings { nics, bond: uplink.spec.bond, mtu: uplink.spec.mtu },
+        vlans: super::object_keys(state).iter().filter_map(tag).collect(),
+    }
+}
+
+fn unknown(desired: &DesiredUplink, error: Error) -> ObservedUplink {
+    let is_unused = desired.settings.nics.is_empty();
+    ObservedUplink {
+        is_current: is_unused,
+        obstacle: Some(error.message).filter(|_| !is_unused),
+        link: if is_unused { UplinkLink::Unused } else { UplinkLink::Down },
+        problem: None,
+        mode: None,
+        nics: Vec::new(),
+    }
+}
+
+fn has_turn(node: &Node, uplink: &Object<Uplink>) -> bool {
+    uplink.status.rollout.as_ref().is_some_and(|rollout| {
+        rollout.node == node.config.node && rollout.generation == uplink.meta.generation
+    })
+}
+
+fn describe(
+    node: &Node,
+    uplink: &Object<Uplink>,
+    desired: &DesiredUplink,
+    observed: ObservedUplink,
+    rollbacks: &Rollbacks,
+) -> UplinkNode {
+    let generation = uplink.meta.generation;
+    let on_node = |problem: &String| format!("on node \"{}\", {problem}", node.name());
+    let stored = uplink.status.on(node.name()).filter(|stored| {
+        stored.generation == generation && stored.change == UplinkChange::RolledBack
+    });
+    let unreported = rollbacks.get(&uplink.meta.uid).filter(|(undone, _)| *undone == generation);
+    let rollback = unreported.map(|(_, reason)| on_node(reason));
+    let rollback = rollback.or_else(|| stored?.reason.clone());
+    let problem = observed.problem.as_ref().map(on_node);
+    let (change, reason) = match observed.obstacle.as_ref().map(on_node) {
+        _ if observed.is_current => (UplinkChange::Applied, problem),
+        _ if rollback.is_some() => (UplinkChange::RolledBack, rollback),
+        Some(obstacle) => (UplinkChange::Blocked, Some(obstacle)),
+        None => (UplinkChange::Waiting, problem),
+    };
+    UplinkNode {
+        node: node.config.node.clone(),
+        generation,
+        change,
+        link: observed.link,
+        mode: observed.mode,
+        nics: observed.nics,
+        vlans: desired.vlans.iter().copied().collect(),
+        reason,
+    }
+}
+
+async fn store(
+    node: &Node,
+    state: &Snapshot,
+    uplink: &Object<Uplink>,
+    current: &UplinkNode,
+) -> Result<()> {
+    let uplink_key = Key::from(key::object::<Uplink>(None, uplink.name()));
+    let section = format!("{}/{}", uplink::NODES, node.name());
+    let mut txn = report::section(state, &uplink_key, &section, current)?
+        .require(report::unchanged(state, uplink_key.as_str()))
+        .require(report::unchanged(state, &key::section(uplink_key.as_str(), &section)));
+    let name = uplink.name();
+    let before = uplink.status.on(node.name());
+    let has_changed = before.is_none_or(|before| before.reason != current.reason);
+    let was_up = before.is_some_and(|before| before.link == UplinkLink::Up);
+    if let Some(reason) = current.reason.as_ref().filter(|_| has_changed) {
+        let text = format!("uplink \"{name}\": {reason}");
+        report::add_event(&mut txn, node, uplink, Level::Warning, "uplink.degraded", text)?;
+    } else if current.link == UplinkLink::Up && !was_up {
+        let text = format!("uplink \"{name}\" is up on node \"{}\"", node.name());
+        report::add_event(&mut txn, node, uplink, Level::Info, "uplink.up", text)?;
+    }
+    node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
+}
+
+/// Checks that a network's uplink serves it on this node. `None` until the node has tried to build
+/// the network's VLAN. Tenants read the error, so it names no NIC.
+pub(super) fn check(
+    node: &Node,
+    state: &Snapshot,
+    network: &Object<Network>,
+) -> Option<Result<()>> {
+    let Some(name) = &network.spec.uplink else { return Some(Ok(())) };
+    let uplink = object::get::<Uplink>(state, None, name.as_str()).ok()??;
+    let here = uplink.status.on(node.name())?;
+    let problem = match here.link {
+        _ if network.spec.vlan.is_some_and(|tag| !here.vlans.contains(&tag)) => return None,
+        UplinkLink::Unused => "has no NIC",
+        UplinkLink::Down => "is down",
+        _ if network.spec.filter && here.mode == Some(UplinkMode::Macvtap) => {
+            "uses macvtap, which cannot filter,"
+        }
+        UplinkLink::Up | UplinkLink::Degraded => return Some(Ok(())),
+    };
+    Some(Err(Error::unavailable(format!(
+        "uplink \"{name}\" {problem} on node \"{}\"",
+        node.name()
+    ))))
+}

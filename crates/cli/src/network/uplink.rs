@@ -1,0 +1,238 @@
+//! `novacron uplink …`
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use novacron_model::network::uplink::{UplinkNode, UplinkOverride, UplinkState};
+use novacron_model::{Name, Object, Seconds, Uplink};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::args::{LabelArgs, draft, put, typed};
+use crate::client::ApiRequest;
+use crate::client::text::one_line;
+use crate::decode::decode;
+use crate::failure::{Failure, Result, TIMEOUT};
+use crate::output;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, lines, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// A node undoes a change within a minute.
+const DEFAULT_TIMEOUT: Seconds = Seconds(120);
+
+const NOUN: ResourceKind<Uplink> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |uplink| text(&uplink.status.state)),
+    Column::detail("Reason", |uplink| text(&uplink.status.reason)),
+    Column::new("NICs", |uplink| text(&uplink.spec.nics)),
+    Column::detail("Overrides", |uplink| {
+        let overrides = uplink.spec.overrides.iter();
+        lines(overrides.map(|entry| format!("{}: {}", entry.node, text(&entry.nics))))
+    }),
+    Column::new("Bond", |uplink| text(&uplink.spec.bond)),
+    Column::new("MTU", |uplink| text(&uplink.spec.mtu)),
+    Column::new("Nodes up", |uplink| {
+        let nodes = &uplink.status.nodes;
+        let up = nodes.iter().filter(|node| node.link.carries_traffic()).count();
+        format!("{up} of {}", nodes.len())
+    }),
+    Column::detail("Nodes", |uplink| lines(uplink.status.nodes.iter().map(describe_node))),
+    Column::AGE,
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum UplinkCommand {
+    /// Connect the nodes to a LAN through their NICs, one node at a time
+    Create(ChangeArgs),
+    /// List uplinks
+    List(ListArgs),
+    /// Show one uplink, with its state on each node
+    Show(UplinkName),
+    /// Change the NICs, bond, MTU or labels of an uplink, one node at a time
+    Set {
+        #[command(flatten)]
+        change: ChangeArgs,
+        /// Remove a node's override; may be repeated
+        #[arg(long, value_name = "NODE", value_parser = typed::<Name>)]
+        no_node_nics: Vec<Name>,
+    },
+    /// Continue a change that a node has rolled back
+    Retry {
+        #[command(flatten)]
+        uplink: UplinkName,
+        #[command(flatten)]
+        wait: RolloutWait,
+    },
+    /// Edit an uplink in your text editor
+    Edit(UplinkName),
+    /// Delete uplinks that no network uses, and release their NICs
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct UplinkName {
+    /// Name of the uplink
+    #[arg(value_name = "UPLINK")]
+    name: String,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct ChangeArgs {
+    #[command(flatten)]
+    uplink: UplinkName,
+    /// NICs on every node (eno2,eno3); `novacron node nics` lists them
+    #[arg(long, value_name = "NICS", value_delimiter = ',')]
+    nics: Vec<String>,
+    /// Other NICs on one node (b=enp5s0,enp6s0), or none (b=); may be repeated
+    #[arg(long, value_name = "NODE=NICS", value_parser = node_nics)]
+    node_nics: Vec<UplinkOverride>,
+    /// Bonding mode [default: active-backup, with several NICs]
+    #[arg(long, value_enum, value_name = "MODE")]
+    bond: Option<Bond>,
+    /// MTU of the NICs and guests [default: that of the first NIC]
+    #[arg(long, value_name = "BYTES")]
+    mtu: Option<u32>,
+    #[command(flatten)]
+    labels: LabelArgs,
+    #[command(flatten)]
+    wait: RolloutWait,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct RolloutWait {
+    /// Do not wait for the nodes
+    #[arg(long)]
+    no_wait: bool,
+    /// Stop waiting when no node has made progress for this time [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    timeout: Option<Seconds>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Bond {
+    /// One NIC at a time; the switch needs no configuration
+    ActiveBackup,
+    /// 802.3ad; the switch's ports must form an LACP group
+    #[value(alias = "802.3ad")]
+    Lacp,
+}
+
+fn node_nics(argument: &str) -> std::result::Result<UplinkOverride, String> {
+    let (node, nics) = argument.split_once('=').ok_or("expected NODE=NICS, such as b=eno1,eno2")?;
+    let nics = nics.split(',').filter(|nic| !nic.is_empty()).map(str::to_owned).collect();
+    Ok(UplinkOverride { node: Name::new(node).map_err(|error| error.message)?, nics })
+}
+
+impl ChangeArgs {
+    fn spec(&self) -> Value {
+        let mut spec = json!({});
+        if !self.nics.is_empty() {
+            spec["nics"] = json!(self.nics);
+        }
+        if let Some(bond) = self.bond {
+            spec["bond"] = json!(bond);
+        }
+        put(&mut spec, "mtu", self.mtu);
+        spec
+    }
+}
+
+pub async fn run(session: &Session, command: UplinkCommand) -> Result<()> {
+    match command {
+        UplinkCommand::Create(change) => {
+            let mut spec = change.spec();
+            spec["overrides"] = json!(change.node_nics);
+            let name = &change.uplink.name;
+            session.create(&NOUN, &draft(name, &change.labels, &spec)).await?;
+            wait_for_nodes(session, name, &change.wait, "created").await
+        }
+        UplinkCommand::Set { change, no_node_nics } => {
+            set_uplink(session, &change, &no_node_nics).await
+        }
+        UplinkCommand::Retry { uplink, wait } => {
+            let path = NOUN.path(&session.project, &uplink.name) + "/retry";
+            session.client.call(ApiRequest::post(path, &json!({}))).await?;
+            wait_for_nodes(session, &uplink.name, &wait, "retried").await
+        }
+        UplinkCommand::List(args) => list::list(session, &NOUN, &args).await,
+        UplinkCommand::Show(uplink) => session.show(&NOUN, &uplink.name).await,
+        UplinkCommand::Edit(uplink) => edit::edit(session, &NOUN, &uplink.name).await,
+        UplinkCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+async fn set_uplink(session: &Session, change: &ChangeArgs, removed: &[Name]) -> Result<()> {
+    let name = &change.uplink.name;
+    let mut spec = change.spec();
+    if !change.node_nics.is_empty() || !removed.is_empty() {
+        let mut overrides = session.get(&NOUN, name).await?.spec.overrides;
+        overrides.retain(|old| {
+            !removed.contains(&old.node) && change.node_nics.iter().all(|new| new.node != old.node)
+        });
+        overrides.extend(change.node_nics.iter().cloned());
+        spec["overrides"] = json!(overrides);
+    }
+    set::patch(session, &NOUN, name, &change.labels, spec).await?;
+    if change.mtu.is_some() {
+        output::note("running VMs keep their MTU until they are stopped and started");
+    }
+    wait_for_nodes(session, name, &change.wait, "changed").await
+}
+
+/// Waits until every responding node has applied the spec, or cannot.
+async fn wait_for_nodes(
+    session: &Session,
+    name: &str,
+    wait: &RolloutWait,
+    done: &str,
+) -> Result<()> {
+    let limit = Duration::from_secs(wait.timeout.unwrap_or(DEFAULT_TIMEOUT).0);
+    let show = format!("see `novacron uplink show {name}`");
+    let mut turn = None;
+    let mut since = Instant::now();
+    let (uplink, value) = loop {
+        let value = session.read(&NOUN, name).await?;
+        let uplink: Object<Uplink> = decode(&value)?;
+        if wait.no_wait || uplink.status.state != UplinkState::Changing {
+            break (uplink, value);
+        }
+        if let Some(rollout) =
+            uplink.status.rollout.filter(|rollout| turn.as_ref() != Some(rollout))
+        {
+            output::note(format!("configuring node \"{}\"", rollout.node));
+            turn = Some(rollout);
+            since = Instant::now();
+        }
+        if since.elapsed() > limit {
+            return Err(Failure::new(TIMEOUT, "timed out waiting for the nodes").hint(show));
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    let reasons = uplink.status.nodes.iter().filter_map(|node| node.reason.as_deref());
+    if uplink.status.state == UplinkState::Failed && !wait.no_wait {
+        let reason = uplink.status.reason.as_deref().unwrap_or("no node has a NIC for it");
+        let message = format!("uplink \"{name}\" was {done}, but has failed: {}", one_line(reason));
+        return Err(Failure::failed(message).hint(show));
+    }
+    for reason in reasons.filter(|_| !wait.no_wait) {
+        output::note(format!("warning: {}", one_line(reason)));
+    }
+    session.report(&format!("{} {done}", NOUN.display_name(name)), &value)
+}
+
+/// `a: up, bridge on eno2, eno3`, and what is wrong.
+fn describe_node(node: &UplinkNode) -> String {
+    let mode = node.mode.map(|mode| format!(", {} on {}", text(&mode), text(&node.nics)));
+    let change = node.change.is_unfinished().then(|| format!(", change {}", text(&node.change)));
+    let reason = node.reason.as_ref().map(|reason| format!(" ({})", one_line(reason)));
+    let details: String = [mode, change, reason].into_iter().flatten().collect();
+    format!("{}: {}{details}", node.node, text(&node.link))
+}

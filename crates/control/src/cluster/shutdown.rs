@@ -1,0 +1,230 @@
+//! The shutdown of the cluster: stops each project's guests by descending start order, then powers
+//! the hosts off.
+//!
+//! It changes no VM's spec. It puts a hold on every node, which ends with the host's boot, so the
+//! guests return with the power. Only the hosts that still have that hold are powered off, so a
+//! shutdown that a power cut has interrupted does nothing after the next boot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use novacron_model::cluster::host::{HostAction, HostOrder};
+use novacron_model::cluster::node::{Hold, NodeState};
+use novacron_model::cluster::shutdown::{ClusterShutdown, ClusterShutdownRequest};
+use novacron_model::request::StopRequest;
+use novacron_model::task::{Action, TaskState};
+use novacron_model::{Error, Node, Object, Result, Seconds, Task, Time, Vm, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::host_operation::{self, HostOperation};
+use super::maintenance;
+use super::node::put_hold_section;
+use crate::admission::{Admitted, Request};
+use crate::compute::vm;
+use crate::events::display_ref;
+use crate::index;
+
+/// The task's status section.
+const SECTION: &str = "shutdown";
+const DEFAULT_ORDER_TIMEOUT: Seconds = Seconds(180);
+const ORDER_TIMEOUT_MAX: Seconds = Seconds(3600);
+/// Added to the last guests' timeout, for their load balancers and their nodes' reports.
+const STOP_MARGIN: Seconds = Seconds(60);
+/// After this much more, a shutdown that had no leader is dropped: the power is evidently back.
+const EXPIRY: Seconds = Seconds(600);
+const WARNINGS_MAX: usize = 64;
+
+/// Starts a shutdown, or returns the one that is running. It ends a running update.
+pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<Admitted> {
+    let state = request.state;
+    let stop = vm::stop_order(&StopRequest { timeout: body.guest_timeout, force: true });
+    let stop = stop.map_err(|error| error.at("guest_timeout"))?;
+    let order_timeout = body.order_timeout.unwrap_or(DEFAULT_ORDER_TIMEOUT);
+    if order_timeout > ORDER_TIMEOUT_MAX {
+        return Err(Error::invalid("order_timeout", "the order timeout must be at most one hour"));
+    }
+    let mut txn = match HostOperation::current(state)? {
+        Some(running) if running.task.spec.action == Action::Shutdown => {
+            return Ok(Admitted::task(Txn::new(), running.task.meta.uid));
+        }
+        Some(update) => end_update(request, &update)?,
+        None => Txn::new(),
+    };
+    let task = host_operation::start(request, &mut txn, Action::Shutdown)?;
+    let nodes = host_operation::hosts(state);
+    let waiting = waiting_guests(&guests_on(state, &nodes));
+    for node in &nodes {
+        let Some(report) = &node.status.report else { continue };
+        // A guest that has been told to stop is not given more time.
+        let is_running = |vm: &Uuid| node.status.held().is_none_or(|hold| !hold.covers(*vm));
+        let own = guests_of(state, node).into_iter().map(|vm| vm.meta.uid);
+        let hold = Hold {
+            number: node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1,
+            boot_id: report.boot_id.clone(),
+            since: request.now,
+            stop,
+            released: false,
+            deferred_vms: Some(own.filter(|vm| waiting.contains(vm)).filter(is_running).collect()),
+        };
+        put_hold_section(&mut txn, state, node.name(), &hold)?;
+    }
+    let shutdown = ClusterShutdown {
+        guest_timeout: stop.timeout,
+        order_ends_at: request.now.plus(order_timeout),
+        summary: "starting".to_owned(),
+        warnings: Vec::new(),
+    };
+    let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
+    object::put_section(&mut txn, state, &task_key, SECTION, &shutdown, Vec::new())?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Ends an update and its drain, which would otherwise keep VMs stopped after the power returns.
+fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> {
+    let error = Error::conflict("the cluster was shut down");
+    let mut txn = update.finish(request.state, TaskState::Cancelled, Some(error), request.now)?;
+    let entries = update.task.status.update.iter().flat_map(|update| &update.nodes);
+    for entry in entries.filter(|entry| entry.is_drained) {
+        if let Some(node) = object::get::<Node>(request.state, None, entry.node.as_str())? {
+            txn.merge(maintenance::restore(request, &node)?.txn);
+        }
+    }
+    Ok(txn)
+}
+
+pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Result<Txn> {
+    let Some(before) = operation.task.status.shutdown.clone() else { return Ok(Txn::new()) };
+    let mut nodes = host_operation::hosts(state);
+    let deadline = before.order_ends_at.plus(before.guest_timeout).plus(STOP_MARGIN);
+    let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
+    nodes.retain(|node| node.status.held().is_some());
+    let guests = guests_on(state, &nodes);
+    let waiting =
+        if now < before.order_ends_at { waiting_guests(&guests) } else { BTreeSet::new() };
+    let mut txn = Txn::new();
+    for node in &nodes {
+        let Some(old) = node.status.held() else { continue };
+        let mut hold = Hold { released: is_power_back, ..old.clone() };
+        if let Some(deferred) = &mut hold.deferred_vms {
+            deferred.retain(|vm| waiting.contains(vm));
+        }
+        if hold != *old {
+            put_hold_section(&mut txn, state, node.name(), &hold)?;
+        }
+    }
+    let mut shutdown = before.clone();
+    if is_power_back {
+        "the shutdown was interrupted, and the power is back".clone_into(&mut shutdown.summary);
+        let error = Error::conflict(&shutdown.summary);
+        return finish(txn, state, operation, shutdown, Some(error), now);
+    }
+    if txn.is_empty() && (guests.is_empty() || now >= deadline) {
+        let error =
+            power_off(&mut txn, state, operation.task.meta.uid, &guests, &mut shutdown, now)?;
+        let hint = "`novacron node start-guests NODE` starts the guests of a node again";
+        return finish(txn, state, operation, shutdown, error.map(|error| error.hint(hint)), now);
+    }
+    shutdown.summary = match guests.as_slice() {
+        [only] => format!("{} has yet to shut down", display_ref(&only.reference())),
+        all => format!("{} guests have yet to shut down", all.len()),
+    };
+    if !txn.is_empty() || shutdown != before {
+        operation.put(&mut txn, state, SECTION, &shutdown)?;
+    }
+    Ok(txn)
+}
+
+fn finish(
+    mut txn: Txn,
+    state: &Snapshot,
+    mut operation: HostOperation,
+    shutdown: ClusterShutdown,
+    error: Option<Error>,
+    now: Time,
+) -> Result<Txn> {
+    let ended = if error.is_some() { TaskState::Failed } else { TaskState::Succeeded };
+    operation.put(&mut txn, state, SECTION, &shutdown)?;
+    operation.task.status.shutdown = Some(shutdown);
+    txn.merge(operation.finish(state, ended, error, now)?);
+    txn.deletes.push(Key::new(host_operation::KEY));
+    Ok(txn)
+}
+
+/// Whether most hosts have booted since the shutdown began.
+fn most_have_booted(nodes: &[Object<Node>]) -> bool {
+    let has_booted = |node: &&Object<Node>| {
+        let boots = node.status.hold.as_ref().zip(node.status.report.as_ref());
+        boots.is_some_and(|(hold, report)| hold.boot_id != report.boot_id)
+    };
+    nodes.iter().filter(has_booted).count() > nodes.len() / 2
+}
+
+/// The guests that wait for one with a higher start order. Only those of their own project count,
+/// so that no tenant can delay another.
+fn waiting_guests(guests: &[Object<Vm>]) -> BTreeSet<Uuid> {
+    let mut highest = BTreeMap::new();
+    for vm in guests {
+        let order = highest.entry(&vm.meta.project).or_insert(i32::MIN);
+        *order = vm.spec.restart_order.max(*order);
+    }
+    let waits = |vm: &&Object<Vm>| highest.get(&vm.meta.project) > Some(&vm.spec.restart_order);
+    guests.iter().filter(waits).map(|vm| vm.meta.uid).collect()
+}
+
+/// The guests of those nodes that are not lost.
+fn guests_on(state: &Snapshot, nodes: &[Object<Node>]) -> Vec<Object<Vm>> {
+    let is_reachable = |node: &&Object<Node>| {
+        host_operation::is_responding(node) || node.status.state == NodeState::Suspect
+    };
+    nodes.iter().filter(is_reachable).flat_map(|node| guests_of(state, node)).collect()
+}
+
+/// The VMs with a process on the node.
+fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
+    let mut vms = object::indexed::<Vm>(state, index::NODE, node.name());
+    vms.retain(|vm| {
+        vm::is_live(vm) && vm::node(vm).is_some_and(|name| name.as_str() == node.name())
+    });
+    vms
+}
+
+/// Orders all hosts off at once, because nothing can be committed after the first voters are gone.
+/// Returns an error if a host stays on.
+fn power_off(
+    txn: &mut Txn,
+    state: &Snapshot,
+    task: Uuid,
+    guests: &[Object<Vm>],
+    shutdown: &mut ClusterShutdown,
+    now: Time,
+) -> Result<Option<Error>> {
+    let hosts = host_operation::hosts(state);
+    let mut staying = Vec::new();
+    let mut silent = Vec::new();
+    for node in &hosts {
+        let name = node.name();
+        if !host_operation::is_responding(node) {
+            silent.push(format!("node \"{name}\" is not responding"));
+            continue;
+        }
+        match (node.status.held(), host_operation::missing_command(node, HostAction::PowerOff)) {
+            (None, _) => staying.push(format!("node \"{name}\" has started its guests again")),
+            (_, Some(problem)) => staying.push(problem),
+            (Some(hold), None) => {
+                let boot_id = hold.boot_id.clone();
+                let order =
+                    HostOrder { task, action: HostAction::PowerOff, boot_id, created_at: now };
+                host_operation::put_order(txn, state, node, &order)?;
+            }
+        }
+    }
+    let ordered = hosts.len() - staying.len() - silent.len();
+    shutdown.summary = format!("{ordered} of {} hosts are powering off", hosts.len());
+    let error =
+        staying.first().map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));
+    let running =
+        guests.iter().map(|vm| format!("{} did not shut down", display_ref(&vm.reference())));
+    shutdown.warnings =
+        staying.into_iter().chain(silent).chain(running).take(WARNINGS_MAX).collect();
+    Ok(error)
+}

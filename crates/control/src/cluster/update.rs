@@ -1,0 +1,131 @@
+//! Rolling updates: admission, the dry run, and pausing. `steps` takes the nodes through.
+
+mod checks;
+mod steps;
+
+use novacron_model::cluster::update::{
+    ClusterUpdate, ClusterUpdatePlan, ClusterUpdateRequest, CurrentUpdate, NodeUpdate,
+    NodeUpdatePlan, RebootPolicy, UpdateStep,
+};
+use novacron_model::task::Action;
+use novacron_model::{ClusterView, Error, Name, Node, Object, Result, Seconds, Task, Time, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::host_operation::{self, HostOperation};
+use crate::admission::{Admitted, Request};
+
+pub(super) use steps::plan;
+
+/// The task's status section.
+pub(super) const SECTION: &str = "update";
+const NODE_TIMEOUT: std::ops::RangeInclusive<Seconds> = Seconds(10)..=Seconds(86_400);
+
+/// What an update would do now, and why it would be refused.
+pub fn dry_run(
+    state: &Snapshot,
+    view: &ClusterView,
+    body: &ClusterUpdateRequest,
+    now: Time,
+) -> Result<ClusterUpdatePlan> {
+    if body.node_timeout.is_some_and(|timeout| !NODE_TIMEOUT.contains(&timeout)) {
+        let message = "the node timeout must be between 10 seconds and one day";
+        return Err(Error::invalid("node_timeout", message));
+    }
+    let reboots = body.reboot != RebootPolicy::Never;
+    let mut plan =
+        ClusterUpdatePlan { nodes: Vec::new(), problems: Vec::new(), warnings: Vec::new() };
+    if let Some(HostOperation { task, .. }) = HostOperation::current(state)? {
+        plan.problems
+            .push(format!("task {} is updating or shutting down the cluster", task.name()));
+    }
+    for node in &selected(state, view, &body.nodes)? {
+        plan.problems.extend(checks::before_update(node, body));
+        let (migrations, blocked_vms) =
+            if reboots { checks::drain_forecast(state, node, now)? } else { (0, Vec::new()) };
+        if reboots {
+            plan.problems.extend(checks::before_reboot(state, view, node, body));
+            plan.problems.extend(checks::capacity(node, &blocked_vms, body));
+            plan.warnings.extend(checks::interruptions(state, node));
+        }
+        plan.nodes.push(NodeUpdatePlan { node: Name::new(node.name())?, migrations, blocked_vms });
+    }
+    if body.nodes.is_empty() {
+        plan.warnings.extend(checks::witnesses(view));
+    }
+    Ok(plan)
+}
+
+/// The nodes with these names, or all, with the leader last.
+fn selected(state: &Snapshot, view: &ClusterView, names: &[Name]) -> Result<Vec<Object<Node>>> {
+    let mut nodes = host_operation::hosts(state);
+    let is_unknown = |name: &&Name| nodes.iter().all(|node| node.name() != name.as_str());
+    if let Some(name) = names.iter().find(is_unknown) {
+        let message = format!("\"{name}\" is not a node that runs NovaCron");
+        return Err(Error::invalid("nodes", message).hint("see `novacron node list`"));
+    }
+    nodes.retain(|node| names.is_empty() || names.iter().any(|name| name.as_str() == node.name()));
+    nodes.sort_by_key(|node| view.leader.as_deref() == Some(node.name()));
+    Ok(nodes)
+}
+
+/// Starts an update, unless its dry run finds a problem.
+pub fn start(
+    request: &mut Request<'_>,
+    view: &ClusterView,
+    body: &ClusterUpdateRequest,
+) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    let task = host_operation::start(request, &mut txn, Action::Update)?;
+    let plan = dry_run(request.state, view, body, request.now)?;
+    if let Some(problem) = plan.problems.first() {
+        return Err(Error::conflict(problem).hint("add --dry-run to list all problems"));
+    }
+    let waiting = |planned: NodeUpdatePlan| NodeUpdate {
+        node: planned.node,
+        step: UpdateStep::Waiting,
+        is_step_requested: false,
+        is_updated: false,
+        is_drained: false,
+        earlier_faults: Vec::new(),
+    };
+    let update = ClusterUpdate {
+        request: body.clone(),
+        is_paused: false,
+        step_started_at: request.now,
+        summary: "starting".to_owned(),
+        nodes: plan.nodes.into_iter().map(waiting).collect(),
+    };
+    let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
+    object::put_section(&mut txn, request.state, &task_key, SECTION, &update, Vec::new())?;
+    Ok(Admitted::task(txn, task))
+}
+
+pub fn current(state: &Snapshot) -> Result<CurrentUpdate> {
+    let task = HostOperation::current(state)?.map(|operation| operation.task);
+    let task = task.filter(|task| task.spec.action == Action::Update);
+    Ok(CurrentUpdate {
+        task: task.as_ref().map(|task| task.meta.uid),
+        update: task.and_then(|task| task.status.update),
+    })
+}
+
+/// Pauses the running update after its current node, or resumes it.
+pub fn set_paused(request: &mut Request<'_>, is_paused: bool) -> Result<Admitted> {
+    let operation = HostOperation::current(request.state)?;
+    let running =
+        operation.and_then(|operation| Some((operation.task.status.update.clone()?, operation)));
+    let (mut update, operation) = running.ok_or_else(|| Error::conflict("no update is running"))?;
+    let mut txn = Txn::new();
+    if update.is_paused != is_paused {
+        update.is_paused = is_paused;
+        if steps::active(&update).is_none() {
+            update.step_started_at = request.now;
+        }
+        operation.put(&mut txn, request.state, SECTION, &update)?;
+        let word = if is_paused { "paused" } else { "resumed" };
+        let text = format!("the update of the cluster was {word}");
+        let kind = format!("cluster.update_{word}");
+        request.record_event(&mut txn, &kind, &operation.task.spec.target, text)?;
+    }
+    Ok(Admitted::task(txn, operation.task.meta.uid))
+}

@@ -1,0 +1,130 @@
+//! The conditions under which a node may be updated or rebooted. Each problem is a sentence.
+
+use novacron_model::cluster::MemberView;
+use novacron_model::cluster::host::HostAction;
+use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::update::{ClusterUpdateRequest, RebootPolicy};
+use novacron_model::compute::placement::DryRunVm;
+use novacron_model::compute::vm::Run;
+use novacron_model::network::uplink::UplinkLink;
+use novacron_model::storage::replication::{Replica, ReplicaState};
+use novacron_model::{
+    ClusterView, LoadBalancer, Node, Object, Pool, Result, Time, Uplink, Vm, Volume,
+};
+use novacron_store::{Snapshot, object};
+
+use crate::cluster::host_operation::{is_responding, missing_command};
+use crate::cluster::maintenance;
+use crate::events::display_ref;
+use crate::index;
+
+pub(super) fn before_update(node: &Object<Node>, request: &ClusterUpdateRequest) -> Option<String> {
+    if !is_responding(node) {
+        return Some(format!("node \"{}\" is not responding", node.name()));
+    }
+    let reboots = request.reboot != RebootPolicy::Never;
+    missing_command(node, HostAction::Update)
+        .or_else(|| missing_command(node, HostAction::Reboot).filter(|_| reboots))
+}
+
+/// Whether the cluster and the replicated volumes can do without the node.
+pub(super) fn before_reboot(
+    state: &Snapshot,
+    view: &ClusterView,
+    node: &Object<Node>,
+    request: &ClusterUpdateRequest,
+) -> Option<String> {
+    let quorum = quorum(view, node.name()).filter(|_| !request.allow_quorum_loss);
+    quorum.or_else(|| last_copy(state, node.name()))
+}
+
+/// A cluster of one member has no guest that a lost quorum could harm.
+fn quorum(view: &ClusterView, node: &str) -> Option<String> {
+    let voters: Vec<&MemberView> = view.members.iter().filter(|member| member.voter).collect();
+    let remains = |voter: &&&MemberView| voter.name != node && voter.reachable == Some(true);
+    let is_safe = view.members.len() == 1
+        || voters.iter().all(|voter| voter.name != node)
+        || voters.iter().filter(remains).count() > voters.len() / 2;
+    (!is_safe).then(|| format!("the cluster has no quorum without node \"{node}\""))
+}
+
+fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
+    let is_available_elsewhere = |replica: &Replica| {
+        let peer = object::get::<Node>(state, None, replica.node.as_str()).ok().flatten();
+        replica.node.as_str() != node
+            && replica.state == ReplicaState::Current
+            && peer.as_ref().is_some_and(is_responding)
+    };
+    let volumes = object::indexed::<Volume>(state, index::REPLICA, node);
+    let volume = volumes.iter().filter(|volume| volume.meta.deleting.is_none()).find(|volume| {
+        let replicas = &volume.status.replicas;
+        !replicas.is_empty() && !replicas.iter().any(is_available_elsewhere)
+    })?;
+    Some(format!(
+        "{} has no current copy outside node \"{node}\"",
+        display_ref(&volume.reference())
+    ))
+}
+
+/// The number of VMs that a drain would migrate, and the running ones that it could not.
+pub(super) fn drain_forecast(
+    state: &Snapshot,
+    node: &Object<Node>,
+    now: Time,
+) -> Result<(u64, Vec<DryRunVm>)> {
+    let mut vms = maintenance::dry_run_drain(state, node, now)?.vms;
+    let migrations = vms.iter().filter(|entry| entry.node.is_some()).count() as u64;
+    let mut running = object::indexed::<Vm>(state, index::NODE, node.name());
+    running.retain(|vm| vm.spec.run != Run::Stopped);
+    vms.retain(|entry| {
+        entry.node.is_none() && running.iter().any(|vm| vm.meta.uid == entry.vm.uid)
+    });
+    Ok((migrations, vms))
+}
+
+pub(super) fn capacity(
+    node: &Object<Node>,
+    blocked: &[DryRunVm],
+    request: &ClusterUpdateRequest,
+) -> Option<String> {
+    let first = blocked.first().filter(|_| !request.stop)?;
+    let reason = first.reason.as_deref().unwrap_or("it fits nowhere else");
+    Some(format!("{} cannot leave node \"{}\": {reason}", display_ref(&first.vm), node.name()))
+}
+
+/// The load balancers that cannot leave the node.
+pub(super) fn interruptions(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
+    let mut balancers = object::indexed::<LoadBalancer>(state, index::NODE, node.name());
+    balancers
+        .retain(|balancer| balancer.spec.floating_ip.is_none() || balancer.spec.node.is_some());
+    let describe = |balancer: &Object<LoadBalancer>| {
+        let name = display_ref(&balancer.reference());
+        format!("{name} cannot leave node \"{}\", and is down during its reboot", node.name())
+    };
+    balancers.iter().map(describe).collect()
+}
+
+pub(super) fn witnesses(view: &ClusterView) -> impl Iterator<Item = String> {
+    let witnesses = view.members.iter().filter(|member| member.role == MemberRole::Witness);
+    witnesses.map(|member| format!("the witness \"{}\" is not updated", member.name))
+}
+
+/// What is wrong with the node's pools and uplinks.
+pub(super) fn faults(state: &Snapshot, node: &str) -> Vec<String> {
+    let mut faults = Vec::new();
+    for pool in object::list::<Pool>(state, None) {
+        if pool.status.on(node).is_some_and(|usage| usage.error.is_some()) {
+            faults.push(format!("pool \"{}\" is unusable", pool.name()));
+        }
+    }
+    for uplink in object::list::<Uplink>(state, None) {
+        let link = uplink.status.on(node).map(|here| here.link);
+        if matches!(link, Some(UplinkLink::Down | UplinkLink::Degraded)) {
+            faults.push(format!("uplink \"{}\" is impaired", uplink.name()));
+        }
+        if link == Some(UplinkLink::Down) {
+            faults.push(format!("uplink \"{}\" is down", uplink.name()));
+        }
+    }
+    faults
+}

@@ -1,0 +1,403 @@
+//! Takes one node at a time through an update.
+//!
+//! ```text
+//!  never      updating ─────────────────────────▶ verifying ─▶ done
+//!  if needed  updating ─▶ draining ─▶ rebooting ─▶ verifying ─▶ restoring ─▶ done
+//!  always     draining ─▶ updating ─▶ rebooting ─▶ verifying ─▶ restoring ─▶ done
+//! ```
+//!
+//! A step first checks its conditions, then commits its request together with the mark that it has
+//! done so, and then waits for the result. A failure ends the task and leaves the node as it is.
+
+use novacron_model::cluster::host::{HostAction, HostOrder, HostResult};
+use novacron_model::cluster::update::{ClusterUpdate, NodeUpdate, RebootPolicy, UpdateStep};
+use novacron_model::request::DrainRequest;
+use novacron_model::task::{Action, TaskState};
+use novacron_model::{ClusterView, Error, Level, Node, Object, Result, Seconds, Task, Time, Vm};
+use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{SECTION, checks};
+use crate::admission::{Admitted, Request};
+use crate::cluster::host_operation::{self, HostOperation, is_responding};
+use crate::cluster::maintenance;
+use crate::compute::vm::is_live;
+use crate::events::{self, EventDraft};
+use crate::{index, task};
+
+/// The actor of the update's drains. It contains a space, so that no user has this name.
+const ACTOR: &str = "cluster update";
+const DEFAULT_NODE_TIMEOUT: Seconds = Seconds(1800);
+/// The time in which a restarted daemon replaces its reports on pools and uplinks.
+const SETTLE_TIME: Seconds = Seconds(5);
+
+/// The result of looking at the current step once.
+enum Progress {
+    /// The step's request has been added to the transaction.
+    Requested,
+    /// Something is under way that has a time limit of its own.
+    Working(String),
+    /// The update fails if this lasts for the node timeout.
+    Blocked(String),
+    Next(UpdateStep),
+    Failed(String),
+}
+
+struct Updater<'a> {
+    state: &'a Snapshot,
+    view: &'a ClusterView,
+    now: Time,
+    fresh_uid: &'a mut (dyn FnMut() -> Uuid + Send),
+    operation: HostOperation,
+    update: ClusterUpdate,
+    txn: Txn,
+}
+
+pub(in crate::cluster) fn plan(
+    state: &Snapshot,
+    view: &ClusterView,
+    operation: HostOperation,
+    now: Time,
+    fresh_uid: &mut (dyn FnMut() -> Uuid + Send),
+) -> Result<Txn> {
+    let Some(update) = operation.task.status.update.clone() else { return Ok(Txn::new()) };
+    let mut updater = Updater { state, view, now, fresh_uid, operation, update, txn: Txn::new() };
+    updater.advance()?;
+    let Updater { operation, update, mut txn, .. } = updater;
+    if !txn.is_empty() || operation.task.status.update.as_ref() != Some(&update) {
+        operation.put(&mut txn, state, SECTION, &update)?;
+    }
+    Ok(txn)
+}
+
+/// The position of the node that is being updated.
+pub(super) fn active(update: &ClusterUpdate) -> Option<usize> {
+    let is_active =
+        |node: &NodeUpdate| !matches!(node.step, UpdateStep::Waiting | UpdateStep::Done);
+    update.nodes.iter().position(is_active)
+}
+
+/// Brings the VMs of a node back without finishing its update.
+fn give_up(entry: &mut NodeUpdate) -> Progress {
+    entry.is_updated = false;
+    Progress::Next(UpdateStep::Restoring)
+}
+
+impl Updater<'_> {
+    fn is_cancelled(&self) -> bool {
+        self.operation.task.spec.cancel
+    }
+
+    fn advance(&mut self) -> Result<()> {
+        let is_cancelled = self.is_cancelled();
+        let done = self.update.nodes.iter().filter(|node| node.step == UpdateStep::Done).count();
+        let tally = format!("{done} of {} nodes are updated", self.update.nodes.len());
+        let position = match (active(&self.update), self.next_node()) {
+            (None, None) => return self.finish(TaskState::Succeeded, tally, None),
+            (None, Some(_)) if is_cancelled => {
+                return self.finish(TaskState::Cancelled, tally, None);
+            }
+            (None, Some(_)) if self.update.is_paused => {
+                self.update.summary = format!("paused; {tally}");
+                return Ok(());
+            }
+            (Some(position), _) | (None, Some(position)) => position,
+        };
+        let mut entry = self.update.nodes[position].clone();
+        let progress = match object::get::<Node>(self.state, None, entry.node.as_str())? {
+            Some(node) => self.step(&mut entry, &node)?,
+            None => Progress::Failed(format!("node \"{}\" was removed", entry.node)),
+        };
+        let failure = self.record(&mut entry, progress)?;
+        let is_drained = entry.is_drained;
+        let name = entry.node.clone();
+        self.update.nodes[position] = entry;
+        let Some(failure) = failure else { return Ok(()) };
+        let mut error = Error::unavailable(&failure);
+        if is_drained {
+            error = error.hint(format!(
+                "the node stays in maintenance until the next update, or `novacron node restore {name}`"
+            ));
+        }
+        self.finish(TaskState::Failed, format!("{failure}; {tally}"), Some(error))
+    }
+
+    /// A node that an earlier update has left in maintenance goes first, and the leader last.
+    fn next_node(&self) -> Option<usize> {
+        let rank = |entry: &NodeUpdate| {
+            let node = object::get::<Node>(self.state, None, entry.node.as_str()).ok().flatten();
+            let is_left_over = node.is_some_and(|node| self.was_drained_by_update(&node));
+            (!is_left_over, self.view.leader.as_deref() == Some(entry.node.as_str()))
+        };
+        let nodes = self.update.nodes.iter().enumerate();
+        let waiting = nodes.filter(|(_, entry)| entry.step == UpdateStep::Waiting);
+        waiting.min_by_key(|(_, entry)| rank(entry)).map(|(position, _)| position)
+    }
+
+    /// Stores the progress of a node, and returns why the update has failed, if it has.
+    fn record(&mut self, entry: &mut NodeUpdate, progress: Progress) -> Result<Option<String>> {
+        match progress {
+            Progress::Requested => entry.is_step_requested = true,
+            Progress::Working(summary) => {
+                self.update.summary = summary;
+                return Ok(None);
+            }
+            Progress::Blocked(reason)
+                if self.is_cancelled() && entry.step == UpdateStep::Verifying =>
+            {
+                return self.record(entry, Progress::Failed(format!("cancelled while {reason}")));
+            }
+            Progress::Blocked(reason) => {
+                let timeout = self.update.request.node_timeout.unwrap_or(DEFAULT_NODE_TIMEOUT);
+                if self.now < self.update.step_started_at.plus(timeout) {
+                    self.update.summary = reason;
+                    return Ok(None);
+                }
+                let failure = format!("gave up after {} s: {reason}", timeout.0);
+                return self.record(entry, Progress::Failed(failure));
+            }
+            Progress::Next(step) => {
+                entry.step = step;
+                entry.is_step_requested = false;
+                if step == UpdateStep::Done {
+                    let text = format!("node \"{}\" is updated", entry.node);
+                    self.note("cluster.node_updated", text)?;
+                }
+            }
+            Progress::Failed(reason) => {
+                entry.step = UpdateStep::Failed;
+                return Ok(Some(reason));
+            }
+        }
+        self.update.step_started_at = self.now;
+        Ok(None)
+    }
+
+    fn step(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        match entry.step {
+            UpdateStep::Waiting | UpdateStep::Done | UpdateStep::Failed => {
+                Ok(self.begin(entry, node))
+            }
+            UpdateStep::Draining => self.drain(entry, node),
+            UpdateStep::Updating => self.run_update(entry, node),
+            UpdateStep::Rebooting => self.reboot(entry, node),
+            UpdateStep::Verifying => Ok(self.verify(entry, node)),
+            UpdateStep::Restoring => self.restore(entry, node),
+        }
+    }
+
+    fn begin(&self, entry: &mut NodeUpdate, node: &Object<Node>) -> Progress {
+        if let Some(problem) = checks::before_update(node, &self.update.request) {
+            return Progress::Blocked(problem);
+        }
+        entry.is_drained = self.was_drained_by_update(node);
+        if !entry.is_drained {
+            entry.earlier_faults = checks::faults(self.state, node.name());
+        }
+        let drains_first = self.update.request.reboot == RebootPolicy::Always;
+        Progress::Next(if drains_first { UpdateStep::Draining } else { UpdateStep::Updating })
+    }
+
+    fn drain(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        if self.is_cancelled() {
+            return Ok(give_up(entry));
+        }
+        let request = &self.update.request;
+        if !entry.is_step_requested {
+            let (_, blocked) = checks::drain_forecast(self.state, node, self.now)?;
+            let problem = checks::before_reboot(self.state, self.view, node, request);
+            if let Some(problem) = problem.or_else(|| checks::capacity(node, &blocked, request)) {
+                return Ok(Progress::Blocked(problem));
+            }
+            let body = DrainRequest { stop: request.stop, ..DrainRequest::default() };
+            // Maintenance that an operator has started is the operator's to end.
+            entry.is_drained |= !node.status.is_in_maintenance();
+            if entry.is_drained || self.has_guests(node) {
+                self.submit(|request| maintenance::drain(request, node, &body))?;
+            }
+            return Ok(Progress::Requested);
+        }
+        if !node.status.is_in_maintenance() {
+            entry.is_drained = false;
+            return Ok(Progress::Failed(format!("the drain of node \"{}\" was ended", entry.node)));
+        }
+        let is_open = self.maintenance_task(node).is_some_and(|task| task.status.outcome.is_none());
+        Ok(match (is_open, entry.is_updated) {
+            (true, _) => self.migrations(node, Action::Drain),
+            (false, true) => Progress::Next(UpdateStep::Rebooting),
+            (false, false) => Progress::Next(UpdateStep::Updating),
+        })
+    }
+
+    fn run_update(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        let name = node.name();
+        if !entry.is_step_requested {
+            return if self.is_cancelled() {
+                Ok(give_up(entry))
+            } else {
+                self.order(node, HostAction::Update)
+            };
+        }
+        let result = match self.result(node, HostAction::Update) {
+            Some(result) if result.is_finished => result,
+            Some(_) if is_responding(node) => {
+                // Only the node limits its command, so a cancellation must not depend on it.
+                let progress =
+                    if self.is_cancelled() { Progress::Blocked } else { Progress::Working };
+                return Ok(progress(format!("updating node \"{name}\"")));
+            }
+            Some(_) => {
+                // The time limit starts when the node stops responding.
+                let since = node.status.health.as_ref().map_or(self.now, |health| health.since);
+                self.update.step_started_at = self.update.step_started_at.max(since);
+                return Ok(Progress::Blocked(format!("node \"{name}\" is not responding")));
+            }
+            None => {
+                return Ok(Progress::Blocked(format!(
+                    "node \"{name}\" has yet to start its update"
+                )));
+            }
+        };
+        if let Some(error) = &result.error {
+            return Ok(Progress::Failed(format!("node \"{name}\": {error}")));
+        }
+        entry.is_updated = true;
+        Ok(Progress::Next(match self.update.request.reboot {
+            RebootPolicy::Always => UpdateStep::Rebooting,
+            RebootPolicy::IfNeeded if result.needs_reboot => UpdateStep::Draining,
+            RebootPolicy::IfNeeded | RebootPolicy::Never => UpdateStep::Verifying,
+        }))
+    }
+
+    fn reboot(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        let name = node.name();
+        if !entry.is_step_requested {
+            if self.is_cancelled() {
+                return Ok(give_up(entry));
+            }
+            if !node.status.is_in_maintenance() || self.has_guests(node) {
+                return Ok(Progress::Failed(format!("node \"{name}\" is no longer drained")));
+            }
+            return match checks::before_reboot(self.state, self.view, node, &self.update.request) {
+                Some(problem) => Ok(Progress::Blocked(problem)),
+                None => self.order(node, HostAction::Reboot),
+            };
+        }
+        let ordered_in = node.status.host_order.as_ref().map(|order| &order.boot_id);
+        if ordered_in != node.status.report.as_ref().map(|report| &report.boot_id) {
+            return Ok(Progress::Next(UpdateStep::Verifying));
+        }
+        Ok(match self.result(node, HostAction::Reboot).and_then(|result| result.error.as_ref()) {
+            Some(error) => Progress::Failed(format!("node \"{name}\": {error}")),
+            None => Progress::Blocked(format!("node \"{name}\" has yet to return from its reboot")),
+        })
+    }
+
+    fn verify(&self, entry: &NodeUpdate, node: &Object<Node>) -> Progress {
+        let name = node.name();
+        if !is_responding(node) || node.status.absence.is_some() {
+            return Progress::Blocked(format!("node \"{name}\" is not responding"));
+        }
+        if self.now < self.update.step_started_at.plus(SETTLE_TIME) {
+            return Progress::Working(format!("checking node \"{name}\""));
+        }
+        let mut faults = checks::faults(self.state, name).into_iter();
+        match faults.find(|fault| !entry.earlier_faults.contains(fault)) {
+            Some(fault) => Progress::Blocked(format!("{fault} on node \"{name}\"")),
+            None => Progress::Next(UpdateStep::Restoring),
+        }
+    }
+
+    fn restore(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        if entry.is_drained && !entry.is_step_requested {
+            self.submit(|request| maintenance::restore(request, node))?;
+            return Ok(Progress::Requested);
+        }
+        let is_returning = node.status.maintenance.as_ref().is_some_and(|state| state.returning);
+        if entry.is_drained && is_returning {
+            return Ok(self.migrations(node, Action::Restore));
+        }
+        entry.is_drained = false;
+        Ok(Progress::Next(if entry.is_updated { UpdateStep::Done } else { UpdateStep::Waiting }))
+    }
+
+    /// The time limit starts again with every VM that has moved, and spares a running migration.
+    fn migrations(&mut self, node: &Object<Node>, action: Action) -> Progress {
+        let live = maintenance::live(self.state, &task::spec(action, node, 0), self.now);
+        let verb = if action == Action::Drain { "draining" } else { "restoring" };
+        let step = live.map(|live| live.step).unwrap_or_default();
+        let summary = format!("{verb} node \"{}\": {step}", node.name());
+        if summary != self.update.summary {
+            self.update.step_started_at = self.now;
+        }
+        let vms = object::indexed::<Vm>(self.state, index::NODE, node.name());
+        if vms.iter().any(|vm| vm.status.migration.is_some()) {
+            return Progress::Working(summary);
+        }
+        Progress::Blocked(summary)
+    }
+
+    fn has_guests(&self, node: &Object<Node>) -> bool {
+        let is_here = |vm: &&Object<Vm>| {
+            crate::compute::vm::node(vm).is_some_and(|name| name.as_str() == node.name())
+        };
+        object::indexed::<Vm>(self.state, index::NODE, node.name())
+            .iter()
+            .filter(is_here)
+            .any(is_live)
+    }
+
+    fn maintenance_task(&self, node: &Object<Node>) -> Option<Object<Task>> {
+        let uid = node.status.maintenance.as_ref()?.task.to_string();
+        object::get::<Task>(self.state, Some(self.operation.project.meta.uid), &uid).ok()?
+    }
+
+    fn was_drained_by_update(&self, node: &Object<Node>) -> bool {
+        node.status.is_in_maintenance()
+            && self.maintenance_task(node).is_some_and(|task| task.meta.owner == ACTOR)
+    }
+
+    fn order(&mut self, node: &Object<Node>, action: HostAction) -> Result<Progress> {
+        let Some(report) = node.status.report.as_ref().filter(|_| is_responding(node)) else {
+            return Ok(Progress::Blocked(format!("node \"{}\" is not responding", node.name())));
+        };
+        let task = self.operation.task.meta.uid;
+        let order =
+            HostOrder { task, action, boot_id: report.boot_id.clone(), created_at: self.now };
+        host_operation::put_order(&mut self.txn, self.state, node, &order)?;
+        let text = format!("node \"{}\" is asked to run its {}", node.name(), action.setting());
+        self.note("cluster.host_command", text)?;
+        Ok(Progress::Requested)
+    }
+
+    fn result<'a>(&self, node: &'a Object<Node>, action: HostAction) -> Option<&'a HostResult> {
+        let task = self.operation.task.meta.uid;
+        node.status
+            .host_result
+            .as_ref()
+            .filter(|result| result.task == task && result.action == action)
+    }
+
+    fn submit(&mut self, admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>) -> Result<()> {
+        let project = &self.operation.project;
+        let mut request =
+            Request::for_controller(ACTOR, self.state, self.now, project, self.fresh_uid);
+        self.txn.merge(admit(&mut request)?.txn);
+        Ok(())
+    }
+
+    fn note(&mut self, kind: &str, text: String) -> Result<()> {
+        let object = Some(self.operation.task.spec.target.clone());
+        let event = EventDraft { actor: ACTOR, level: Level::Info, kind, object, text };
+        events::note(&mut self.txn, self.now, event)
+    }
+
+    fn finish(&mut self, ended: TaskState, summary: String, error: Option<Error>) -> Result<()> {
+        self.update.summary = summary;
+        // The history keeps the task as it is now.
+        self.operation.task.status.update = Some(self.update.clone());
+        self.txn.merge(self.operation.finish(self.state, ended, error, self.now)?);
+        self.txn.deletes.push(Key::new(host_operation::KEY));
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! The built-in rules for the disks, NICs and clocks of the hosts.
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::monitoring::alert::Severity;
+use novacron_model::{Node, Seconds, Time};
+use novacron_store::{Snapshot, object, version};
+
+use super::Finding;
+use super::built_in::{BuiltIn, Check};
+
+pub(super) const DISK_FAILING: BuiltIn = BuiltIn {
+    name: "disk-failing",
+    description: "A disk of a host fails its SMART health check, or is worn out.",
+    severity: Severity::Critical,
+    pending: Seconds(0),
+    check: Check::Source,
+};
+
+pub(super) const NIC_DOWN: BuiltIn = BuiltIn {
+    name: "nic-down",
+    description: "A NIC that a host or an uplink uses has no link.",
+    severity: Severity::Warning,
+    pending: Seconds(60),
+    check: Check::State(lost_links),
+};
+
+pub(super) const CLOCK_SKEW: BuiltIn = BuiltIn {
+    name: "clock-skew",
+    description: "The clock of a host is more than a second from those of the others.",
+    severity: Severity::Warning,
+    pending: Seconds(120),
+    check: Check::Source,
+};
+
+/// An older leader would take these rules for users' rules without a query.
+pub(super) fn is_supported(state: &Snapshot) -> bool {
+    version::active(state.state()) >= version::HOST_HEALTH
+}
+
+fn lost_links(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for node in object::list::<Node>(state, None) {
+        let report = node.status.report.as_ref().filter(|_| node.status.state == NodeState::Ready);
+        let nics = report.iter().flat_map(|report| &report.nics);
+        for nic in nics.filter(|nic| nic.has_lost_link()) {
+            let summary = format!("NIC {} of node \"{}\" has no link", nic.name, node.name());
+            findings.push(Finding::new(summary).label("node", node.name()).label("nic", &nic.name));
+        }
+    }
+    findings
+}

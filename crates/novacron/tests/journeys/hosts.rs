@@ -1,0 +1,11 @@
+//! Operating the hosts: uplinks, the data network, updates, the shutdown, health and support.
+
+mod bonds;
+mod data_network;
+mod fixture;
+mod health;
+mod shutdown;
+mod support_bundle;
+mod updates;
+mod uplinks;
+mod workers;

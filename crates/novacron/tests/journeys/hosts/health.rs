@@ -1,0 +1,58 @@
+//! The alerts and metrics for disks and NICs, and the notice of an upgraded QEMU.
+
+use super::bonds::{start_host, wait_for};
+use crate::network::fixture::words;
+use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::debs;
+
+#[test]
+fn a_failing_disk_and_a_lost_link_raise_alerts() {
+    let smartctl = debs::unpacked("smartmontools", &["smartmontools"]).join("usr/sbin/smartctl");
+    // Bit 2 of the critical warning says that the disk's reliability is degraded.
+    let disks = "-drive if=none,id=bad,driver=null-co -drive if=none,id=good,driver=null-co \
+        -device nvme,drive=bad,serial=BAD1,smart_critical_warning=4 -device nvme,drive=good,serial=GOOD1";
+    let prepare = format!(
+        "ln -s '{}' /usr/local/bin/smartctl
+         modprobe -a crct10dif_generic crc64_rocksoft_generic || true
+         modprobe nvme
+         until [ -e /dev/nvme1 ]; do sleep 1; done
+         ip link add eno1 up type veth; ip address add 10.77.0.2/24 dev eno1",
+        smartctl.display()
+    );
+    let mut host = start_host(&words(disks), &prepare);
+    let alerts = "novacron -o json alert list";
+    wait_for(&mut host, alerts, "(serial BAD1) of node \\\"a\\\" fails its SMART health check");
+    assert!(!host.run(alerts).unwrap().contains("GOOD1"));
+    wait_for(&mut host, alerts, "NIC eno1 of node \\\"a\\\" has no link");
+    for series in
+        ["disk_healthy == 0", "disk_temperature_celsius", "nic_up == 0", "clock_offset_seconds"]
+    {
+        let query = format!("novacron -o json metrics query 'novacron_node_{series}'");
+        wait_for(&mut host, &query, "\"node\": \"a\"");
+    }
+}
+
+#[test]
+fn a_guest_shows_that_its_qemu_was_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().to_str().unwrap();
+    // QEMU finds its firmware and its modules relative to its own path.
+    let install =
+        format!("install -D $(command -v qemu-system-x86_64) {root}/bin/qemu-system-x86_64");
+    run_on_host("sh", &["-ec", &format!("{install}; ln -s /usr/share /usr/lib {root}")]);
+    let settings = dir.path().join("settings.toml");
+    std::fs::write(&settings, format!("[qemu]\nbinary = \"{root}/bin/qemu-system-x86_64\""))
+        .unwrap();
+    let daemon = Daemon::start_with(&["--config", settings.to_str().unwrap()]);
+    daemon.run(&words("create web --cpus 1 --memory 32MiB"));
+    daemon.run(&words("start web"));
+    let is_outdated =
+        |vm: &serde_json::Value| vm["status"]["runtime"]["outdated_hypervisor"] == true;
+    assert!(!is_outdated(&daemon.vm("web")));
+
+    run_on_host("sh", &["-ec", &install]);
+    daemon.vm_until("web", "the notice", is_outdated);
+    assert!(daemon.run(&words("show web")).contains("older than the installed one"));
+    daemon.run(&words("restart web --force --timeout 0s"));
+    assert!(!is_outdated(&daemon.vm("web")));
+}

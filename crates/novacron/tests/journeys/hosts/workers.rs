@@ -1,0 +1,33 @@
+//! The operations on hosts, for a node without a replica.
+
+use super::fixture::Hosts;
+use crate::network::fixture::words;
+use crate::support::daemon::run_on_host;
+
+#[test]
+fn a_worker_builds_uplinks_is_updated_and_is_in_a_support_bundle() {
+    let mut hosts = Hosts::start("[cluster]\ndata_network = \"10.89.0.0/24\"\n");
+    hosts.add_worker();
+    let api = hosts.api("a");
+    let nic = "ip link add eno2 type veth peer name vethend; ip link set vethend up";
+    hosts.lab().shell("d", nic).unwrap();
+    api.run(&words("uplink create lan --node-nics d=eno2"));
+    api.until(&words("uplink show lan"), "the worker", |uplink| {
+        uplink["status"]["nodes"][3]["link"] == "up"
+    });
+    api.run(&words("network create office --uplink lan"));
+    api.run(&words("create web --cpus 1 --memory 32MiB --network office"));
+    api.run(&words("start web"));
+    assert_eq!(super::fixture::node_of(&api.vm("web")), "d");
+    assert_eq!(api.json(&words("cluster members"))[3]["status"]["data_address"], "10.89.0.4");
+
+    let plan = api.graphql("{ dryRunClusterUpdate(input: {reboot: always}) { problems } }");
+    assert!(plan.to_string().contains("VM \\\"web\\\" cannot leave node"), "{plan}");
+    api.run(&words("cluster update --node d"));
+    assert_eq!(hosts.take_journal(), ["update d"]);
+
+    let archive = hosts.file("d", "tar.gz");
+    let archive = archive.to_str().unwrap();
+    hosts.api("d").run(&["support-bundle", archive]);
+    assert!(run_on_host("tar", &["-tf", archive]).contains("nodes/d/doctor.txt"));
+}
