@@ -67,6 +67,8 @@ async fn the_loss_of_the_leader_loses_nothing() {
     let next = cluster.leader().await;
     assert_ne!(next, leader);
     let follower = cluster.follower().await;
+    // The writers' preconditions come from the follower's state.
+    assert!(cluster.members[&follower].catch_up().await);
     let errors = ledger.write(&cluster.members[&follower].clone(), 10).await;
     assert!(errors.is_empty(), "{errors:?}");
     cluster.start(leader).await;
