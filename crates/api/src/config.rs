@@ -101,7 +101,8 @@ impl ApiConfig {
                 Err(Error::unsupported("this server does not support state backups"))
             }),
             support_bundle: Arc::new(|| {
-                Err(Error::unsupported("this server cannot create support bundles"))
+                Err(Error::unsupported("this node cannot create a support bundle")
+                    .hint("run the command on a voter"))
             }),
             sources: None,
             nodes: Arc::new(NoPeers),

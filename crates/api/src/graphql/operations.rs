@@ -148,7 +148,7 @@ pub(super) fn add_urls(name: &str, object: Object) -> Object {
 }
 
 fn url_field(operation: &'static Operation) -> Field {
-    let stream = operation.path.rsplit('/').next().unwrap_or_default();
+    let stream = super::types::camel(operation.path.rsplit('/').next().unwrap_or_default());
     Field::new(format!("{stream}Url"), TypeRef::named_nn(TypeRef::STRING), move |ctx| {
         FieldFuture::new(async move {
             let meta = &ctx.parent_value.try_downcast_ref::<Value>()?["meta"];

@@ -135,6 +135,9 @@ async fn graphql_reaches_every_kind_and_verb() {
             "get" if noun == "bulk_import_screenshot" => {
                 fields("BulkImport").await.contains(&"screenshotUrl".to_owned())
             }
+            "get" if noun == "support_bundle" => {
+                fields("System").await.contains(&"supportBundleUrl".to_owned())
+            }
             "get" => queries.contains(&(joined[..1].to_lowercase() + &joined[1..])),
             "delete" => {
                 let preview = format!("previewDelete{}", &camel["delete".len()..]);

@@ -52,7 +52,8 @@ pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 
 /// Removes the user, the password and the query from a URL. Any other text stays as it is.
 pub fn redact_url(text: &mut String) {
-    if let Ok(mut url) = reqwest::Url::parse(text) {
+    let url = reqwest::Url::parse(text).ok().filter(|_| text.contains(['@', '?']));
+    if let Some(mut url) = url {
         let _ = (url.set_username(""), url.set_password(None));
         url.set_query(None);
         *text = url.into();

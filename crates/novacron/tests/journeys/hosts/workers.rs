@@ -28,6 +28,7 @@ fn a_worker_builds_uplinks_is_updated_and_is_in_a_support_bundle() {
 
     let archive = hosts.file("d", "tar.gz");
     let archive = archive.to_str().unwrap();
-    hosts.api("d").run(&["support-bundle", archive]);
+    assert!(hosts.api("d").fails_with(1, &["support-bundle", archive]).contains("on a voter"));
+    api.run(&["support-bundle", archive]);
     assert!(run_on_host("tar", &["-tf", archive]).contains("nodes/d/doctor.txt"));
 }

@@ -69,7 +69,19 @@ impl Node {
     fn assert_objects_are_kept(&self, release: Release) {
         for (noun, recorded) in release.json("objects.json").as_object().unwrap() {
             let list: Vec<&str> = noun.split(' ').chain(["list"]).collect();
-            assert_contains(&self.daemon.json(&list), recorded, &format!("{release:?} {noun}"));
+            let mut listed = self.daemon.json(&list);
+            // Cluster version 5 adds built-in rules.
+            let is_recorded = |object: &Value| {
+                recorded
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(|old| old["meta"]["uid"] == object["meta"]["uid"])
+            };
+            if let Some(rules) = listed.as_array_mut().filter(|_| noun == "alert-rule") {
+                rules.retain(|rule| is_recorded(rule) || rule["status"]["built_in"] != true);
+            }
+            assert_contains(&listed, recorded, &format!("{release:?} {noun}"));
         }
         let token = fs::read_to_string(release.fixture("token")).unwrap();
         let header = format!("Authorization: Bearer {}", token.trim());
