@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A file holds the layout that is in effect, and a trial layout while a change is being verified.
-//! It is written before a link is touched. Whoever finds a trial in it after a crash undoes that.
+//! It is written before any link changes. After a crash, the next daemon rolls a stored trial back.
 //! The mode is stored too, so that a boot with a late DHCP lease cannot take the host's NIC.
 
 mod build;

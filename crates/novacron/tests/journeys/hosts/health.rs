@@ -55,4 +55,6 @@ fn a_guest_shows_that_its_qemu_was_replaced() {
     assert!(daemon.run(&words("show web")).contains("older than the installed one"));
     daemon.run(&words("restart web --force --timeout 0s"));
     assert!(!is_outdated(&daemon.vm("web")));
+    // The cleanup finds guests only by the usual path of QEMU.
+    daemon.run(&words("delete web --force --yes"));
 }
