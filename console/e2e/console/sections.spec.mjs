@@ -133,6 +133,8 @@ sectionTest(['Alerts', 'Alert rules'], 'a rule is created, and its label is repl
     'Fires after': '1h30m',
     'Labels to add': 'team=db',
   })
+  // The table renders only the rows in view, and the built-in rules fill it.
+  await main().getByRole('searchbox').fill('large')
   await submit(['large', 'Edit'], { 'Labels to add': 'site=a' }, 'Save')
   const spec = await specOf('/v1/projects/default/alert-rules/large')
   assert.equal(spec.for, 5400)

@@ -68,7 +68,7 @@ test('the bond mode, the MTU and an override are removed', async () => {
 
 test('a change that a node has rolled back is retried', async () => {
   await rewrite('**/v1/uplinks/lan', ({ meta, status }) => {
-    Object.assign(status.nodes[0], { change: 'rolled_back', generation: meta.generation })
+    Object.assign(status.nodes[0], { phase: 'rolled_back', generation: meta.generation })
   })
   await page.reload()
   await click('Retry')

@@ -7842,7 +7842,7 @@ export interface components {
         /** @description The progress of a shutdown. */
         ClusterShutdown: {
             /** @description How long a guest may take to shut down. */
-            guest_timeout: components["schemas"]["Seconds"];
+            guest_timeout_seconds: components["schemas"]["Seconds"];
             /** @description From this time on, no guest waits for another. */
             order_ends_at: components["schemas"]["Time"];
             /** @description What the shutdown is waiting for, or how it ended. */
@@ -7853,9 +7853,9 @@ export interface components {
         /** @description Body of `POST /v1/cluster/shutdown`. */
         ClusterShutdownRequest: {
             /** @description How long a guest may take to shut down before it is powered off. Defaults to 60 seconds. */
-            guest_timeout?: components["schemas"]["SecondsInput"] | null;
+            guest_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
             /** @description How long guests wait for those with a higher start order: at most one hour. After that, all shut down at once. Defaults to 3 minutes. */
-            order_timeout?: components["schemas"]["SecondsInput"] | null;
+            order_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
         };
         /** @description The progress of an update. */
         ClusterUpdate: {
@@ -7884,7 +7884,7 @@ export interface components {
             /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
             allow_quorum_loss?: boolean;
             /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
-            node_timeout?: components["schemas"]["Seconds"] | null;
+            node_timeout_seconds?: components["schemas"]["Seconds"] | null;
             /** @description The nodes to update. Defaults to all. */
             nodes?: components["schemas"]["Name"][];
             /** @description When a node is drained and rebooted. Defaults to `never`. */
@@ -7897,7 +7897,7 @@ export interface components {
             /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
             allow_quorum_loss?: boolean;
             /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
-            node_timeout?: components["schemas"]["SecondsInput"] | null;
+            node_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
             /** @description The nodes to update. Defaults to all. */
             nodes?: components["schemas"]["Name"][];
             /** @description When a node is drained and rebooted. Defaults to `never`. */
@@ -9468,6 +9468,36 @@ export interface components {
         };
         /** @enum {string} */
         HostAction: "update" | "reboot" | "power_off";
+        /** @description A request that a node runs one of its own commands, once. */
+        HostCommandRequest: {
+            /** @description Which command to run. */
+            action: components["schemas"]["HostAction"];
+            /** @description The host boot that it applies to. The command is not started in any other. */
+            boot_id: string;
+            /** @description When it was requested. */
+            created_at: components["schemas"]["Time"];
+            /**
+             * Format: uuid
+             * @description The task that the request belongs to.
+             */
+            task: string;
+        };
+        /** @description What has become of a `HostCommandRequest`. */
+        HostCommandResult: {
+            /** @description The action of the request. */
+            action: components["schemas"]["HostAction"];
+            /** @description Why the command failed. */
+            error?: string | null;
+            /** @description Whether the command has ended. */
+            is_finished: boolean;
+            /** @description Whether the host needed a reboot when the command ended. */
+            needs_reboot?: boolean;
+            /**
+             * Format: uuid
+             * @description The task of the request.
+             */
+            task: string;
+        };
         /** @description A device of a node. */
         HostDevice: {
             /** @description The name in sysfs: `0000:41:00.0`, a USB port such as `1-2.3`, or a mediated device's UUID. */
@@ -9516,20 +9546,6 @@ export interface components {
         HostNicLink: "up" | "down" | "disabled";
         /** @enum {string} */
         HostNicUsage: "free" | "host" | "uplink" | "other";
-        /** @description A request that a node runs one of its own commands, once. */
-        HostOrder: {
-            /** @description Which command to run. */
-            action: components["schemas"]["HostAction"];
-            /** @description The host boot that it applies to. The command is not started in any other. */
-            boot_id: string;
-            /** @description When it was requested. */
-            created_at: components["schemas"]["Time"];
-            /**
-             * Format: uuid
-             * @description The task that the request belongs to.
-             */
-            task: string;
-        };
         /** @description A node's settings for the use of host ports. A tenant is a project of any organization but the default one. */
         HostPortPolicy: {
             /**
@@ -9564,22 +9580,6 @@ export interface components {
         };
         /** @enum {string} */
         HostPowerState: "on" | "off" | "unknown";
-        /** @description What has become of a `HostOrder`. */
-        HostResult: {
-            /** @description The action of the order. */
-            action: components["schemas"]["HostAction"];
-            /** @description Why the command failed. */
-            error?: string | null;
-            /** @description Whether the command has ended. */
-            is_finished: boolean;
-            /** @description Whether the host needed a reboot when the command ended. */
-            needs_reboot?: boolean;
-            /**
-             * Format: uuid
-             * @description The task of the order.
-             */
-            task: string;
-        };
         HostSystem: {
             /** @description The actions for which the node's settings have a command. */
             actions?: components["schemas"]["HostAction"][];
@@ -11661,9 +11661,9 @@ export interface components {
             /** @description Set while the node is told to keep its guests stopped. */
             hold?: components["schemas"]["Hold"] | null;
             /** @description The command that an update or a shutdown of the cluster asks of the host. */
-            host_order?: components["schemas"]["HostOrder"] | null;
+            host_command?: components["schemas"]["HostCommandRequest"] | null;
             /** @description What became of the latest such command. */
-            host_result?: components["schemas"]["HostResult"] | null;
+            host_command_result?: components["schemas"]["HostCommandResult"] | null;
             /** @description The node is being drained or restored. */
             maintenance?: components["schemas"]["Maintenance"] | null;
             /** @description Set instead of `report` for a host of a remote hypervisor. */
@@ -11674,8 +11674,6 @@ export interface components {
             state?: components["schemas"]["NodeState"];
         };
         NodeUpdate: {
-            /** @description What was wrong with the node's pools and uplinks before its update. */
-            earlier_faults?: string[];
             /** @description The update has put the node into maintenance, and will end that. */
             is_drained?: boolean;
             /** @description The step has passed its checks, and waits for its result. */
@@ -11684,6 +11682,8 @@ export interface components {
             is_updated?: boolean;
             /** @description The node's name. */
             node: components["schemas"]["Name"];
+            /** @description What was wrong with the node's pools and uplinks before its update. */
+            preexisting_faults?: string[];
             /** @description How far the node has got. */
             step: components["schemas"]["UpdateStep"];
         };
@@ -15774,8 +15774,6 @@ export interface components {
             /** @description The observed state. */
             readonly status: components["schemas"]["UplinkStatus"];
         };
-        /** @enum {string} */
-        UplinkChange: "waiting" | "verifying" | "applied" | "blocked" | "rolled_back";
         UplinkDraft: {
             /** @description The new object's name, labels and annotations. */
             meta: components["schemas"]["DraftMeta"];
@@ -15788,11 +15786,9 @@ export interface components {
         UplinkMode: "bridge" | "macvtap";
         /** @description An uplink on one node. */
         UplinkNode: {
-            /** @description How far the node has got with that spec. Until it is applied, the previous one is in effect. */
-            change: components["schemas"]["UplinkChange"];
             /**
              * Format: int64
-             * @description The generation of the spec that `change` refers to.
+             * @description The generation of the spec that `phase` refers to.
              */
             generation: number;
             /** @description Whether the links that are in effect carry traffic. */
@@ -15803,6 +15799,8 @@ export interface components {
             nics?: string[];
             /** @description The node's name. */
             node: components["schemas"]["Name"];
+            /** @description How far the node has got with that spec. Until it is applied, the previous one is in effect. */
+            phase: components["schemas"]["UplinkPhase"];
             /** @description What is wrong with the change or the links. */
             reason?: string | null;
             /** @description The VLAN tags of the networks that the node knows. */
@@ -15840,6 +15838,8 @@ export interface components {
             /** @description The changes to the desired state. */
             spec?: components["schemas"]["UplinkSpecPatch"];
         };
+        /** @enum {string} */
+        UplinkPhase: "waiting" | "verifying" | "applied" | "blocked" | "rolled_back";
         /** @description The permission for one node to apply a spec. */
         UplinkRollout: {
             /**

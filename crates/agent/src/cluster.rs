@@ -1,7 +1,7 @@
 //! Nodes, cluster membership and leases.
 
 pub(crate) mod baseline;
-pub(crate) mod host_order;
+pub(crate) mod host_command;
 pub(crate) mod host_report;
 pub mod lease;
 pub(crate) mod rejoin;

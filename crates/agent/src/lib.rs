@@ -61,7 +61,7 @@ impl Agent {
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(cluster::host_report::run(node.clone()));
-        node.spawn(cluster::host_order::run(node.clone()));
+        node.spawn(cluster::host_command::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn(cluster::lease::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));

@@ -12,7 +12,7 @@
 //!           leases ─▶ node liveness, and the right to run HA guests
 //!           keys ─▶ distributes the cluster's keys
 //!           status ─▶ cluster status for the API
-//!  Worker:  uplink ─▶ the replicas, one of which feeds the worker's store
+//!  Worker:  replica_link ─▶ the replicas, one of which feeds the worker's store
 //! ```
 //!
 //! A single node does not open the cluster port. The port opens with the first join token, with
@@ -37,11 +37,11 @@ mod peers;
 mod port;
 mod registration;
 mod removal;
+mod replica_link;
 pub mod route;
 mod rpc;
 pub mod service;
 mod status;
-mod uplink;
 mod worker;
 mod worker_rpc;
 
@@ -60,8 +60,8 @@ pub use peer_services::{PeerCaller, PeerServices};
 pub use peers::{NodeRouter, PeerDirectory};
 pub use registration::register_node;
 pub use removal::wait_for_removal;
+pub use replica_link::ReplicaLink;
 pub use status::ReplicaClusterApi;
-pub use uplink::Uplink;
 pub use worker::{Worker, WorkerClusterApi, join_as_worker};
 
 /// The settings that determine how a node appears in its cluster.

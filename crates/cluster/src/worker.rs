@@ -33,7 +33,7 @@ use crate::messages::{
 use crate::peer_services::{PeerCaller, PeerServices};
 use crate::peers::PeerDirectory;
 use crate::port::Port;
-use crate::uplink::{GuestLister, Uplink};
+use crate::replica_link::{GuestLister, ReplicaLink};
 use crate::{Membership, joining, keys, membership};
 
 /// Delay before retrying a failed request to a voter.
@@ -52,7 +52,7 @@ pub struct Worker {
     pub peers: Arc<PeerDirectory>,
     pub peer_services: PeerServices,
     port: Port,
-    pub uplink: Arc<Uplink>,
+    pub link: Arc<ReplicaLink>,
 }
 
 impl Worker {
@@ -67,8 +67,8 @@ impl Worker {
         let identity = tls_identity(&credentials, &key)?;
         let connections = Arc::new(PeerConnections::new(identity.client()?));
         let (name, address) = (membership.name.clone(), joining::advertised_address(config)?);
-        let uplink = Uplink::new(name, address, guests, connections.clone());
-        uplink.set_replicas(&credentials.replicas, membership.number);
+        let link = ReplicaLink::new(name, address, guests, connections.clone());
+        link.set_replicas(&credentials.replicas, membership.number);
         Ok(Arc::new(Self {
             data: data.to_owned(),
             number: membership.number,
@@ -77,7 +77,7 @@ impl Worker {
             peers: PeerDirectory::new(connections),
             peer_services: PeerServices::default(),
             port: Port::new(config),
-            uplink: Arc::new(uplink),
+            link: Arc::new(link),
         }))
     }
 
@@ -93,10 +93,10 @@ impl Worker {
 
     pub fn agent_deps(&self) -> AgentDeps {
         AgentDeps {
-            node: self.uplink.node.clone(),
+            node: self.link.node.clone(),
             neighbours: self.peers.clone(),
-            lessor: self.uplink.clone(),
-            secrets: self.uplink.clone(),
+            lessor: self.link.clone(),
+            secrets: self.link.clone(),
         }
     }
 
@@ -133,35 +133,35 @@ impl Worker {
     /// Fetches and stores the cluster's keys. The membership is written last, so a node that
     /// crashes earlier starts as a worker and retries.
     async fn promote(&self) -> Result<()> {
-        let keys = self.uplink.call(KEYS, &()).await?;
+        let keys = self.link.call(KEYS, &()).await?;
         keys::install(&self.data, &read_credentials(&self.data)?.ca, &keys)?;
-        let name = self.uplink.node.clone();
+        let name = self.link.node.clone();
         Membership { name, number: self.number, worker: false }.write(&self.data)
     }
 
     async fn renew(&self) -> Result<()> {
         let key = encode_base64(self.key.public().as_bytes());
-        let credentials: Credentials = self.uplink.call(CERTIFICATE, &key).await?;
+        let credentials: Credentials = self.link.call(CERTIFICATE, &key).await?;
         self.identity.renew(&self.key, certificate(&credentials)?)?;
-        self.uplink.set_replicas(&credentials.replicas, 0);
+        self.link.set_replicas(&credentials.replicas, 0);
         membership::write(&membership::credentials_file(&self.data), &credentials)
     }
 }
 
-/// Joins as a worker that accepts no connections, and returns its uplink. `data` holds its key.
+/// Joins as a worker that accepts no connections, and returns its link. `data` holds its key.
 pub async fn join_as_worker(
     data: &Path,
     name: Name,
     address: String,
     token: &JoinString,
-) -> Result<Uplink> {
+) -> Result<ReplicaLink> {
     let admission = joining::request_admission(address.clone(), data, name.clone(), token).await?;
     let credentials = admission.worker.context("the join token is not a worker token")?;
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
     let connections = Arc::new(PeerConnections::new(tls_identity(&credentials, &key)?.client()?));
-    let uplink = Uplink::new(name, address, Box::new(Vec::<String>::new), connections);
-    uplink.set_replicas(&credentials.replicas, admission.number);
-    Ok(uplink)
+    let link = ReplicaLink::new(name, address, Box::new(Vec::<String>::new), connections);
+    link.set_replicas(&credentials.replicas, admission.number);
+    Ok(link)
 }
 
 fn read_credentials(data: &Path) -> Result<Credentials> {
@@ -248,7 +248,7 @@ impl WorkerRpcHandler {
 }
 
 /// Implements the API's `Cluster` trait for a worker by querying a replica.
-pub struct WorkerClusterApi(pub Arc<Uplink>);
+pub struct WorkerClusterApi(pub Arc<ReplicaLink>);
 
 #[async_trait]
 impl Cluster for WorkerClusterApi {

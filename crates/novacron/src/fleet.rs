@@ -59,8 +59,8 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
     let index = u16::try_from(index)?.to_be_bytes();
     let address = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, index[0], index[1]));
     let dir: &Path = &args.dir.join(name.as_str());
-    let uplink = Arc::new(join_as_worker(dir, name.clone(), address, token).await?);
-    let store = RemoteStore::new(uplink.clone());
+    let link = Arc::new(join_as_worker(dir, name.clone(), address, token).await?);
+    let store = RemoteStore::new(link.clone());
     let syncing = store.clone();
     tokio::spawn(async move { syncing.run().await });
     store.wait_for_data().await;
@@ -73,8 +73,8 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
     let watchdog = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
-        secrets: uplink.clone(),
-        leasing: Some(LeaseConfig { lessor: uplink, watchdog }),
+        secrets: link.clone(),
+        leasing: Some(LeaseConfig { lessor: link, watchdog }),
         ..machine.config()
     };
     let store: Arc<dyn Store> = store;

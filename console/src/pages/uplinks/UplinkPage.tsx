@@ -78,7 +78,7 @@ function Nodes({ uplink: { meta, status } }: { uplink: Uplink }) {
       <Rows
         label="Nodes"
         titles={['Node', 'Link', 'Mode', 'NICs', 'Change', 'Reason']}
-        rows={status.nodes.map(({ node, link, mode, nics, change, generation, reason }) => [
+        rows={status.nodes.map(({ node, link, mode, nics, phase, generation, reason }) => [
           node,
           [
             <Link key="node" to="/nodes/$name" params={{ name: node }} className="link">
@@ -88,7 +88,7 @@ function Nodes({ uplink: { meta, status } }: { uplink: Uplink }) {
             mode ?? '–',
             nics.join(', ') || '–',
             // A report on an older spec says nothing about the current change.
-            <StateMark key="change" state={generation < meta.generation ? 'waiting' : change} />,
+            <StateMark key="change" state={generation < meta.generation ? 'waiting' : phase} />,
             <span key="reason" className="block min-w-48">
               {reason}
             </span>,

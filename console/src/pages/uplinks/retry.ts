@@ -5,7 +5,7 @@ import type { Uplink } from '../../api/types'
 import { announce } from '../../components/notices'
 
 export const isRolledBack = ({ meta, status }: Uplink): boolean =>
-  status.nodes.some((node) => node.change === 'rolled_back' && node.generation === meta.generation)
+  status.nodes.some((node) => node.phase === 'rolled_back' && node.generation === meta.generation)
 
 export function retryUplink({ meta: { name } }: Uplink): void {
   announce(

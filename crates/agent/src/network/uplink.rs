@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use novacron_model::monitoring::event::Level;
-use novacron_model::network::uplink::{self, UplinkChange, UplinkLink, UplinkMode, UplinkNode};
+use novacron_model::network::uplink::{self, UplinkLink, UplinkMode, UplinkNode, UplinkPhase};
 use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
 use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
 use novacron_store::{Key, Selection, Snapshot, object};
@@ -73,7 +73,7 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
         is_healthy &= current.reason.is_none();
         if uplink.status.on(node.name()) != Some(&current) {
             store(node, state, uplink, &current).await?;
-        } else if current.change == UplinkChange::Waiting && has_turn(node, uplink) {
+        } else if current.phase == UplinkPhase::Waiting && has_turn(node, uplink) {
             if let Some(reason) = trial::apply(node, uplink, desired, current).await {
                 rollbacks.insert(uplink.meta.uid, (uplink.meta.generation, reason));
             }
@@ -134,22 +134,22 @@ fn describe(
     let generation = uplink.meta.generation;
     let on_node = |problem: &String| format!("on node \"{}\", {problem}", node.name());
     let stored = uplink.status.on(node.name()).filter(|stored| {
-        stored.generation == generation && stored.change == UplinkChange::RolledBack
+        stored.generation == generation && stored.phase == UplinkPhase::RolledBack
     });
     let unreported = rollbacks.get(&uplink.meta.uid).filter(|(undone, _)| *undone == generation);
     let rollback = unreported.map(|(_, reason)| on_node(reason));
     let rollback = rollback.or_else(|| stored?.reason.clone());
     let problem = observed.problem.as_ref().map(on_node);
-    let (change, reason) = match observed.obstacle.as_ref().map(on_node) {
-        _ if observed.is_current => (UplinkChange::Applied, problem),
-        _ if rollback.is_some() => (UplinkChange::RolledBack, rollback),
-        Some(obstacle) => (UplinkChange::Blocked, Some(obstacle)),
-        None => (UplinkChange::Waiting, problem),
+    let (phase, reason) = match observed.obstacle.as_ref().map(on_node) {
+        _ if observed.is_current => (UplinkPhase::Applied, problem),
+        _ if rollback.is_some() => (UplinkPhase::RolledBack, rollback),
+        Some(obstacle) => (UplinkPhase::Blocked, Some(obstacle)),
+        None => (UplinkPhase::Waiting, problem),
     };
     UplinkNode {
         node: node.config.node.clone(),
         generation,
-        change,
+        phase,
         link: observed.link,
         mode: observed.mode,
         nics: observed.nics,

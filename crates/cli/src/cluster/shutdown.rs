@@ -31,8 +31,8 @@ pub struct ShutdownArgs {
 pub async fn run(session: &Session, args: &ShutdownArgs) -> Result<()> {
     prompt::confirm("Shut down all guests, and power all hosts off?", args.yes)?;
     let request = ClusterShutdownRequest {
-        guest_timeout: args.guest_timeout,
-        order_timeout: args.order_timeout,
+        guest_timeout_seconds: args.guest_timeout,
+        order_timeout_seconds: args.order_timeout,
     };
     let call = ApiRequest::post("/v1/cluster/shutdown", &json!(request));
     let task: Object<Task> = decode(&session.client.call(call).await?.value)?;

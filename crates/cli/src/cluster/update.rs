@@ -82,7 +82,7 @@ impl UpdateArgs {
             nodes: self.nodes.clone(),
             stop: self.stop,
             allow_quorum_loss: self.allow_quorum_loss,
-            node_timeout: self.node_timeout,
+            node_timeout_seconds: self.node_timeout,
         }
     }
 }

@@ -231,7 +231,7 @@ async fn wait_for_nodes(
 /// `a: up, bridge on eno2, eno3`, and what is wrong.
 fn describe_node(node: &UplinkNode) -> String {
     let mode = node.mode.map(|mode| format!(", {} on {}", text(&mode), text(&node.nics)));
-    let change = node.change.is_unfinished().then(|| format!(", change {}", text(&node.change)));
+    let change = node.phase.is_unfinished().then(|| format!(", change {}", text(&node.phase)));
     let reason = node.reason.as_ref().map(|reason| format!(" ({})", one_line(reason)));
     let details: String = [mode, change, reason].into_iter().flatten().collect();
     format!("{}: {}{details}", node.node, text(&node.link))

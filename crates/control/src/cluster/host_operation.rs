@@ -4,7 +4,7 @@
 //! voters, which the store lacks, so a service on the leader calls [`plan`] and not the control
 //! loop. All progress is in the task, so any leader can continue.
 
-use novacron_model::cluster::host::{HostAction, HostOrder, ORDER};
+use novacron_model::cluster::host::{COMMAND, HostAction, HostCommandRequest};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::task::{Action, Live, Outcome, TaskSpec, TaskState};
 use novacron_model::tenancy::project;
@@ -56,7 +56,7 @@ impl HostOperation {
         object::put_section(txn, state, &task_key, section, value, Vec::new())
     }
 
-    /// Ends the task, and withdraws its orders. The caller deletes or replaces [`KEY`].
+    /// Ends the task, and withdraws its commands. The caller deletes or replaces [`KEY`].
     pub fn finish(
         &self,
         state: &Snapshot,
@@ -68,9 +68,13 @@ impl HostOperation {
         let outcome = Outcome { state: ended, finished: now, error };
         let mut txn = task::finish(state, &project, &self.task_key(), &self.task, &outcome)?;
         for node in hosts(state) {
-            if node.status.host_order.as_ref().is_some_and(|order| order.task == self.task.meta.uid)
+            if node
+                .status
+                .host_command
+                .as_ref()
+                .is_some_and(|command| command.task == self.task.meta.uid)
             {
-                txn.deletes.push(order_key(&node));
+                txn.deletes.push(command_key(&node));
             }
         }
         Ok(txn)
@@ -145,17 +149,17 @@ pub(super) fn missing_command(node: &Object<Node>, action: HostAction) -> Option
     })
 }
 
-fn order_key(node: &Object<Node>) -> Key {
-    key::section(&key::object::<Node>(None, node.name()), ORDER).into()
+fn command_key(node: &Object<Node>) -> Key {
+    key::section(&key::object::<Node>(None, node.name()), COMMAND).into()
 }
 
-pub(super) fn put_order(
+pub(super) fn put_command(
     txn: &mut Txn,
     state: &Snapshot,
     node: &Object<Node>,
-    order: &HostOrder,
+    command: &HostCommandRequest,
 ) -> Result<()> {
     let node_key = key::object::<Node>(None, node.name());
     txn.preconditions.push(novacron_store::Precondition::Present(Key::new(&node_key)));
-    object::put_section(txn, state, &node_key, ORDER, order, Vec::new())
+    object::put_section(txn, state, &node_key, COMMAND, command, Vec::new())
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use novacron_model::cluster::host::{HostAction, HostOrder};
+use novacron_model::cluster::host::{HostAction, HostCommandRequest};
 use novacron_model::cluster::node::{Hold, NodeState};
 use novacron_model::cluster::shutdown::{ClusterShutdown, ClusterShutdownRequest};
 use novacron_model::request::StopRequest;
@@ -37,11 +37,14 @@ const WARNINGS_MAX: usize = 64;
 /// Starts a shutdown, or returns the one that is running. It ends a running update.
 pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<Admitted> {
     let state = request.state;
-    let stop = vm::stop_order(&StopRequest { timeout: body.guest_timeout, force: true });
-    let stop = stop.map_err(|error| error.at("guest_timeout"))?;
-    let order_timeout = body.order_timeout.unwrap_or(DEFAULT_ORDER_TIMEOUT);
+    let stop = vm::stop_order(&StopRequest { timeout: body.guest_timeout_seconds, force: true });
+    let stop = stop.map_err(|error| error.at("guest_timeout_seconds"))?;
+    let order_timeout = body.order_timeout_seconds.unwrap_or(DEFAULT_ORDER_TIMEOUT);
     if order_timeout > ORDER_TIMEOUT_MAX {
-        return Err(Error::invalid("order_timeout", "the order timeout must be at most one hour"));
+        return Err(Error::invalid(
+            "order_timeout_seconds",
+            "the order timeout must be at most one hour",
+        ));
     }
     let mut txn = match HostOperation::current(state)? {
         Some(running) if running.task.spec.action == Action::Shutdown => {
@@ -69,7 +72,7 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
         put_hold_section(&mut txn, state, node.name(), &hold)?;
     }
     let shutdown = ClusterShutdown {
-        guest_timeout: stop.timeout,
+        guest_timeout_seconds: stop.timeout,
         order_ends_at: request.now.plus(order_timeout),
         summary: "starting".to_owned(),
         warnings: Vec::new(),
@@ -95,7 +98,7 @@ fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> 
 pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Result<Txn> {
     let Some(before) = operation.task.status.shutdown.clone() else { return Ok(Txn::new()) };
     let mut nodes = host_operation::hosts(state);
-    let deadline = before.order_ends_at.plus(before.guest_timeout).plus(STOP_MARGIN);
+    let deadline = before.order_ends_at.plus(before.guest_timeout_seconds).plus(STOP_MARGIN);
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
     nodes.retain(|node| node.status.held().is_some());
     let guests = guests_on(state, &nodes);
@@ -188,7 +191,7 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
     vms
 }
 
-/// Orders all hosts off at once, because nothing can be committed after the first voters are gone.
+/// Powers all hosts off at once, because nothing can be committed after the first voters are gone.
 /// Returns an error if a host stays on.
 fn power_off(
     txn: &mut Txn,
@@ -212,14 +215,18 @@ fn power_off(
             (_, Some(problem)) => staying.push(problem),
             (Some(hold), None) => {
                 let boot_id = hold.boot_id.clone();
-                let order =
-                    HostOrder { task, action: HostAction::PowerOff, boot_id, created_at: now };
-                host_operation::put_order(txn, state, node, &order)?;
+                let command = HostCommandRequest {
+                    task,
+                    action: HostAction::PowerOff,
+                    boot_id,
+                    created_at: now,
+                };
+                host_operation::put_command(txn, state, node, &command)?;
             }
         }
     }
-    let ordered = hosts.len() - staying.len() - silent.len();
-    shutdown.summary = format!("{ordered} of {} hosts are powering off", hosts.len());
+    let requested = hosts.len() - staying.len() - silent.len();
+    shutdown.summary = format!("{requested} of {} hosts are powering off", hosts.len());
     let error =
         staying.first().map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));
     let running =

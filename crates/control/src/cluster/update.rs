@@ -27,9 +27,9 @@ pub fn dry_run(
     body: &ClusterUpdateRequest,
     now: Time,
 ) -> Result<ClusterUpdatePlan> {
-    if body.node_timeout.is_some_and(|timeout| !NODE_TIMEOUT.contains(&timeout)) {
+    if body.node_timeout_seconds.is_some_and(|timeout| !NODE_TIMEOUT.contains(&timeout)) {
         let message = "the node timeout must be between 10 seconds and one day";
-        return Err(Error::invalid("node_timeout", message));
+        return Err(Error::invalid("node_timeout_seconds", message));
     }
     let reboots = body.reboot != RebootPolicy::Never;
     let mut plan =
@@ -86,7 +86,7 @@ pub fn start(
         is_step_requested: false,
         is_updated: false,
         is_drained: false,
-        earlier_faults: Vec::new(),
+        preexisting_faults: Vec::new(),
     };
     let update = ClusterUpdate {
         request: body.clone(),

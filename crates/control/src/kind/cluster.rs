@@ -35,7 +35,10 @@ impl Controlled for Node {
                 ("report", Write::OwnObject),
                 ("absence", Write::OwnObject),
                 ("hold", Write::OwnObject),
-                (host::RESULT, Write::ValidOnOwnObject(decodes_as::<host::HostResult>)),
+                (
+                    host::COMMAND_RESULT,
+                    Write::ValidOnOwnObject(decodes_as::<host::HostCommandResult>),
+                ),
                 ("fence", Write::DeleteFromOwnObject),
             ],
         }),

@@ -3,7 +3,7 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::NetworkSpec;
 use novacron_model::network::uplink::{
-    NODES, ROLLOUT, UplinkChange, UplinkMode, UplinkNode, UplinkRollout, UplinkSpec, UplinkStatus,
+    NODES, ROLLOUT, UplinkMode, UplinkNode, UplinkPhase, UplinkRollout, UplinkSpec, UplinkStatus,
     link_id,
 };
 use novacron_model::request::Draft;
@@ -83,7 +83,7 @@ impl Resource for Uplink {
         let rollout = uplink.status.rollout.as_ref().map(|rollout| rollout.node.clone());
         uplink.status.nodes.retain(|report| {
             is_responding(state, report.node.as_str())
-                || report.change == UplinkChange::RolledBack
+                || report.phase == UplinkPhase::RolledBack
                 || rollout.as_ref() == Some(&report.node)
         });
         <Self as novacron_model::Kind>::summarize(&uplink.meta, &uplink.spec, &mut uplink.status);
@@ -131,7 +131,7 @@ pub(super) fn admit_network(state: &Snapshot, txn: &mut Txn, spec: &NetworkSpec)
 pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admitted> {
     let uplink_key = key::object::<Uplink>(None, uplink.name());
     let mut txn = Txn::new();
-    for node in uplink.status.nodes.iter().filter(|node| node.change == UplinkChange::RolledBack) {
+    for node in uplink.status.nodes.iter().filter(|node| node.phase == UplinkPhase::RolledBack) {
         let section = key::section(&uplink_key, &format!("{NODES}/{}", node.node));
         require_unchanged_record(&mut txn, request.state, &section);
         txn.deletes.push(Key::from(section));
@@ -187,7 +187,7 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     if let Some(turn) = &status.rollout {
         let has_finished = status.on(turn.node.as_str()).is_some_and(|report| {
             report.generation > turn.generation
-                || (report.generation == turn.generation && !report.change.is_unfinished())
+                || (report.generation == turn.generation && !report.phase.is_unfinished())
         });
         let is_gone =
             matches!(node_state(state, turn.node.as_str()), None | Some(NodeState::Fenced));
@@ -202,7 +202,7 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     }
     let next = status.nodes.iter().find(|report| {
         report.generation == generation
-            && report.change == UplinkChange::Waiting
+            && report.phase == UplinkPhase::Waiting
             && is_responding(state, report.node.as_str())
     });
     let Some(next) = next else { return Ok(Plan::default()) };

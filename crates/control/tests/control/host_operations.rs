@@ -3,7 +3,7 @@
 use novacron_control::cluster::{host_operation, maintenance, shutdown, update};
 use novacron_control::task;
 use novacron_model::cluster::MemberView;
-use novacron_model::cluster::host::{HostAction, HostResult, HostSystem};
+use novacron_model::cluster::host::{HostAction, HostCommandResult, HostSystem};
 use novacron_model::cluster::shutdown::ClusterShutdownRequest;
 use novacron_model::cluster::update::{ClusterUpdateRequest, RebootPolicy};
 use novacron_model::compute::vm::{Run, VmState};
@@ -86,9 +86,9 @@ impl Site {
 
     fn obey(&mut self, node: &str) {
         let status = self.world.get::<Node>(node).status;
-        let Some(order) = status.host_order else { return };
-        let is_done = status.host_result.is_some_and(|result| result.belongs_to(&order));
-        if is_done || order.boot_id != status.report.unwrap().boot_id {
+        let Some(request) = status.host_command else { return };
+        let is_done = status.host_command_result.is_some_and(|result| result.belongs_to(&request));
+        if is_done || request.boot_id != status.report.unwrap().boot_id {
             return;
         }
         let vms = self.world.get::<Vm>("web").status;
@@ -96,19 +96,19 @@ impl Site {
             vms.placement.unwrap().node.unwrap().as_str() == node && vms.state == VmState::Running;
         self.journal.push(format!(
             "{:?} {node}{}",
-            order.action,
+            request.action,
             if has_guest { "+web" } else { "" }
         ));
         let needs_reboot = self.needs_reboot.contains(&node);
-        let result = HostResult {
-            task: order.task,
-            action: order.action,
+        let result = HostCommandResult {
+            task: request.task,
+            action: request.action,
             is_finished: true,
             needs_reboot,
             error: None,
         };
-        self.world.report(&self.world.key::<Node>(node), "host_result", &result);
-        if order.action == HostAction::Reboot {
+        self.world.report(&self.world.key::<Node>(node), "host_command_result", &result);
+        if request.action == HostAction::Reboot {
             self.boot(node);
         }
     }
@@ -157,7 +157,7 @@ fn no_voter_is_rebooted_while_another_is_unreachable() {
     site.run(1);
     let expected = "failed: gave up after 1800 s: the cluster has no quorum without node \"b\"";
     assert!(site.world.outcome(task).starts_with(expected), "{}", site.world.outcome(task));
-    assert_eq!(site.world.get::<Node>("b").status.host_order, None);
+    assert_eq!(site.world.get::<Node>("b").status.host_command, None);
 }
 
 #[test]

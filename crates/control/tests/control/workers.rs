@@ -47,13 +47,15 @@ fn allowed(world: &World, txn: &Txn) -> [bool; 2] {
 fn a_worker_reports_on_an_uplink_only_in_its_own_name() {
     let world = two_nodes();
     let report = |node: &str| {
-        let value = json!({"node": node, "generation": 1, "change": "applied", "link": "up"});
+        let value = json!({"node": node, "generation": 1, "phase": "applied", "link": "up"});
         let put = Put::json(Key::new("uplink/-/lan#nodes/n1"), &value).unwrap();
         Txn { puts: vec![put], ..Txn::new() }
     };
     assert_eq!(allowed(&world, &report("n1")), [true, false]);
     assert_eq!(allowed(&world, &report("n2")), [false, false]);
-    for key in ["uplink/-/lan#nodes/n1", "member/-/n1#data_address", "node/-/n1#host_result"] {
+    for key in
+        ["uplink/-/lan#nodes/n1", "member/-/n1#data_address", "node/-/n1#host_command_result"]
+    {
         assert_eq!(allowed(&world, &put(key, &[])), [false, false], "{key}");
     }
 }

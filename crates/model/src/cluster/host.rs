@@ -6,10 +6,10 @@ use uuid::Uuid;
 
 use crate::units::Time;
 
-/// The node's status section with the [`HostOrder`].
-pub const ORDER: &str = "host_order";
-/// The node's status section with the [`HostResult`].
-pub const RESULT: &str = "host_result";
+/// The node's status section with the [`HostCommandRequest`].
+pub const COMMAND: &str = "host_command";
+/// The node's status section with the [`HostCommandResult`].
+pub const COMMAND_RESULT: &str = "host_command_result";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostSystem {
@@ -44,7 +44,7 @@ impl HostAction {
 
 /// A request that a node runs one of its own commands, once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HostOrder {
+pub struct HostCommandRequest {
     /// The task that the request belongs to.
     pub task: Uuid,
     /// Which command to run.
@@ -55,12 +55,12 @@ pub struct HostOrder {
     pub created_at: Time,
 }
 
-/// What has become of a [`HostOrder`].
+/// What has become of a [`HostCommandRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HostResult {
-    /// The task of the order.
+pub struct HostCommandResult {
+    /// The task of the request.
     pub task: Uuid,
-    /// The action of the order.
+    /// The action of the request.
     pub action: HostAction,
     /// Whether the command has ended.
     pub is_finished: bool,
@@ -72,8 +72,8 @@ pub struct HostResult {
     pub error: Option<String>,
 }
 
-impl HostResult {
-    pub fn belongs_to(&self, order: &HostOrder) -> bool {
-        self.task == order.task && self.action == order.action
+impl HostCommandResult {
+    pub fn belongs_to(&self, request: &HostCommandRequest) -> bool {
+        self.task == request.task && self.action == request.action
     }
 }

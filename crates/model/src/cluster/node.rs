@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::cluster::host::{HostOrder, HostResult, HostSystem};
+use crate::cluster::host::{HostCommandRequest, HostCommandResult, HostSystem};
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::host_device::HostDevice;
 use crate::compute::hypervisor::RemoteHost;
@@ -169,10 +169,10 @@ pub struct NodeStatus {
     pub maintenance: Option<Maintenance>,
     /// The command that an update or a shutdown of the cluster asks of the host. Writer: the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_order: Option<HostOrder>,
+    pub host_command: Option<HostCommandRequest>,
     /// What became of the latest such command. Writer: the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_result: Option<HostResult>,
+    pub host_command_result: Option<HostCommandResult>,
     /// Resources allocated to the VMs on this node. Derived from the store's counters when read.
     #[serde(default)]
     pub allocated: Allocation,

@@ -27,7 +27,7 @@ pub struct ClusterUpdateRequest {
     /// How long to wait for a node to return, or for a check to pass: 10 seconds to one day.
     /// Defaults to 30 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node_timeout: Option<Seconds>,
+    pub node_timeout_seconds: Option<Seconds>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -74,7 +74,7 @@ pub struct NodeUpdate {
     pub is_drained: bool,
     /// What was wrong with the node's pools and uplinks before its update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub earlier_faults: Vec<String>,
+    pub preexisting_faults: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

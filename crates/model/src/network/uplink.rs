@@ -53,7 +53,7 @@ impl Kind for Uplink {
         let impaired = used.clone().find(|node| node.reason.is_some());
         let reason = undone.or(impaired).and_then(|node| node.reason.clone());
         let is_changing =
-            |node: &UplinkNode| node.generation < meta.generation || node.change.is_unfinished();
+            |node: &UplinkNode| node.generation < meta.generation || node.phase.is_unfinished();
         status.state = if undone.is_some() {
             UplinkState::Failed
         } else if status.nodes.is_empty() || status.nodes.iter().any(is_changing) {
@@ -208,7 +208,7 @@ impl UplinkStatus {
     /// A node that has rolled this generation back.
     pub fn undone(&self, generation: u64) -> Option<&UplinkNode> {
         let mut current = self.nodes.iter().filter(|node| node.generation == generation);
-        current.find(|node| node.change == UplinkChange::RolledBack)
+        current.find(|node| node.phase == UplinkPhase::RolledBack)
     }
 }
 
@@ -239,10 +239,10 @@ pub struct UplinkRollout {
 pub struct UplinkNode {
     /// The node's name.
     pub node: Name,
-    /// The generation of the spec that `change` refers to.
+    /// The generation of the spec that `phase` refers to.
     pub generation: u64,
     /// How far the node has got with that spec. Until it is applied, the previous one is in effect.
-    pub change: UplinkChange,
+    pub phase: UplinkPhase,
     /// Whether the links that are in effect carry traffic.
     pub link: UplinkLink,
     /// How guests are attached; absent while the node has no links.
@@ -261,7 +261,7 @@ pub struct UplinkNode {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum UplinkChange {
+pub enum UplinkPhase {
     /// The node waits for its turn.
     Waiting,
     /// The node has changed its links, and checks that it still reaches the cluster.
@@ -273,7 +273,7 @@ pub enum UplinkChange {
     RolledBack,
 }
 
-impl UplinkChange {
+impl UplinkPhase {
     pub fn is_unfinished(self) -> bool {
         matches!(self, Self::Waiting | Self::Verifying)
     }

@@ -57,8 +57,8 @@ fn role_config(node: &Node) -> ApiConfig {
         }
         Role::Worker { worker, .. } => {
             let config = ApiConfig {
-                upstream: Some(worker.uplink.clone()),
-                cluster: Arc::new(WorkerClusterApi(worker.uplink.clone())),
+                upstream: Some(worker.link.clone()),
+                cluster: Arc::new(WorkerClusterApi(worker.link.clone())),
                 ..base_config(node, None)
             };
             config.readiness.set(true);

@@ -64,7 +64,7 @@ impl Role {
         let guests = Box::new(move || guest_uids(&path));
         let worker = Worker::open(&cluster, data.path(), &membership, guests)?;
         worker.listen().await?;
-        let store = RemoteStore::new(worker.uplink.clone());
+        let store = RemoteStore::new(worker.link.clone());
         worker.peers.set_store(store.clone());
         Ok(Self::Worker { worker, store })
     }
@@ -78,7 +78,7 @@ impl Role {
             }
             Self::Worker { worker, store } => {
                 if tokio::time::timeout(SYNC_WARNING_DELAY, store.wait_for_data()).await.is_err() {
-                    let addresses = worker.uplink.replica_addresses().join(", ");
+                    let addresses = worker.link.replica_addresses().join(", ");
                     let message = "this node is waiting for a voter: none serves the cluster state";
                     let hint = format!("check that the voters at {addresses} run and have quorum");
                     warn!("{message}; {hint}");

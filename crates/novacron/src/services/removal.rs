@@ -26,7 +26,7 @@ pub fn replica_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
 /// Must start before the first sync, which a removed worker never completes.
 pub fn worker_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Worker { worker, .. } = &node.role else { return None };
-    let state = (worker.uplink.removed.clone(), node.status.clone(), node.shutdown.clone());
+    let state = (worker.link.removed.clone(), node.status.clone(), node.shutdown.clone());
     Some(from_fn(NAME, OnFailure::Restart, state, |(removed, status, shutdown), stop| async move {
         stop.run_until_cancelled(removed.cancelled()).await;
         if removed.is_cancelled() && !shutdown.is_cancelled() {

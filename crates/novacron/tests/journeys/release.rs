@@ -2,7 +2,8 @@
 
 pub mod compatibility;
 pub mod first_run;
-pub mod install;
+pub mod host_commands;
+mod install;
 pub mod interface;
 pub mod package;
 pub mod passthrough;

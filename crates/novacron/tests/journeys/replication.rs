@@ -3,6 +3,7 @@
 mod disks;
 mod failover;
 mod links;
+mod maintenance;
 mod migration;
 mod site;
 mod volumes;

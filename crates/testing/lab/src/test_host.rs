@@ -149,6 +149,11 @@ impl TestHost {
             RootFs::Outer => "/run/test-host/busybox poweroff -f",
             RootFs::Disk(_) => "systemctl poweroff",
         })?;
+        self.wait_until_off()
+    }
+
+    /// Waits until the host has powered itself off. A reboot also leaves it off.
+    pub fn wait_until_off(&mut self) -> Result<()> {
         let timeout = self.config.timeout;
         let exited = self.qemu()?.wait_for_exit(timeout);
         self.qemu = None;

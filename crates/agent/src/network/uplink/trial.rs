@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use novacron_model::network::uplink::{UplinkChange, UplinkLink, UplinkNode};
+use novacron_model::network::uplink::{UplinkLink, UplinkNode, UplinkPhase};
 use novacron_model::{Member, Name, Object, Uplink};
 use novacron_network::uplinks::{DesiredUplink, HostUplinks, LACP_UNANSWERED};
 use novacron_store::object;
@@ -32,7 +32,7 @@ pub(super) async fn apply(
     // The only voter of a cluster commits without any other node, so it needs a second test.
     let has_peers = reaches_peer(node).await;
     let had_lan = outage(waiting.link, waiting.reason.as_deref()).is_none();
-    let verifying = UplinkNode { change: UplinkChange::Verifying, ..waiting };
+    let verifying = UplinkNode { phase: UplinkPhase::Verifying, ..waiting };
     let trial = async {
         driver.begin_trial(desired).await.map_err(|error| error.message)?;
         sleep(SETTLE_TIME).await;

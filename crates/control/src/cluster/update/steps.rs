@@ -9,7 +9,7 @@
 //! A step first checks its conditions, then commits its request together with the mark that it has
 //! done so, and then waits for the result. A failure ends the task and leaves the node as it is.
 
-use novacron_model::cluster::host::{HostAction, HostOrder, HostResult};
+use novacron_model::cluster::host::{HostAction, HostCommandRequest, HostCommandResult};
 use novacron_model::cluster::update::{ClusterUpdate, NodeUpdate, RebootPolicy, UpdateStep};
 use novacron_model::request::DrainRequest;
 use novacron_model::task::{Action, TaskState};
@@ -148,7 +148,8 @@ impl Updater<'_> {
                 return self.record(entry, Progress::Failed(format!("cancelled while {reason}")));
             }
             Progress::Blocked(reason) => {
-                let timeout = self.update.request.node_timeout.unwrap_or(DEFAULT_NODE_TIMEOUT);
+                let timeout =
+                    self.update.request.node_timeout_seconds.unwrap_or(DEFAULT_NODE_TIMEOUT);
                 if self.now < self.update.step_started_at.plus(timeout) {
                     self.update.summary = reason;
                     return Ok(None);
@@ -192,7 +193,7 @@ impl Updater<'_> {
         }
         entry.is_drained = self.was_drained_by_update(node);
         if !entry.is_drained {
-            entry.earlier_faults = checks::faults(self.state, node.name());
+            entry.preexisting_faults = checks::faults(self.state, node.name());
         }
         let drains_first = self.update.request.reboot == RebootPolicy::Always;
         Progress::Next(if drains_first { UpdateStep::Draining } else { UpdateStep::Updating })
@@ -235,7 +236,7 @@ impl Updater<'_> {
             return if self.is_cancelled() {
                 Ok(give_up(entry))
             } else {
-                self.order(node, HostAction::Update)
+                self.request_command(node, HostAction::Update)
             };
         }
         let result = match self.result(node, HostAction::Update) {
@@ -280,11 +281,11 @@ impl Updater<'_> {
             }
             return match checks::before_reboot(self.state, self.view, node, &self.update.request) {
                 Some(problem) => Ok(Progress::Blocked(problem)),
-                None => self.order(node, HostAction::Reboot),
+                None => self.request_command(node, HostAction::Reboot),
             };
         }
-        let ordered_in = node.status.host_order.as_ref().map(|order| &order.boot_id);
-        if ordered_in != node.status.report.as_ref().map(|report| &report.boot_id) {
+        let requested_in = node.status.host_command.as_ref().map(|command| &command.boot_id);
+        if requested_in != node.status.report.as_ref().map(|report| &report.boot_id) {
             return Ok(Progress::Next(UpdateStep::Verifying));
         }
         Ok(match self.result(node, HostAction::Reboot).and_then(|result| result.error.as_ref()) {
@@ -302,7 +303,7 @@ impl Updater<'_> {
             return Progress::Working(format!("checking node \"{name}\""));
         }
         let mut faults = checks::faults(self.state, name).into_iter();
-        match faults.find(|fault| !entry.earlier_faults.contains(fault)) {
+        match faults.find(|fault| !entry.preexisting_faults.contains(fault)) {
             Some(fault) => Progress::Blocked(format!("{fault} on node \"{name}\"")),
             None => Progress::Next(UpdateStep::Restoring),
         }
@@ -357,23 +358,31 @@ impl Updater<'_> {
             && self.maintenance_task(node).is_some_and(|task| task.meta.owner == ACTOR)
     }
 
-    fn order(&mut self, node: &Object<Node>, action: HostAction) -> Result<Progress> {
+    fn request_command(&mut self, node: &Object<Node>, action: HostAction) -> Result<Progress> {
         let Some(report) = node.status.report.as_ref().filter(|_| is_responding(node)) else {
             return Ok(Progress::Blocked(format!("node \"{}\" is not responding", node.name())));
         };
         let task = self.operation.task.meta.uid;
-        let order =
-            HostOrder { task, action, boot_id: report.boot_id.clone(), created_at: self.now };
-        host_operation::put_order(&mut self.txn, self.state, node, &order)?;
+        let command = HostCommandRequest {
+            task,
+            action,
+            boot_id: report.boot_id.clone(),
+            created_at: self.now,
+        };
+        host_operation::put_command(&mut self.txn, self.state, node, &command)?;
         let text = format!("node \"{}\" is asked to run its {}", node.name(), action.setting());
         self.note("cluster.host_command", text)?;
         Ok(Progress::Requested)
     }
 
-    fn result<'a>(&self, node: &'a Object<Node>, action: HostAction) -> Option<&'a HostResult> {
+    fn result<'a>(
+        &self,
+        node: &'a Object<Node>,
+        action: HostAction,
+    ) -> Option<&'a HostCommandResult> {
         let task = self.operation.task.meta.uid;
         node.status
-            .host_result
+            .host_command_result
             .as_ref()
             .filter(|result| result.task == task && result.action == action)
     }

@@ -3,7 +3,7 @@
 //! | section | for |
 //! |---|---|
 //! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
-//! | `node#host_result`, `member#data_address`, `uplink#nodes/NODE` | itself |
+//! | `node#host_command_result`, `member#data_address`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
 //! | deleting `vm#left/NODE` | itself |

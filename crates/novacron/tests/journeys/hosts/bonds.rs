@@ -1,6 +1,7 @@
 //! Bonds and VLANs, on the nested test host. Its kernel also plays the switch and the office.
 
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
+use novacron_model::network::uplink::{link_id, segment_name};
 
 use crate::support::daemon::guest;
 
@@ -69,6 +70,11 @@ fn a_guest_on_a_vlan_answers_the_office_while_a_bond_member_is_down() {
     );
     host.run(&launch).unwrap_or_else(|error| panic!("{error}"));
     wait_for(&mut host, "novacron uplink show lan", "a: up, bridge on eno2, eno3");
+    // udev derives a bond's address from its name, which is the same on cloned hosts.
+    let id = link_id("lan");
+    let details = host.run(&format!("cat /proc/net/bonding/ncb{id}")).unwrap();
+    let address = host.run(&format!("cat /sys/class/net/ncb{id}/address")).unwrap();
+    assert!(details.contains(&format!("Permanent HW addr: {address}")), "{address}{details}");
     for number in [2, 3] {
         host.run(&format!("ip -n office link set port{number} down")).unwrap();
         wait_for(&mut host, "novacron uplink show lan", &format!("NIC eno{number} has no link"));
@@ -78,7 +84,7 @@ fn a_guest_on_a_vlan_answers_the_office_while_a_bond_member_is_down() {
     }
 
     // A port on the untagged bridge, as a guest has, cannot tag its way into another VLAN.
-    let bridge = novacron_model::network::uplink::segment_name("lan", None);
+    let bridge = segment_name("lan", None);
     host.run(&format!(
         "ip netns add intruder
          ip link add tap9 master {bridge} up type veth peer name eth0 netns intruder
@@ -97,8 +103,10 @@ fn a_guest_on_a_vlan_answers_the_office_while_a_bond_member_is_down() {
         for tag in 20 30; do ip -n office link set vlan$tag up; done";
     host.run(flat).unwrap();
     wait_for(&mut host, "novacron uplink show lan", "the switch does not answer LACP");
-    host.run(&format!("novacron uplink set lan --bond active-backup --mtu 1500; {PING_GUEST}"))
+    host.run(&format!("novacron uplink set lan --bond active-backup --mtu 1400; {PING_GUEST}"))
         .unwrap();
+    let mtus = format!("cd /sys/class/net; cat eno[23]/mtu nc?{id}*/mtu | sort -u");
+    assert_eq!(host.run(&mtus).unwrap(), "1400\n");
 
     // With the host's address on its only NIC, the same network uses macvtap.
     let shared = format!(

@@ -25,6 +25,7 @@ const LAUNCHER: &str = r#"#!/bin/sh
 data=$3 name=$5 api=$7 address=$9
 shift 9
 mount --bind DIR/$name.boot /proc/sys/kernel/random/boot_id
+[ ! -e DIR/$name.env ] || . DIR/$name.env
 PATH=DIR/bin:$PATH exec PROGRAM server --data-dir $data --name $name --listen $api \
     --advertise $address --config DIR/$name.toml "$@"
 "#;

@@ -1,8 +1,11 @@
-//! The alerts and metrics for disks and NICs, and the notice of an upgraded QEMU.
+//! The alerts and metrics for disks, NICs and clocks, and the notice of an upgraded QEMU.
+
+use serde_json::Value;
 
 use super::bonds::{start_host, wait_for};
+use super::fixture::Hosts;
 use crate::network::fixture::words;
-use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
 use crate::support::debs;
 
 #[test]
@@ -33,6 +36,23 @@ fn a_failing_disk_and_a_lost_link_raise_alerts() {
 }
 
 #[test]
+fn a_clock_that_differs_from_the_others_raises_an_alert() {
+    let mut hosts = Hosts::start("");
+    let api = hosts.api("a");
+    let skew = format!("export LD_PRELOAD={FAKETIME} FAKETIME=+20 FAKETIME_DONT_FAKE_MONOTONIC=1");
+    std::fs::write(hosts.file("c", "env"), skew).unwrap();
+    hosts.power_off("c");
+    hosts.power_on("c");
+    let of_clocks = |alerts: &Value| -> Vec<String> {
+        let alerts = alerts.as_array().unwrap().iter().map(Value::to_string);
+        alerts.filter(|alert| alert.contains("clock-skew")).collect()
+    };
+    let alerts = api.until(&words("alert list"), "the alert", |all| !of_clocks(all).is_empty());
+    let [alert] = &of_clocks(&alerts)[..] else { panic!("{alerts:#}") };
+    assert!(alert.contains("node \\\"c\\\""), "{alert}");
+}
+
+#[test]
 fn a_guest_shows_that_its_qemu_was_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().to_str().unwrap();
@@ -46,8 +66,7 @@ fn a_guest_shows_that_its_qemu_was_replaced() {
     let daemon = Daemon::start_with(&["--config", settings.to_str().unwrap()]);
     daemon.run(&words("create web --cpus 1 --memory 32MiB"));
     daemon.run(&words("start web"));
-    let is_outdated =
-        |vm: &serde_json::Value| vm["status"]["runtime"]["outdated_hypervisor"] == true;
+    let is_outdated = |vm: &Value| vm["status"]["runtime"]["outdated_hypervisor"] == true;
     assert!(!is_outdated(&daemon.vm("web")));
 
     run_on_host("sh", &["-ec", &install]);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::fixture::{Hosts, NODES, node_of};
 use crate::network::balancer::client::{Background, get, is_served};
 use crate::network::fixture::{OUTSIDE, SUBNET, words};
-use crate::support::daemon::eventually;
+use crate::support::daemon::{eventually, pid_of, state_of};
 
 const BALANCER: &str = "10.89.0.100:80";
 /// From the event of a balancer's move until its new proxy has checked its targets.
@@ -147,4 +147,55 @@ fn an_update_survives_its_leader_and_stops_at_a_node_that_stays_down() {
     assert!(outcome.starts_with("failed: gave up after 20 s: node "), "{outcome}");
     assert!(outcome.ends_with("has yet to return from its reboot"), "{outcome}");
     assert_eq!(hosts.take_journal().len(), 2);
+}
+
+#[test]
+fn a_pinned_vm_is_stopped_only_on_request_and_a_stopped_one_stays_stopped() {
+    let mut hosts = Hosts::start("");
+    let api = hosts.api("a");
+    api.import_micro();
+    for line in [
+        "node set b --label rack=1",
+        "launch micro pinned --cpus 1 --memory 128MiB --node-label rack=1",
+        "create idle --cpus 1 --memory 32MiB --node b",
+    ] {
+        api.run(&words(line));
+    }
+    api.sh("pinned", "true");
+    let plan = api.cli(&words("cluster update --reboot --dry-run"));
+    assert_eq!(plan.status.code(), Some(4), "{plan:?}");
+    let refusal = api.fails_with(4, &words("cluster update --reboot"));
+    assert!(refusal.contains("VM \"pinned\" cannot leave node \"b\""), "{refusal}");
+    assert!(hosts.take_journal().is_empty());
+
+    let task = hosts.submit("cluster update --reboot --stop --node b");
+    assert_eq!(hosts.outcome(&task), "succeeded");
+    assert_eq!(hosts.take_journal(), ["update b", "reboot b"]);
+    api.wait_for_serial("pinned", "Power down", 1);
+    api.sh("pinned", "true");
+    assert_eq!(state_of(&api.vm("idle")), "stopped");
+}
+
+#[test]
+fn a_node_whose_vm_fails_to_migrate_is_not_rebooted() {
+    let mut hosts = Hosts::start("[cluster]\ndata_network = \"10.88.0.0/24\"\n");
+    let api = hosts.api("a");
+    for (number, node) in (1..).zip(NODES) {
+        let dead_end =
+            format!("ip link add data up type bridge; ip address add 10.88.0.{number}/24 dev data");
+        hosts.lab().shell(node, &dead_end).unwrap();
+    }
+    api.until(&words("cluster members"), "the data addresses", |members| {
+        let mut members = members.as_array().unwrap().iter();
+        members.all(|member| member["status"]["data_address"].is_string())
+    });
+    api.run(&words("create web --cpus 1 --memory 32MiB --node b"));
+    api.run(&words("start web"));
+    let pid = pid_of(&api.vm("web"));
+
+    let task = hosts.submit("cluster update --reboot --stop --node b --node-timeout 10s");
+    let outcome = hosts.outcome(&task);
+    assert!(outcome.starts_with("failed: ") && outcome.contains("\"b\""), "{outcome}");
+    assert!(hosts.take_journal().is_empty());
+    assert_eq!(pid_of(&api.vm("web")), pid);
 }

@@ -66,7 +66,7 @@ impl Drop for OfficeLan {
 fn wait_for_nodes(api: &Daemon, expected: &str) -> Value {
     api.until(&words("uplink show lan"), expected, |uplink| {
         let describe = |node: &Value| {
-            ["node", "change", "link"].map(|field| node[field].as_str().unwrap()).join(" ")
+            ["node", "phase", "link"].map(|field| node[field].as_str().unwrap()).join(" ")
         };
         let nodes = uplink["status"]["nodes"].as_array().unwrap().iter();
         nodes.map(describe).collect::<Vec<_>>().join(", ") == expected

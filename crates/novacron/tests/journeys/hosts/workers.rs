@@ -1,5 +1,7 @@
 //! The operations on hosts, for a node without a replica.
 
+use serde_json::Value;
+
 use super::fixture::Hosts;
 use crate::network::fixture::words;
 use crate::support::daemon::run_on_host;
@@ -9,7 +11,7 @@ fn a_worker_builds_uplinks_is_updated_and_is_in_a_support_bundle() {
     let mut hosts = Hosts::start("[cluster]\ndata_network = \"10.89.0.0/24\"\n");
     hosts.add_worker();
     let api = hosts.api("a");
-    let nic = "ip link add eno2 type veth peer name vethend; ip link set vethend up";
+    let nic = "ip link add eno2 up type veth peer name vethend; ip link set vethend up";
     hosts.lab().shell("d", nic).unwrap();
     api.run(&words("uplink create lan --node-nics d=eno2"));
     api.until(&words("uplink show lan"), "the worker", |uplink| {
@@ -31,4 +33,12 @@ fn a_worker_builds_uplinks_is_updated_and_is_in_a_support_bundle() {
     assert!(hosts.api("d").fails_with(1, &["support-bundle", archive]).contains("on a voter"));
     api.run(&["support-bundle", archive]);
     assert!(run_on_host("tar", &["-tf", archive]).contains("nodes/d/doctor.txt"));
+
+    // A NIC that was enabled stays so, and another uplink can take it.
+    for line in ["delete web --force", "network delete office", "uplink delete lan"] {
+        api.run(&words(&format!("{line} --yes")));
+    }
+    let is_free = |nics: &Value| nics[0]["name"] == "eno2" && nics[0]["usage"] == "free";
+    assert_eq!(api.until(&words("node nics d"), "the release", is_free)[0]["link"], "up");
+    api.run(&words("uplink create other --node-nics d=eno2"));
 }

@@ -2,18 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::support::daemon::{Daemon, pid_of, signal, state_of};
-
-const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
+use crate::support::daemon::{Daemon, FAKETIME, pid_of, signal, state_of};
 
 #[test]
 fn a_clock_jump_does_not_affect_guests() {
-    assert!(Path::new(LIBRARY).exists(), "install the Debian package faketime (make setup)");
+    assert!(Path::new(FAKETIME).exists(), "install the Debian package faketime (make setup)");
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock(dir.path().join("clock"));
     clock.jump("+0");
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[])
-        .env("LD_PRELOAD", LIBRARY)
+        .env("LD_PRELOAD", FAKETIME)
         .env("FAKETIME_TIMESTAMP_FILE", clock.0.to_str().unwrap())
         .env("FAKETIME_NO_CACHE", "1")
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
@@ -45,12 +43,12 @@ fn a_clock_jump_does_not_affect_guests() {
 
 #[test]
 fn a_pending_restart_happens_after_the_clock_is_set_back() {
-    assert!(Path::new(LIBRARY).exists(), "install the Debian package faketime (make setup)");
+    assert!(Path::new(FAKETIME).exists(), "install the Debian package faketime (make setup)");
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock(dir.path().join("clock"));
     clock.jump("+0");
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[])
-        .env("LD_PRELOAD", LIBRARY)
+        .env("LD_PRELOAD", FAKETIME)
         .env("FAKETIME_TIMESTAMP_FILE", clock.0.to_str().unwrap())
         .env("FAKETIME_NO_CACHE", "1")
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");

@@ -10,7 +10,7 @@ use novacron_lab::{RootFs, TestHost, TestHostConfig};
 use super::test_host::{exec_in_guest, launch_under_kvm, qemu_pid};
 use crate::support::daemon::{checkout, guest};
 
-const OLD: &str = "1.0.0-rc.1";
+pub const OLD: &str = "1.0.0-rc.1";
 pub const NEW: &str = "1.0.0";
 
 /// Builds the packages of one version into `dist`.
@@ -24,7 +24,7 @@ pub fn build_packages(dist: &Path, version: &str) {
     assert!(built.status.success(), "{built:?}");
 }
 
-fn start_host() -> TestHost {
+pub fn start_host() -> TestHost {
     let config = TestHostConfig::new(guest("hostkernel"), RootFs::Disk(guest("hostdisk")));
     TestHost::start(config).unwrap()
 }

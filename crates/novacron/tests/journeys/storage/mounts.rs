@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::support::daemon::{Daemon, list_dir};
+use crate::support::daemon::{Daemon, FAKETIME, list_dir};
 
 fn has_state(state: &str) -> impl Fn(&Value) -> bool {
     move |object| object["status"]["state"] == state
@@ -76,7 +76,6 @@ fn a_restored_state_waits_for_the_pool_that_may_have_an_archived_volume() {
 
 #[test]
 fn a_repository_that_has_vanished_fails_its_periodic_check() {
-    const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
     let dir = tempfile::tempdir().unwrap();
     let (data, vault, disk) =
         (dir.path().join("data"), dir.path().join("vault"), dir.path().join("disk"));

@@ -13,6 +13,8 @@ use super::stalled_boot::BootWait;
 
 /// The limit for every wait. It is generous because shared test machines are slow.
 pub const TIMEOUT: Duration = Duration::from_mins(2);
+/// The library that changes the clock of a process.
+pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
 
 pub struct Daemon {

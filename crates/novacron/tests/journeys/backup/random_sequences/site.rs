@@ -16,14 +16,13 @@ use tokio::runtime::Runtime;
 
 use super::step::Fault;
 use super::view::{self, View};
-use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
 
 /// A disk has four parts, each filled with one byte.
 pub type Content = [u8; 4];
 pub const PART: usize = 128 << 10;
 pub const DISK_SIZE: &str = "1MiB";
 
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long an operation may act on storage that is not mounted.
 const UNMOUNTED_TIME: Duration = Duration::from_secs(1);

@@ -54,7 +54,7 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 pub type GuestLister = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// A worker's client for the replicas: state stream, commits, leases, secrets and API tunnels.
-pub struct Uplink {
+pub struct ReplicaLink {
     pub node: Name,
     /// This node's advertised address.
     pub address: String,
@@ -98,7 +98,7 @@ impl Replicas {
     }
 }
 
-impl Uplink {
+impl ReplicaLink {
     pub fn new(
         node: Name,
         address: String,
@@ -276,7 +276,7 @@ fn lossy_utf8(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-impl ReplicaClient for Uplink {
+impl ReplicaClient for ReplicaLink {
     fn subscribe(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             if known.revision > 0 {
@@ -300,7 +300,7 @@ impl ReplicaClient for Uplink {
 }
 
 #[async_trait]
-impl LeaseClient for Uplink {
+impl LeaseClient for ReplicaLink {
     async fn renew(&self) -> RenewResponse {
         let Some(peer) = self.lock().lease_target() else { return RenewResponse::Refused };
         let response = leases::request_renewal(&self.connections, &peer, self.node.as_str()).await;
@@ -312,7 +312,7 @@ impl LeaseClient for Uplink {
 }
 
 #[async_trait]
-impl Secrets for Uplink {
+impl Secrets for ReplicaLink {
     async fn open(&self, vm: &Key, secret: &Secret) -> Result<String> {
         self.call(SECRET, &DecryptRequest { vm: vm.clone(), secret: secret.clone() }).await
     }
@@ -332,7 +332,7 @@ impl Secrets for Uplink {
 }
 
 #[async_trait]
-impl Upstream for Uplink {
+impl Upstream for ReplicaLink {
     async fn connect(&self) -> Result<Box<dyn agents::Duplex>> {
         let known = self.lock().known.clone();
         let mut reason = Error::new(Code::Unavailable, "no replica is known");

@@ -1,10 +1,12 @@
-//! Carries out the [`HostOrder`] of an update or a shutdown of the cluster.
+//! Carries out the [`HostCommandRequest`] of an update or a shutdown of the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_host::commands::HostCommands;
-use novacron_model::cluster::host::{HostAction, HostOrder, HostResult, ORDER, RESULT};
+use novacron_model::cluster::host::{
+    COMMAND, COMMAND_RESULT, HostAction, HostCommandRequest, HostCommandResult,
+};
 use novacron_model::{Error, Node as NodeKind, Result, Seconds, key};
 use novacron_store::{Key, Selection, Snapshot, object};
 use tokio::time::{sleep, timeout};
@@ -23,39 +25,39 @@ const POWER_OFF_VALIDITY: Seconds = Seconds(300);
 
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(commands) = node.config.host_commands.clone() else { return };
-    node.shutdown.run_until_cancelled(follow_orders(&node, &commands)).await;
+    node.shutdown.run_until_cancelled(serve_requests(&node, &commands)).await;
 }
 
-async fn follow_orders(node: &Node, commands: &HostCommands) {
+async fn serve_requests(node: &Node, commands: &HostCommands) {
     let node_key = Key::from(key::object::<NodeKind>(None, node.name()));
     loop {
         let state = node.store.snapshot();
-        let order = read_order(&state, &node_key);
+        let request = read_request(&state, &node_key);
         let work = async {
-            let Some(order) = &order else { return std::future::pending().await };
-            while let Err(error) = carry_out(node, commands, &node_key, order).await {
+            let Some(request) = &request else { return std::future::pending().await };
+            while let Err(error) = run_command(node, commands, &node_key, request).await {
                 tracing::debug!(%error, "cannot report on the host's command");
                 sleep(RETRY_DELAY).await;
             }
             std::future::pending::<()>().await;
         };
-        // A command keeps running if its order is replaced; only the wait for it ends.
+        // A command keeps running if its request is replaced; only the wait for it ends.
         tokio::select! {
             () = work => {}
-            is_open = order_changed(node, &node_key, order.as_ref()) => if !is_open { return; },
+            is_open = request_changed(node, &node_key, request.as_ref()) => if !is_open { return; },
         }
     }
 }
 
-fn read_order(state: &Snapshot, node_key: &Key) -> Option<HostOrder> {
-    object::section(state, node_key.as_str(), ORDER).ok()?
+fn read_request(state: &Snapshot, node_key: &Key) -> Option<HostCommandRequest> {
+    object::section(state, node_key.as_str(), COMMAND).ok()?
 }
 
-/// Waits until the order is another one; returns `false` if the store has shut down.
-async fn order_changed(node: &Node, node_key: &Key, known: Option<&HostOrder>) -> bool {
+/// Waits until the request is another one; returns `false` if the store has shut down.
+async fn request_changed(node: &Node, node_key: &Key, known: Option<&HostCommandRequest>) -> bool {
     loop {
         let state = node.store.snapshot();
-        if read_order(&state, node_key).as_ref() != known {
+        if read_request(&state, node_key).as_ref() != known {
             return true;
         }
         let selection = Selection::Prefix(node_key.to_string());
@@ -65,63 +67,63 @@ async fn order_changed(node: &Node, node_key: &Key, known: Option<&HostOrder>) -
     }
 }
 
-async fn carry_out(
+async fn run_command(
     node: &Node,
     commands: &HostCommands,
     node_key: &Key,
-    order: &HostOrder,
+    request: &HostCommandRequest,
 ) -> Result<()> {
-    let is_same_boot = order.boot_id == node.config.host.boot_id;
-    let stored: Option<HostResult> =
-        object::section(&node.store.snapshot(), node_key.as_str(), RESULT)?;
-    let stored = stored.filter(|result| result.belongs_to(order));
+    let is_same_boot = request.boot_id == node.config.host.boot_id;
+    let stored: Option<HostCommandResult> =
+        object::section(&node.store.snapshot(), node_key.as_str(), COMMAND_RESULT)?;
+    let stored = stored.filter(|result| result.belongs_to(request));
     let is_finished = stored.as_ref().is_some_and(|result| result.is_finished);
-    if is_finished || (!is_same_boot && order.action != HostAction::Update) {
+    if is_finished || (!is_same_boot && request.action != HostAction::Update) {
         return Ok(());
     }
-    let mut result = HostResult {
-        task: order.task,
-        action: order.action,
+    let mut result = HostCommandResult {
+        task: request.task,
+        action: request.action,
         is_finished: false,
         needs_reboot: false,
         error: None,
     };
-    if order.action == HostAction::PowerOff {
-        // There may be no quorum left to confirm the order.
+    if request.action == HostAction::PowerOff {
+        // There may be no quorum left to confirm the request.
         sleep(POWER_OFF_DELAY).await;
         if timeout(UPDATE_GRACE, commands.wait_for_update()).await.is_err() {
             tracing::warn!("powering off although the update command is still running");
         }
         let is_held = stop_guests::active_hold(node, &node.store.snapshot()).is_some();
-        if !is_held || node.now() > order.created_at.plus(POWER_OFF_VALIDITY) {
+        if !is_held || node.now() > request.created_at.plus(POWER_OFF_VALIDITY) {
             return Ok(());
         }
     } else if stored.is_none() {
-        // The commit proves that the order has not been withdrawn while this node was cut off.
-        store_result(node, node_key, order, &result).await?;
+        // The commit proves that the request has not been withdrawn while this node was cut off.
+        store_result(node, node_key, request, &result).await?;
     }
-    tracing::info!(command = order.action.setting(), "running a command of the host");
-    let ended = commands.run(order.task, order.action, is_same_boot).await;
+    tracing::info!(command = request.action.setting(), "running a command of the host");
+    let ended = commands.run(request.task, request.action, is_same_boot).await;
     if let Err(error) = &ended {
         tracing::warn!(%error, "a command of the host has failed");
     }
     result.is_finished = true;
     result.needs_reboot = novacron_host::system::reboot_reason().is_some();
     result.error = ended.err().map(|error| error.message);
-    store_result(node, node_key, order, &result).await
+    store_result(node, node_key, request, &result).await
 }
 
 async fn store_result(
     node: &Node,
     node_key: &Key,
-    order: &HostOrder,
-    result: &HostResult,
+    request: &HostCommandRequest,
+    result: &HostCommandResult,
 ) -> Result<()> {
     let state = node.store.snapshot();
-    if read_order(&state, node_key).as_ref() != Some(order) {
-        return Err(Error::conflict("the order was withdrawn"));
+    if read_request(&state, node_key).as_ref() != Some(request) {
+        return Err(Error::conflict("the request was withdrawn"));
     }
-    let is_current = report::unchanged(&state, &key::section(node_key.as_str(), ORDER));
-    let txn = report::section(&state, node_key, RESULT, result)?.require(is_current);
+    let is_current = report::unchanged(&state, &key::section(node_key.as_str(), COMMAND));
+    let txn = report::section(&state, node_key, COMMAND_RESULT, result)?.require(is_current);
     node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
 }
