@@ -131,13 +131,13 @@ pub fn live(state: &Snapshot, task: &TaskSpec) -> Option<Live> {
 }
 
 /// The nodes that run NovaCron, sorted by name.
-pub(super) fn hosts(state: &Snapshot) -> Vec<Object<Node>> {
+pub(crate) fn hosts(state: &Snapshot) -> Vec<Object<Node>> {
     let mut nodes = object::list::<Node>(state, None);
     nodes.retain(|node| node.status.remote.is_none());
     nodes
 }
 
-pub(super) fn is_responding(node: &Object<Node>) -> bool {
+pub(crate) fn is_responding(node: &Object<Node>) -> bool {
     matches!(node.status.state, NodeState::Ready | NodeState::Maintenance)
 }
 

@@ -3,8 +3,8 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::NetworkSpec;
 use novacron_model::network::uplink::{
-    NODES, ROLLOUT, UplinkMode, UplinkNode, UplinkPhase, UplinkRollout, UplinkSpec, UplinkStatus,
-    link_id,
+    NODES, ROLLOUT, UplinkMode, UplinkNode, UplinkPhase, UplinkRollout, UplinkSpec, UplinkState,
+    UplinkStatus, link_id,
 };
 use novacron_model::request::Draft;
 use novacron_model::{Error, Node, Object, Result, Uplink, key};
@@ -12,6 +12,7 @@ use novacron_store::version::UPLINKS;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource, require_unchanged, require_unchanged_record};
+use crate::cluster::host_operation;
 use crate::cluster::member::version;
 use crate::cluster::worker::{Sections, WorkerRules, Write};
 use crate::index::{Row, row};
@@ -79,6 +80,7 @@ impl Resource for Uplink {
     }
 
     /// A node that is down cannot withdraw its report, and must not keep the uplink `changing`.
+    /// One that responds does so until its first report.
     fn complete(state: &Snapshot, uplink: &mut Object<Self>) {
         let rollout = uplink.status.rollout.as_ref().map(|rollout| rollout.node.clone());
         uplink.status.nodes.retain(|report| {
@@ -87,6 +89,15 @@ impl Resource for Uplink {
                 || rollout.as_ref() == Some(&report.node)
         });
         <Self as novacron_model::Kind>::summarize(&uplink.meta, &uplink.spec, &mut uplink.status);
+        let status = &mut uplink.status;
+        let is_awaited = |node: &Object<Node>| {
+            host_operation::is_responding(node) && status.on(node.name()).is_none()
+        };
+        if status.undone(uplink.meta.generation).is_none()
+            && host_operation::hosts(state).iter().any(is_awaited)
+        {
+            status.state = UplinkState::Changing;
+        }
     }
 }
 

@@ -59,6 +59,7 @@ mod tiering;
 mod tokens;
 mod unreachable_nodes;
 mod unused_volumes;
+mod uplinks;
 mod verbs;
 mod vm_administration;
 mod voters;

@@ -70,11 +70,9 @@ fn a_guest_on_a_vlan_answers_the_office_while_a_bond_member_is_down() {
     );
     host.run(&launch).unwrap_or_else(|error| panic!("{error}"));
     wait_for(&mut host, "novacron uplink show lan", "a: up, bridge on eno2, eno3");
-    // udev derives a bond's address from its name, which is the same on cloned hosts.
+    // udev replaces a bond's address unless it was set explicitly, which is type 3.
     let id = link_id("lan");
-    let details = host.run(&format!("cat /proc/net/bonding/ncb{id}")).unwrap();
-    let address = host.run(&format!("cat /sys/class/net/ncb{id}/address")).unwrap();
-    assert!(details.contains(&format!("Permanent HW addr: {address}")), "{address}{details}");
+    assert_eq!(host.run(&format!("cat /sys/class/net/ncb{id}/addr_assign_type")).unwrap(), "3\n");
     for number in [2, 3] {
         host.run(&format!("ip -n office link set port{number} down")).unwrap();
         wait_for(&mut host, "novacron uplink show lan", &format!("NIC eno{number} has no link"));
