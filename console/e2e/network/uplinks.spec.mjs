@@ -54,7 +54,7 @@ test('an uplink is created, and each node says why it cannot apply it', async ()
   await saveScreenshot(page, 'uplinks')
   await row('lan').getByRole('link', { name: 'lan' }).click()
   await row('n2').getByText('blocked', { exact: true }).waitFor()
-  await row('n2').getByText("the node cannot configure its host's links").waitFor()
+  await row('n2').getByText(`on node "n2", the node cannot configure its host's links`).waitFor()
   await saveScreenshot(page, 'uplink')
 })
 
