@@ -20,6 +20,8 @@ use uuid::Uuid;
 use cpu::CpuController;
 
 const UNDELEGATED: &str = "novacron";
+/// The child of a delegated cgroup in which systemd runs commands such as `ExecStopPost`.
+const CONTROL: &str = ".control";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cgroups {
@@ -52,6 +54,7 @@ impl Cgroups {
             }
         }
         cgroups.cpu = CpuController::probe(&cgroups.parents, &mounts, &memberships);
+        cgroups.parents.iter().for_each(|parent| make_control_group(parent));
         cgroups
     }
 
@@ -83,6 +86,7 @@ impl Cgroups {
         let has_controller = matches!(&self.cpu, Some(CpuController::V2(cpu)) if cpu == parent);
         if has_controller && !self.undelegated.is_empty() {
             fs::write(group.join("cgroup.type"), "threaded")?;
+            make_control_group(parent);
         }
         Ok(())
     }
@@ -141,6 +145,20 @@ fn is_delegated(group: &Path) -> bool {
         let mut value = [0_u8; 1];
         rustix::fs::getxattr(group, name, &mut value[..]).is_ok() && value == *b"1"
     })
+}
+
+/// Beside a threaded cgroup, only threaded ones can hold processes. systemd creates an ordinary
+/// one, in which the service's commands fail, and removes it whenever the service stops.
+fn make_control_group(parent: &Path) {
+    let kind = fs::read_to_string(parent.join("cgroup.type")).unwrap_or_default();
+    if kind.trim() != "domain threaded" {
+        return;
+    }
+    let group = parent.join(CONTROL);
+    let made = make(&group).and_then(|()| fs::write(group.join("cgroup.type"), "threaded"));
+    if let Err(error) = made {
+        tracing::warn!(%error, group = %group.display(), "no cgroup for the service's commands");
+    }
 }
 
 fn has_process(group: &Path, pid: u32) -> bool {

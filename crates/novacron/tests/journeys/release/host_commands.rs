@@ -43,11 +43,13 @@ fn a_host_updates_its_own_daemon_reboots_and_powers_off() {
     assert_eq!(exec_in_guest(&mut host, "hostname"), "web\n");
     assert_eq!(count_clean_shutdowns(&mut host), 1);
 
-    // Without a quorum, the guests' unit cannot stop them either.
+    // Without a quorum, the guests' unit cannot stop them. The restart makes systemd remove the
+    // cgroup in which it runs the daemon's `ExecStopPost`.
     host.run(
         "mkdir -p /run/systemd/system/novacron-guests.service.d
          printf '[Service]\\nExecStop=\\n' > /run/systemd/system/novacron-guests.service.d/none.conf
-         systemctl daemon-reload",
+         systemctl daemon-reload
+         systemctl restart novacron",
     )
     .unwrap();
     host.power_off().unwrap();
