@@ -158,16 +158,17 @@ fn a_change_that_cuts_a_node_off_is_undone_and_goes_no_further() {
     lab.shell("b", &format!("ip link set to-a up; {via_cable}; sysctl -qw net.ipv4.ip_forward=1"))
         .unwrap();
     lab.shell("c", "ip route add 10.89.0.1 via 10.89.0.2").unwrap();
-    for node in ["b", "c"] {
-        lab.shell(node, "ip link add eno2 type veth peer name vethend; ip link set vethend up")
-            .unwrap();
-    }
     let bridge = segment_name("lan", None);
     let has_bridge = |node: &str| lab.shell(node, &format!("ip link show {bridge}")).is_ok();
 
     api.run(&words("uplink create lan --nics eno2 --mtu 1400 --no-wait"));
     eventually("the change", || has_bridge("a"));
     let changed = Instant::now();
+    // With their NICs from the start, either could have had the first turn.
+    for node in ["b", "c"] {
+        lab.shell(node, "ip link add eno2 type veth peer name vethend; ip link set vethend up")
+            .unwrap();
+    }
     eventually("the rollback", || !has_bridge("a"));
     assert!(changed.elapsed() < Duration::from_mins(1));
     let uplink = wait_for_nodes(&api, "a rolled_back down, b waiting down, c waiting down");
