@@ -2,7 +2,7 @@
 
 use std::io::Result;
 
-use novacron_lab::site::{Host, Layout, Site, VOLUME, other};
+use novacron_lab::site::{Host, Layout, START_DAEMON, Site, VOLUME, other};
 
 use super::site::{wait_for_one_primary, with_site};
 use crate::support::site::{assert_restarts_on, launch_writer};
@@ -20,7 +20,9 @@ power_off_command = "touch /run/halt"
 fn configure_and_start(host: &mut Host) -> Result<()> {
     let address = host.address.replace("10.89.", "10.88.");
     host.run(&format!(
-        "ip address add {address}/24 dev eth0; echo '{SETTINGS}' >> /run/novacron.toml"
+        "ip address add {address}/24 dev eth0
+         echo '{SETTINGS}' >> /run/novacron.toml
+         sed -i 's/--cluster-listen/& 0.0.0.0:7601 --advertise/' {START_DAEMON}"
     ))?;
     host.start_daemon()
 }
