@@ -254,6 +254,7 @@ fn evaluate_vm(
     let (spec, done) = (&task.spec, &runtime.done);
     let observed = runtime.observed_generation >= spec.generation;
     let reached = match spec.action {
+        Action::Resume if observed && is_halted(vm, runtime) => resume_failure(vm, runtime),
         Action::Start | Action::Resume => start_verdict(vm, runtime, observed),
         Action::Restart if done.restart >= spec.order => start_verdict(vm, runtime, observed),
         Action::Restart => Verdict::Wait,
@@ -313,10 +314,23 @@ fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict 
     match runtime.state {
         _ if !observed => Verdict::Wait,
         VmState::Running => Verdict::Done,
+        VmState::Paused if is_halted(vm, runtime) => Verdict::Done,
         VmState::Stopped if by_guest => Verdict::Done,
         VmState::Failed => failure_verdict(vm, runtime),
         _ => Verdict::Wait,
     }
+}
+
+/// The hypervisor has paused the guest, as on an I/O error. That can happen before the agent has
+/// seen it run, and can last until a user acts, so no task waits for it to end.
+fn is_halted(vm: &Object<Vm>, runtime: &Runtime) -> bool {
+    vm.spec.run == Run::Running && runtime.state == VmState::Paused && runtime.reason.is_some()
+}
+
+fn resume_failure(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
+    let reason = runtime.reason.as_deref().unwrap_or_default();
+    let cause = reason.strip_prefix("paused: ").unwrap_or(reason);
+    Verdict::Failed(Error::unavailable(format!("VM \"{}\" is still paused: {cause}", vm.name())))
 }
 
 fn pause_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {

@@ -59,6 +59,40 @@ fn a_vm_is_started_stopped_paused_and_resumed() {
     }
 }
 
+/// Reports that an I/O error has paused the guest under its current spec.
+fn report_full_disk(world: &mut World) {
+    let vm = world.get::<Vm>("web");
+    let runtime = Runtime {
+        state: VmState::Paused,
+        reason: Some("paused: a disk is full".to_owned()),
+        observed_generation: vm.meta.generation,
+        ..vm.status.runtime.unwrap()
+    };
+    world.report(&world.key::<Vm>("web"), "runtime", &runtime);
+    world.run_planners();
+}
+
+#[test]
+fn no_task_waits_for_a_guest_that_an_io_error_pauses_at_once() {
+    let mut world = running();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
+    world.run();
+    let started = world.vm_action("web", vm::start).unwrap();
+    world.run_planners();
+    report_full_disk(&mut world);
+    assert_eq!(world.outcome(started), "succeeded");
+
+    let too_early = world.vm_action("web", vm::resume).unwrap();
+    world.run_planners();
+    assert_eq!(world.outcome(too_early), "running");
+    report_full_disk(&mut world);
+    assert_eq!(world.outcome(too_early), r#"failed: VM "web" is still paused: a disk is full"#);
+
+    let resumed = world.vm_action("web", vm::resume).unwrap();
+    world.run();
+    assert_eq!(world.outcome(resumed), "succeeded");
+}
+
 #[test]
 fn action_in_the_wrong_state_is_rejected() {
     let mut world = running();
