@@ -13,6 +13,8 @@ const FIND_COPY: &str = "
     data=$(dmsetup ls | cut -f1 | grep nc_ | grep -v '_md$')
     minor=$(ls /var/lib/novacron/drbd/copies | sed -n s/minor-//p)
 ";
+const WAIT_FOR_USABLE_DISK: &str =
+    "timeout 120 sh -c 'until grep -q UpToDate /proc/drbd; do sleep 1; done'";
 
 fn on_copy(host: &mut Host, script: &str) -> Result<String> {
     host.run(&format!("{FIND_COPY}{script}"))
@@ -147,7 +149,9 @@ fn a_guest_waits_while_both_thin_pools_are_full_and_loses_no_write() {
                 free_thin_pool(site.host(host)?)?;
             }
             site.until(&["volume", "show", VOLUME], "a usable copy", has_current_copy)?;
-            // DRBD either holds the write, or fails it, which pauses the guest.
+            // DRBD either holds the write, or fails it until the hosts have reconnected, which
+            // pauses the guest.
+            site.host(primary)?.run(WAIT_FOR_USABLE_DISK)?;
             if site.json(&["vm", "show", "web"])?["status"]["state"] == "paused" {
                 site.run(&["resume", "web"])?;
             }
