@@ -4,7 +4,7 @@ use clap::Subcommand;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::key::display_kind;
 use novacron_model::task::TaskState;
-use novacron_model::{Object, ObjectRef, Seconds, Task};
+use novacron_model::{Kind, Object, ObjectRef, Seconds, Task, Vm};
 use serde_json::{Value, json};
 
 use crate::args::WaitArgs;
@@ -145,8 +145,23 @@ pub async fn wait_and_report(
         Some(path) if !session.is_table() => {
             session.report(sentence, &session.client.get(&path).await?)
         }
+        Some(path) if task.json["spec"]["target"]["kind"] == Vm::KIND => {
+            session.report(sentence, &task.json)?;
+            // The task has succeeded, so a failure to read the VM is no failure of the command.
+            let vm = session.client.get(&path).await.unwrap_or_default();
+            pause_warning(&vm).into_iter().for_each(output::note);
+            Ok(())
+        }
         _ => session.report(sentence, &task.json),
     }
+}
+
+/// A task also succeeds if an I/O error has paused the guest that it has started.
+fn pause_warning(vm: &Value) -> Option<String> {
+    let runtime = &vm["status"]["runtime"];
+    let is_unrequested = vm["spec"]["run"] == "running" && runtime["state"] == "paused";
+    let reason = runtime["reason"].as_str().filter(|_| is_unrequested)?;
+    Some(format!("warning: the VM is paused: {}", reason.trim_start_matches("paused: ")))
 }
 
 /// Waits for a task and returns it if it succeeds.
@@ -222,4 +237,18 @@ fn task_duration(task: &Object<Task>) -> String {
 
 fn error(task: &Object<Task>) -> Option<&novacron_model::Error> {
     task.status.outcome.as_ref()?.error.as_ref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pause_that_was_not_requested_is_a_warning() {
+        let runtime = json!({"state": "paused", "reason": "paused: a disk is full"});
+        let vm = |run: &str| json!({"spec": {"run": run}, "status": {"runtime": runtime}});
+        let warning = pause_warning(&vm("running"));
+        assert_eq!(warning.as_deref(), Some("warning: the VM is paused: a disk is full"));
+        assert_eq!(pause_warning(&vm("paused")), None);
+    }
 }

@@ -3,7 +3,8 @@
 //! | action | goal |
 //! |---|---|
 //! | create, import, snapshot | the object is ready; for a VM: its state matches `spec.run` |
-//! | start, resume | running at the task's generation or a later one |
+//! | start | running at the task's generation or a later one, or paused by an I/O error |
+//! | resume | running, likewise; it fails if an I/O error has paused the guest again |
 //! | stop, pause | stopped, paused, likewise |
 //! | restart, reset | the command with the task's sequence number was carried out |
 //! | restore | likewise; then the VM is in the state given by `spec.run` |
@@ -254,8 +255,8 @@ fn evaluate_vm(
     let (spec, done) = (&task.spec, &runtime.done);
     let observed = runtime.observed_generation >= spec.generation;
     let reached = match spec.action {
-        Action::Resume if observed && is_halted(vm, runtime) => resume_failure(vm, runtime),
-        Action::Start | Action::Resume => start_verdict(vm, runtime, observed),
+        Action::Start => start_verdict(vm, runtime, observed),
+        Action::Resume => resume_verdict(vm, runtime, observed),
         Action::Restart if done.restart >= spec.order => start_verdict(vm, runtime, observed),
         Action::Restart => Verdict::Wait,
         Action::Reset => done_if(done.reset >= spec.order),
@@ -314,22 +315,24 @@ fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict 
     match runtime.state {
         _ if !observed => Verdict::Wait,
         VmState::Running => Verdict::Done,
-        VmState::Paused if is_halted(vm, runtime) => Verdict::Done,
+        VmState::Paused if io_error(vm, runtime).is_some() => Verdict::Done,
         VmState::Stopped if by_guest => Verdict::Done,
         VmState::Failed => failure_verdict(vm, runtime),
         _ => Verdict::Wait,
     }
 }
 
-/// The hypervisor has paused the guest, as on an I/O error. That can happen before the agent has
-/// seen it run, and can last until a user acts, so no task waits for it to end.
-fn is_halted(vm: &Object<Vm>, runtime: &Runtime) -> bool {
-    vm.spec.run == Run::Running && runtime.state == VmState::Paused && runtime.reason.is_some()
+/// The cause, if an I/O error has paused the guest. That can happen before the agent has seen the
+/// guest run, and the pause can last until a user acts, so no task waits for the running state.
+fn io_error<'a>(vm: &Object<Vm>, runtime: &'a Runtime) -> Option<&'a str> {
+    let is_unrequested = vm.spec.run == Run::Running && runtime.state == VmState::Paused;
+    runtime.reason.as_deref()?.strip_prefix("paused: ").filter(|_| is_unrequested)
 }
 
-fn resume_failure(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
-    let reason = runtime.reason.as_deref().unwrap_or_default();
-    let cause = reason.strip_prefix("paused: ").unwrap_or(reason);
+fn resume_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
+    let Some(cause) = io_error(vm, runtime).filter(|_| observed) else {
+        return start_verdict(vm, runtime, observed);
+    };
     Verdict::Failed(Error::unavailable(format!("VM \"{}\" is still paused: {cause}", vm.name())))
 }
 
