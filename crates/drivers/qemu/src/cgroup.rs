@@ -147,8 +147,8 @@ fn is_delegated(group: &Path) -> bool {
     })
 }
 
-/// Beside a threaded cgroup, only threaded ones can hold processes. systemd creates an ordinary
-/// one, in which the service's commands fail, and removes it whenever the service stops.
+/// Creates [`CONTROL`] as a threaded cgroup. systemd would create a domain cgroup, which can hold
+/// no process beside the guests' threaded ones. It removes the cgroup whenever the service stops.
 fn make_control_group(parent: &Path) {
     let kind = fs::read_to_string(parent.join("cgroup.type")).unwrap_or_default();
     if kind.trim() != "domain threaded" {

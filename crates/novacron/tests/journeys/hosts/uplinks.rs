@@ -164,7 +164,7 @@ fn a_change_that_cuts_a_node_off_is_undone_and_goes_no_further() {
     api.run(&words("uplink create lan --nics eno2 --mtu 1400 --no-wait"));
     eventually("the change", || has_bridge("a"));
     let changed = Instant::now();
-    // With their NICs from the start, either could have had the first turn.
+    // Add these NICs only now, so that node `a` applies the change first.
     for node in ["b", "c"] {
         lab.shell(node, "ip link add eno2 type veth peer name vethend; ip link set vethend up")
             .unwrap();
