@@ -31,6 +31,8 @@ const SHARED_DISK: &str = "novacron-test-lun";
 const OUTER_ADDRESS: &str = "10.89.0.9";
 /// The hosts are emulated, and share the machine's cores.
 const TIMEOUT: Duration = Duration::from_mins(2);
+/// A verification hashes the whole device, and an emulated CPU beside a guest manages 2 MiB/s.
+const VERIFY_TIMEOUT: Duration = Duration::from_mins(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The roles of a site's nodes.
@@ -279,6 +281,16 @@ impl Site {
         what: &str,
         condition: impl Fn(&Value) -> bool,
     ) -> Result<Value> {
+        self.until_within(TIMEOUT, args, what, condition)
+    }
+
+    fn until_within(
+        &self,
+        timeout: Duration,
+        args: &[&str],
+        what: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> Result<Value> {
         let started = Instant::now();
         loop {
             let shown = self.json(args);
@@ -286,7 +298,7 @@ impl Site {
                 eprintln!("{what}: after {:.1?}", started.elapsed());
                 return shown;
             }
-            if started.elapsed() > TIMEOUT {
+            if started.elapsed() > timeout {
                 return Err(Error::other(format!("timed out waiting for {what}: {:#}", shown?)));
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -329,7 +341,7 @@ impl Site {
         let before = self.json(&show)?["status"]["verification"].clone();
         self.run(&["volume", "verify", volume])?;
         let has_ended = |volume: &Value| volume["status"]["verification"] != before;
-        let volume = self.until(&show, "the verification", has_ended)?;
+        let volume = self.until_within(VERIFY_TIMEOUT, &show, "the verification", has_ended)?;
         let mismatched = volume["status"]["verification"]["mismatched_bytes"].as_u64();
         mismatched.ok_or_else(|| Error::other("the verification has no result"))
     }
