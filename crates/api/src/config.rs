@@ -32,6 +32,8 @@ pub struct ApiConfig {
     pub group: Option<String>,
     /// A certificate chain and key to use instead of those issued by the built-in CA.
     pub tls: Option<TlsFiles>,
+    /// Set by the server whenever it loads or renews its certificate.
+    pub served_certificate: ServedCertificate,
     /// The name of this node, for `GET /v1/system`.
     pub node: String,
     /// Hosts and guests are simulated.
@@ -70,6 +72,9 @@ pub type Download = Arc<dyn Fn() -> Result<ByteStream> + Send + Sync>;
 
 pub type StoreSpace = Arc<dyn Fn() -> (Bytes, bool) + Send + Sync>;
 
+/// The certificate that new connections get, in DER; `None` without TLS. Clones share it.
+pub type ServedCertificate = tokio::sync::watch::Sender<Option<Vec<u8>>>;
+
 /// PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -92,6 +97,7 @@ impl ApiConfig {
             public_url: None,
             group: None,
             tls: None,
+            served_certificate: ServedCertificate::default(),
             cluster: Arc::new(Standalone { node: node.clone() }),
             node,
             simulated: false,

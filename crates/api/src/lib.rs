@@ -50,7 +50,7 @@ pub mod watch;
 
 pub use agents::Agents;
 pub use cluster::{Cluster, Invite};
-pub use config::{ApiConfig, Readiness, TlsFiles};
+pub use config::{ApiConfig, Readiness, ServedCertificate, TlsFiles};
 pub use console::ConsoleFiles;
 pub use entropy::sha256_hex;
 pub use history::{History, Streams};

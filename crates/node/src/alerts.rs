@@ -17,7 +17,6 @@ use novacron_model::Result;
 use novacron_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 
-pub use certificate::certificate_expiry;
 pub use health::{ClockSkew, FailingDisks};
 pub use hosts::{HostDirectory, LocalHost};
 

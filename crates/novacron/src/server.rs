@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
-use novacron_api::StandbyServer;
+use novacron_api::{ServedCertificate, StandbyServer};
 use novacron_cli::{Globals, STOP_REASON_FILE};
 use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
@@ -82,6 +82,7 @@ pub struct Node {
     pub role: Role,
     pub status: Arc<NodeStatus>,
     pub metrics: Arc<NodeMetrics>,
+    pub api_certificate: ServedCertificate,
     /// Cancelled when shutdown begins. Cancelling it shuts the daemon down.
     pub shutdown: CancellationToken,
     /// Empty before [`Stage::AgentsStarted`], and on a witness.
@@ -158,6 +159,7 @@ impl Node {
             role,
             status,
             shutdown,
+            api_certificate: ServedCertificate::default(),
             agents: Vec::new(),
             history: None,
             backup_dir: None,

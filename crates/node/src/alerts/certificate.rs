@@ -1,19 +1,11 @@
 //! The end of validity of the API's TLS certificate.
 
-use std::path::Path;
+use novacron_api::ServedCertificate;
+use novacron_model::Time;
 
-use novacron_api::server::tls::CERT_LIFETIME;
-use novacron_cluster::clock;
-use novacron_model::{Seconds, Time};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-
-/// When the API's certificate expires: the one in `file`, or else one that is issued now.
-pub fn certificate_expiry(file: Option<&Path>) -> Option<Time> {
-    match file {
-        Some(path) => not_after(&CertificateDer::from_pem_file(path).ok()?),
-        None => Some(clock::now().plus(Seconds(CERT_LIFETIME.as_secs()))),
-    }
+/// When the certificate that the API serves now expires.
+pub(super) fn certificate_expiry(served: &ServedCertificate) -> Option<Time> {
+    not_after(served.borrow().as_deref()?)
 }
 
 /// Reads `notAfter` from an X.509 certificate (RFC 5280, section 4.1).

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Response};
 use novacron_alerting::guard::{Hosts, local_addresses};
 use novacron_alerting::{AlertSource, Finding};
+use novacron_api::ServedCertificate;
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, clock};
 use novacron_host::smart::{self, DiskHealth};
@@ -24,6 +25,8 @@ use novacron_store::{Store, object};
 use novacron_trace::recorder;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
+
+use super::certificate::certificate_expiry;
 
 const ROUTE: &str = "host-facts";
 const FACTS_BYTES_MAX: usize = 256 << 10;
@@ -46,14 +49,14 @@ pub(super) struct Facts {
 
 /// Reports this host's facts to replicas.
 pub struct LocalHost {
-    certificate_expires: Option<Time>,
+    certificate: ServedCertificate,
     store: Arc<dyn Store>,
     disks: watch::Sender<Vec<DiskHealth>>,
 }
 
 impl LocalHost {
-    pub fn new(certificate_expires: Option<Time>, store: Arc<dyn Store>) -> Self {
-        Self { certificate_expires, store, disks: watch::Sender::default() }
+    pub fn new(certificate: ServedCertificate, store: Arc<dyn Store>) -> Self {
+        Self { certificate, store, disks: watch::Sender::default() }
     }
 
     /// Reads the disks periodically, and never returns.
@@ -97,7 +100,7 @@ impl LocalHost {
         let disks = self.disks.borrow().clone();
         Facts {
             addresses,
-            certificate_expires: self.certificate_expires,
+            certificate_expires: certificate_expiry(&self.certificate),
             disks,
             time: Some(clock::now()),
         }
@@ -127,7 +130,7 @@ impl Route for LocalHost {
 impl MetricSource for LocalHost {
     async fn collect(&self, out: &mut Scrape) {
         self.collect_health(out);
-        if let Some(expires) = self.certificate_expires {
+        if let Some(expires) = certificate_expiry(&self.certificate) {
             out.record(
                 "novacron_api_certificate_expiry_timestamp_seconds",
                 &[("node", recorder::node())],
@@ -232,8 +235,8 @@ impl AlertSource for HostDirectory {
         for (node, facts) in self.current().await {
             if let Some(expires) = facts.certificate_expires.filter(|expires| *expires < limit) {
                 let summary = format!(
-                    "the API certificate of node \"{node}\" is valid until {expires}; replace it \
-                     and restart the daemon"
+                    "the API certificate of node \"{node}\" is valid until {expires}; replace the \
+                     files in [tls]"
                 );
                 findings.push(Finding::new(summary).label("node", node));
             }

@@ -78,6 +78,7 @@ fn base_config(node: &Node, keys: Option<Arc<dyn Keys>>) -> ApiConfig {
         public_url: config.api.public_url.clone(),
         group: config.api.group.clone(),
         tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
+        served_certificate: node.api_certificate.clone(),
         rates: config.rates,
         console: crate::CONSOLE,
         metrics_vms: config.metrics.metrics_vms,

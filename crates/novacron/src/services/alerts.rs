@@ -11,7 +11,6 @@ use novacron_cluster::service::NodeService;
 use novacron_leader::series::AlertSeries;
 use novacron_node::alerts::{
     AlertService, ClockSkew, FailingDisks, HostDirectory, LocalHost, QuorumAtRisk,
-    certificate_expiry,
 };
 
 use crate::server::{Node, Role};
@@ -21,10 +20,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[expect(clippy::unnecessary_wraps, reason = "the signature of a service constructor")]
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let uses_tls = !node.config.api.listen.ip().is_loopback();
-    let file = node.config.tls.cert.as_deref();
-    let certificate_expires = if uses_tls { certificate_expiry(file) } else { None };
-    let host = Arc::new(LocalHost::new(certificate_expires, node.role.store()));
+    let host = Arc::new(LocalHost::new(node.api_certificate.clone(), node.role.store()));
     node.metrics.register(host.clone());
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));

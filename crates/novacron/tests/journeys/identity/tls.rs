@@ -59,7 +59,7 @@ fn a_remote_context_trusts_by_fingerprint() {
 }
 
 #[test]
-fn a_user_supplied_certificate_is_served() {
+fn a_user_supplied_certificate_is_served_and_replaced_without_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
@@ -75,6 +75,14 @@ fn a_user_supplied_certificate_is_served() {
     let port = logged_after(&daemon, "url=https://").rsplit_once(':').unwrap().1.to_owned();
     let url = format!("https://localhost:{port}/healthz");
     assert_eq!(run_on_host("curl", &["-sf", "--cacert", &path("cert.pem"), &url]), "ok\n");
+
+    let renewed = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    std::fs::write(path("cert.pem"), renewed.cert.pem()).unwrap();
+    std::fs::write(path("key.pem"), renewed.signing_key.serialize_pem()).unwrap();
+    eventually("the renewed certificate is served", || {
+        let curl = Command::new("curl").args(["-sf", "--cacert", &path("cert.pem"), &url]).output();
+        curl.unwrap().status.success()
+    });
 
     let server = ["server", "--listen", "0.0.0.0:0", "--config", &path("bad.toml")];
     let refused = novacron().args(server).args(["--data-dir", &path("other")]).output().unwrap();
