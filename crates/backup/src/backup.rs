@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::{BlockSource, Error, Namespace, Result, Transfer};
 use plan::DiskPlan;
 
-const ATTACHMENTS_MAX: usize = 32 << 20;
+pub(crate) const ATTACHMENTS_MAX: usize = 32 << 20;
 
 /// The contents of a new backup. Clones share the disks.
 #[derive(Clone)]

@@ -70,7 +70,9 @@ impl Index {
         let counts =
             objects.iter().filter(|object| table_offset(&object.name, object.size).is_some());
         let total: usize = counts.filter_map(|o| chunk_count(&o.name)).map(|n| n as usize).sum();
-        let mut entries = Vec::with_capacity(if filter.is_some() { 0 } else { total });
+        let mut entries = Vec::new();
+        // The names are not authenticated yet, so their total is only a hint.
+        let _ = entries.try_reserve_exact(if filter.is_some() { 0 } else { total });
         let mut packs = Vec::with_capacity(objects.len());
         let mut tables = stream::iter(objects)
             .map(|object| async move {
@@ -109,7 +111,7 @@ impl Index {
     /// The positions in `entries` of all copies of a chunk.
     pub fn positions(&self, id: &ChunkId) -> Range<usize> {
         let start = self.entries.partition_point(|entry| entry.id < *id);
-        start..start + self.entries[start..].iter().take_while(|entry| entry.id == *id).count()
+        start..start + self.entries[start..].partition_point(|entry| entry.id == *id)
     }
 
     pub fn copies(&self, id: &ChunkId) -> &[Entry] {

@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes};
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use crate::chunk::ChunkId;
+use crate::backup::ATTACHMENTS_MAX;
+use crate::chunk::{CHUNK_SIZE, ChunkId};
 use crate::key::{Cipher, SEAL_OVERHEAD};
 use crate::repository::{BACKUPS, LISTING_MARKER};
 use crate::{Error, Namespace, Result};
@@ -16,6 +17,10 @@ const MAP_ROW_SIZE: usize = 24;
 /// The first read of a backup object. It holds the whole manifest unless the metadata is large.
 const FIRST_READ: u64 = 8 << 10;
 const MANIFEST_MAX: usize = 16 << 20;
+/// A parsed value may need a hundred times the memory of its text.
+const MANIFEST_VALUES_MAX: usize = 100_000;
+/// The most that the disks of a backup may total. No offset can overflow below it.
+const DISKS_BYTES_MAX: u128 = 1 << 62;
 
 /// The chunks of a disk that are not all zeros, sorted by chunk number.
 pub(crate) type ChunkMap = Vec<(u64, ChunkId)>;
@@ -75,6 +80,24 @@ pub struct Listing {
 }
 
 impl Manifest {
+    /// Returns `None` if it is malformed, which an authenticated manifest may be: the key can be
+    /// exported.
+    fn parse(json: &[u8], id: &str) -> Option<Self> {
+        if json.len() > MANIFEST_MAX || count_values(json) > MANIFEST_VALUES_MAX {
+            return None;
+        }
+        let manifest: Self = serde_json::from_slice(json).ok()?;
+        (manifest.id == id && manifest.has_valid_sizes()).then_some(manifest)
+    }
+
+    fn has_valid_sizes(&self) -> bool {
+        let disks: u128 = self.disks.iter().map(|disk| u128::from(disk.size)).sum();
+        let attachments: u128 = self.attachments.iter().map(|file| u128::from(file.size)).sum();
+        disks <= DISKS_BYTES_MAX
+            && attachments <= ATTACHMENTS_MAX as u128
+            && self.disks.iter().all(|disk| disk.chunks <= disk.size.div_ceil(CHUNK_SIZE))
+    }
+
     /// The stored sizes of the sections after the manifest: the maps, then the attachments.
     pub(crate) fn section_sizes(&self) -> Vec<u64> {
         let maps = self.disks.iter().map(|disk| disk.chunks * MAP_ROW_SIZE as u64);
@@ -89,6 +112,8 @@ pub(crate) struct StoredBackup {
     /// The salt of the sealed manifest, which binds the sections to it.
     binding: Vec<u8>,
     sections: Vec<Range<u64>>,
+    /// Where the last section ends.
+    length: u64,
 }
 
 impl StoredBackup {
@@ -99,8 +124,11 @@ impl StoredBackup {
         attachments: &BTreeMap<String, Vec<u8>>,
     ) -> Result<Bytes> {
         let json = serde_json::to_vec(manifest).map_err(|e| Error::Internal(e.to_string()))?;
+        if !manifest.has_valid_sizes() {
+            return Err(Error::Invalid("the backup's disks are too large".into()));
+        }
         // JSON can be nested more deeply than the parser accepts.
-        if json.len() > MANIFEST_MAX || serde_json::from_slice::<Manifest>(&json).is_err() {
+        if Manifest::parse(&json, &manifest.id).is_none() {
             return Err(Error::Invalid("the backup's metadata is too large or too deep".into()));
         }
         let header = cipher.seal(manifest_context(&manifest.id).as_bytes(), &[&json])?;
@@ -133,15 +161,15 @@ impl StoredBackup {
         }
         let header = start.get(4..end).ok_or_else(|| damaged(id))?;
         let json = namespace.cipher.open(manifest_context(id).as_bytes(), header);
-        let manifest: Manifest =
-            json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| damaged(id))?;
+        let manifest =
+            json.and_then(|json| Manifest::parse(&json, id)).ok_or_else(|| damaged(id))?;
         let mut offset = end as u64;
         let mut sections = Vec::new();
         for size in manifest.section_sizes() {
             sections.push(offset..offset + size);
             offset += size;
         }
-        Ok(Self { manifest, binding: header[..24].to_vec(), sections })
+        Ok(Self { manifest, binding: header[..24].to_vec(), sections, length: offset })
     }
 
     pub fn disk_number(&self, name: &str) -> Result<usize> {
@@ -150,19 +178,19 @@ impl StoredBackup {
     }
 
     pub async fn read_map(&self, namespace: &Namespace, disk: usize) -> Result<ChunkMap> {
-        self.decode_map(&self.read_section(namespace, disk).await?)
+        self.decode_map(disk, &self.read_section(namespace, disk).await?)
     }
 
     /// Reads and authenticates the whole object. Returns it with the ids of all its chunks.
     pub async fn read_all(&self, namespace: &Namespace) -> Result<(Bytes, Vec<ChunkId>)> {
         let id = &self.manifest.id;
-        let object = namespace.get_object(BACKUPS, id, None).await?;
+        let object = namespace.get_object(BACKUPS, id, Some(0..self.length)).await?;
         let mut chunks = Vec::new();
         for (number, range) in self.sections.iter().enumerate() {
             let blob = object.get(range.start as usize..range.end as usize).unwrap_or_default();
             let section = self.open_section(namespace, number, blob)?;
             if number < self.manifest.disks.len() {
-                chunks.extend(self.decode_map(&section)?.into_iter().map(|(_, id)| id));
+                chunks.extend(self.decode_map(number, &section)?.into_iter().map(|(_, id)| id));
             }
         }
         Ok((object, chunks))
@@ -178,12 +206,17 @@ impl StoredBackup {
         section.ok_or_else(|| damaged(&self.manifest.id))
     }
 
-    fn decode_map(&self, section: &[u8]) -> Result<ChunkMap> {
+    fn decode_map(&self, disk: usize, section: &[u8]) -> Result<ChunkMap> {
         let rows = section.chunks(MAP_ROW_SIZE).map(|row| {
             let (number, id) = row.split_first_chunk::<8>()?;
             Some((u64::from_le_bytes(*number), ChunkId::try_from(id).ok()?))
         });
-        rows.collect::<Option<_>>().ok_or_else(|| damaged(&self.manifest.id))
+        let count = self.manifest.disks[disk].size.div_ceil(CHUNK_SIZE);
+        let is_valid = |map: &ChunkMap| {
+            map.is_sorted_by(|earlier, later| earlier.0 < later.0)
+                && map.last().is_none_or(|(number, _)| *number < count)
+        };
+        rows.collect::<Option<_>>().filter(is_valid).ok_or_else(|| damaged(&self.manifest.id))
     }
 
     fn not_found(&self, kind: &str, name: &str) -> Error {
@@ -263,6 +296,24 @@ pub(crate) fn validate_id(id: &str) -> Result<()> {
     Err(Error::Invalid(format!(
         "backup id {id:?} must consist of 1 to 128 letters, digits, hyphens and underscores"
     )))
+}
+
+/// Estimates the values in a JSON text from its commas and opening brackets outside strings.
+fn count_values(json: &[u8]) -> usize {
+    let mut count = 0;
+    let mut is_string = false;
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_string = !is_string,
+            b'\\' => {
+                bytes.next();
+            }
+            b',' | b'[' | b'{' if !is_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 async fn read_range(namespace: &Namespace, id: &str, range: Range<u64>) -> Result<Bytes> {

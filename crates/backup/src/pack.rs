@@ -11,6 +11,8 @@ use crate::transfer::Throttle;
 use crate::{Namespace, Result, Transfer};
 
 const ROW_SIZE: usize = 20;
+/// A writer closes a pack with the chunk that takes it beyond 16 MiB.
+const PACK_BYTES_MAX: u64 = 17 << 20;
 const PARALLEL_UPLOADS: usize = 2;
 
 /// A chunk's place in a pack.
@@ -29,9 +31,10 @@ pub(crate) fn chunk_count(name: &str) -> Option<u32> {
     name.splitn(3, '-').nth(2)?.parse().ok()
 }
 
-/// Where the table starts in a pack of `size` bytes.
+/// Where the table starts in a pack of `size` bytes; `None` if no such pack can exist.
 pub(crate) fn table_offset(name: &str, size: u64) -> Option<u64> {
-    size.checked_sub(u64::from(chunk_count(name)?) * ROW_SIZE as u64 + SEAL_OVERHEAD as u64)
+    let table = u64::from(chunk_count(name)?) * ROW_SIZE as u64 + SEAL_OVERHEAD as u64;
+    size.checked_sub(table).filter(|_| size <= PACK_BYTES_MAX)
 }
 
 /// Decodes a table, and checks that its chunks fill the pack up to `table_offset` exactly.

@@ -20,6 +20,9 @@ pub use s3::S3Location;
 /// The suffix of a file that is still being written, or whose writer crashed.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
+/// The largest object that is read without a range. Only a backup object can be larger.
+const WHOLE_OBJECT_MAX: u64 = 256 << 20;
+
 /// Where a repository is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
@@ -66,7 +69,8 @@ pub trait Storage: Send + Sync {
     async fn put_new(&self, path: &str, data: Bytes) -> Result<bool>;
 
     /// Reads an object or a range of it. The result is short if the object ends in the range.
-    /// A missing object is [`crate::Error::NotFound`].
+    /// A missing object is [`crate::Error::NotFound`], and one of over 256 MiB that is read
+    /// without a range is [`crate::Error::Damaged`].
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes>;
 
     /// Lists all objects below a directory, recursively and in any order.

@@ -4,6 +4,7 @@ mod backups;
 mod damage;
 mod failures;
 mod fixtures;
+mod fuzz;
 mod integrity;
 mod nbd;
 mod prefetching;

@@ -7,6 +7,8 @@ mod columns;
 mod dates;
 mod delimited;
 pub mod file;
+#[cfg(test)]
+mod fuzz;
 mod json;
 mod numbers;
 mod overlaps;

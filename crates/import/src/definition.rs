@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::{Error, Options, Result, printable};
 
-pub(crate) const DISKS_MAX: usize = 64;
+const DISKS_MAX: usize = 64;
+/// The longest path or volume ID of a disk.
+const SOURCE_BYTES_MAX: usize = 4096;
+/// Further entries of a boot order are ignored. A VM has fewer devices than this.
+pub(crate) const BOOT_ENTRIES_MAX: usize = 128;
 const CDROMS_MAX: usize = 4;
 const NICS_MAX: usize = 8;
 const NOTES_BYTES_MAX: usize = 8192;
@@ -190,7 +194,16 @@ impl Definition {
         controller: &str,
         source: Option<&str>,
         size: Option<u64>,
-    ) {
+    ) -> Result<()> {
+        if self.disks.len() == DISKS_MAX {
+            return Err(Error::new(format!("the VM has more than {DISKS_MAX} disks")));
+        }
+        if source.is_some_and(|source| source.len() > SOURCE_BYTES_MAX) {
+            return Err(Error::new(format!(
+                "the path of disk \"{}\" is longer than {SOURCE_BYTES_MAX} bytes",
+                printable(slot)
+            )));
+        }
         self.disks.push(Disk {
             name: String::new(),
             slot: printable(slot),
@@ -200,6 +213,7 @@ impl Definition {
             size,
             format: None,
         });
+        Ok(())
     }
 
     /// Sets the format of the disk that was added last.
@@ -290,11 +304,7 @@ impl Definition {
 
     /// Names the disks, chooses buses and NIC models, and applies NovaCron's limits. Until now,
     /// `boot` holds slots.
-    pub(crate) fn finish(mut self, options: &Options) -> Result<Self> {
-        if self.disks.len() > DISKS_MAX {
-            let count = self.disks.len();
-            return Err(Error::new(format!("the VM has {count} disks; the limit is {DISKS_MAX}")));
-        }
+    pub(crate) fn finish(mut self, options: &Options) -> Self {
         self.memory = self.memory.next_multiple_of(MIB);
         self.max_cpus =
             self.max_cpus.filter(|max| *max > self.cpus).map(|max| max.min(255).max(self.cpus));
@@ -319,7 +329,7 @@ impl Definition {
             self.notes.truncate(self.notes.floor_char_boundary(NOTES_BYTES_MAX));
             self.changed("description", format!("shortened to {NOTES_BYTES_MAX} bytes"));
         }
-        Ok(self)
+        self
     }
 
     fn name_drives(&mut self) {

@@ -22,6 +22,8 @@ pub use name::valid_name;
 
 /// The largest definition, in bytes.
 pub const BYTES_MAX: usize = 4 << 20;
+/// The most lines of a `.vmx` or `.conf` file.
+const LINES_MAX: usize = 50_000;
 
 /// Choices that a definition leaves open.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +87,9 @@ pub fn read(text: &str, options: &Options) -> Result<Definition> {
     if format != Format::Ovf && (options.system.is_some() || options.configuration.is_some()) {
         return Err(Error::new("only an OVF descriptor has systems and configurations to select"));
     }
+    if matches!(format, Format::Vmx | Format::Proxmox) && text.lines().count() > LINES_MAX {
+        return Err(Error::new(format!("the definition has more than {LINES_MAX} lines")));
+    }
     let mut definition = Definition::new(format);
     match format {
         Format::Ovf => ovf::read(&xml::parse(&text)?, options, &mut definition)?,
@@ -92,12 +97,13 @@ pub fn read(text: &str, options: &Options) -> Result<Definition> {
         Format::Libvirt => libvirt::read(&xml::parse(&text)?, &mut definition)?,
         Format::Proxmox => proxmox::read(&text, &mut definition)?,
     }
-    definition.finish(options)
+    Ok(definition.finish(options))
 }
 
 /// Shortens text from a definition for a message, and removes control characters.
 fn printable(text: &str) -> String {
-    text.chars().filter(|letter| !letter.is_control()).take(120).collect()
+    // The first limit bounds the time for a text that has only control characters.
+    text.chars().take(1000).filter(|letter| !letter.is_control()).take(120).collect()
 }
 
 /// Parses a positive whole number. `setting` names it in the error.

@@ -6,7 +6,7 @@ mod hardware;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::definition::is_windows;
+use crate::definition::{BOOT_ENTRIES_MAX, is_windows};
 use crate::xml::Element;
 use crate::{Definition, Error, Firmware, Options, Result, printable, uuid};
 
@@ -14,15 +14,34 @@ use crate::{Definition, Error, Firmware, Options, Result, printable, uuid};
 const CIM_WINDOWS: [RangeInclusive<u16>; 8] =
     [15..=19, 58..=58, 63..=63, 67..=67, 69..=77, 103..=103, 105..=105, 111..=121];
 
-/// The parts of the envelope that the items of one VM refer to.
+/// The parts of the envelope that the items of one VM refer to. They are indexed, so that an item
+/// does not search the document.
 struct Package<'a> {
-    files: Vec<&'a Element>,
+    /// By ID.
+    files: BTreeMap<&'a str, FileReference<'a>>,
     disks: Vec<&'a Element>,
+    /// The positions in `disks`, by ID.
+    disk_positions: BTreeMap<&'a str, usize>,
+    /// The MAC addresses in vCloud's own section, by the index of their NIC.
+    vcloud_macs: BTreeMap<Option<&'a str>, Option<&'a str>>,
     system: &'a Element,
     /// The envelope has no other VM.
     is_alone: bool,
     /// The selected deployment option.
     configuration: Option<&'a str>,
+}
+
+struct FileReference<'a> {
+    element: &'a Element,
+    href: Option<&'a str>,
+}
+
+fn collect_first_by_key<K: Ord, V>(entries: impl Iterator<Item = (K, V)>) -> BTreeMap<K, V> {
+    let mut map = BTreeMap::new();
+    for (key, value) in entries {
+        map.entry(key).or_insert(value);
+    }
+    map
 }
 
 pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Result<()> {
@@ -32,9 +51,21 @@ pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Resul
         |it: &&Element| it.attribute("type").is_some_and(|it| it.contains("VirtualSystem_"));
     systems.extend(envelope.descendants("Content").into_iter().filter(is_system));
     let system = select_system(&systems, options.system.as_deref())?;
+    let files = envelope.child("References").into_iter().flat_map(|list| list.descendants("File"));
+    let files = files.filter_map(|element| {
+        Some((element.attribute("id")?, FileReference { element, href: element.attribute("href") }))
+    });
+    let disks = envelope.descendants("Disk");
+    let disk_ids =
+        disks.iter().zip(0..).filter_map(|(disk, at)| Some((disk.attribute("diskId")?, at)));
+    let connections = system.descendants("NetworkConnection").into_iter();
+    let macs =
+        connections.map(|nic| (nic.text_of("NetworkConnectionIndex"), nic.text_of("MACAddress")));
     let package = Package {
-        files: envelope.child("References").map(|it| it.descendants("File")).unwrap_or_default(),
-        disks: envelope.descendants("Disk"),
+        files: collect_first_by_key(files),
+        disk_positions: collect_first_by_key(disk_ids),
+        disks,
+        vcloud_macs: collect_first_by_key(macs),
         system,
         is_alone: systems.len() == 1,
         configuration: select_configuration(envelope, options.configuration.as_deref(), vm)?,
@@ -171,8 +202,12 @@ fn virtualbox_settings(system: &Element, vm: &mut Definition) {
 /// `VirtualBox` orders kinds of devices, not single drives.
 fn virtualbox_boot_order(hardware: &Element, vm: &mut Definition) {
     let mut entries = hardware.descendants("Order");
-    entries.sort_by_key(|it| it.attribute("position").and_then(|text| text.parse::<u32>().ok()));
-    for kind in entries.into_iter().filter_map(|it| it.attribute("device")) {
+    entries.sort_by_cached_key(|it| {
+        it.attribute("position").and_then(|text| text.parse::<u32>().ok())
+    });
+    for kind in
+        entries.into_iter().filter_map(|entry| entry.attribute("device")).take(BOOT_ENTRIES_MAX)
+    {
         match kind {
             "HardDisk" => vm.boot.extend(vm.disks.iter().map(|disk| disk.slot.clone())),
             "DVD" => vm.boot.extend(vm.cdroms.iter().map(|drive| drive.slot.clone())),

@@ -1,8 +1,9 @@
 //! Reads the configuration of a Proxmox VE VM: lines of `key: value`. The current configuration
 //! comes first; sections in brackets hold snapshots and pending changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::definition::BOOT_ENTRIES_MAX;
 use crate::{Definition, Error, Firmware, Result, bytes, number, printable, unescape};
 
 /// In the order in which their disks are imported.
@@ -82,10 +83,11 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     processors(&mut settings, vm)?;
     machine(&mut settings, vm)?;
     let scsi = settings.remove("scsihw").unwrap_or("lsi");
+    let backed_up = slots_in_backup(text);
     for bus in BUSES {
         let controller = if bus == "scsi" { scsi } else { bus };
         for (slot, value) in take_numbered(&mut settings, bus) {
-            if is_left_out_of_backup(text, slot, value) {
+            if is_left_out_of_backup(&backed_up, slot, value) {
                 vm.dropped(slot, "the backup does not have this disk");
                 continue;
             }
@@ -109,18 +111,22 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
 }
 
 /// The configuration in a backup has a line for each disk that the backup holds.
-fn is_left_out_of_backup(text: &str, slot: &str, value: &str) -> bool {
-    const MAP: &str = "#qmdump#map:";
+fn slots_in_backup(text: &str) -> BTreeSet<&str> {
+    let maps = text.lines().filter_map(|line| line.trim().strip_prefix("#qmdump#map:"));
+    maps.filter_map(|map| map.split(':').next()).collect()
+}
+
+fn is_left_out_of_backup(backed_up: &BTreeSet<&str>, slot: &str, value: &str) -> bool {
     let is_excluded =
         properties(value).get("backup").is_some_and(|flag| matches!(*flag, "0" | "no" | "off"));
-    is_excluded && text.contains(MAP) && !text.contains(&format!("{MAP}{slot}:"))
+    is_excluded && !backed_up.is_empty() && !backed_up.contains(slot)
 }
 
 /// Removes the settings `KIND0`, `KIND1` and so on, and returns them in that order.
 fn take_numbered<'a>(settings: &mut Settings<'a>, kind: &str) -> Vec<(&'a str, &'a str)> {
     let position = |key: &str| key.strip_prefix(kind)?.parse::<u32>().ok();
     let mut found: Vec<_> = settings.extract_if(.., |key, _| position(key).is_some()).collect();
-    found.sort_by_key(|(key, _)| position(key));
+    found.sort_by_cached_key(|(key, _)| position(key));
     found
 }
 
@@ -196,7 +202,7 @@ fn drive(
         vm.add_cdrom(slot, Some(volume).filter(|volume| !matches!(*volume, "none" | "cdrom")));
     } else {
         let size = options.remove("size").map(|size| disk_size(slot, size)).transpose()?;
-        vm.add_disk(slot, controller, Some(volume), size);
+        vm.add_disk(slot, controller, Some(volume), size)?;
         // Volumes of LVM, ZFS and Ceph have no extension, and neither have host devices.
         let is_raw = volume.starts_with("/dev/") || !volume.contains('.');
         vm.set_disk_format(options.remove("format").or(is_raw.then_some("raw")));
@@ -250,13 +256,14 @@ fn boot_order(settings: &mut Settings<'_>, vm: &mut Definition) {
     let boot = properties(settings.remove("boot").unwrap_or_default());
     let disk = settings.remove("bootdisk");
     if let Some(order) = boot.get("order") {
-        vm.boot =
-            order.split(';').filter(|it| !it.is_empty()).map(|it| it.trim().to_owned()).collect();
+        let slots = order.split(';').filter(|slot| !slot.is_empty()).take(BOOT_ENTRIES_MAX);
+        vm.boot = slots.map(|slot| slot.trim().to_owned()).collect();
         return;
     }
-    for letter in boot.get("").or_else(|| boot.get("legacy")).unwrap_or(&"c").chars() {
+    let letters = boot.get("").or_else(|| boot.get("legacy")).unwrap_or(&"c");
+    for letter in letters.chars().take(BOOT_ENTRIES_MAX) {
         match letter {
-            'c' => vm.boot.extend(disk.map(str::to_owned)),
+            'c' => vm.boot.extend(disk.map(printable)),
             'd' => vm.boot.extend(vm.cdroms.iter().map(|drive| drive.slot.clone())),
             'n' => vm.boot.push("network".to_owned()),
             _ => vm.boot.push("floppy".to_owned()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::definition::is_windows;
+use crate::definition::{BOOT_ENTRIES_MAX, is_windows};
 use crate::uuid;
 use crate::{Definition, Error, Firmware, Result, bytes, number, printable, unescape};
 
@@ -102,7 +102,7 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     }
     machine(&mut settings, vm)?;
     for bus in BUSES {
-        drives(&mut settings, bus, vm);
+        drives(&mut settings, bus, vm)?;
     }
     for name in settings.devices("ethernet") {
         nic(&name, settings.take_device(&name), vm);
@@ -160,14 +160,14 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
     Ok(())
 }
 
-fn drives(settings: &mut Settings, bus: &str, vm: &mut Definition) {
+fn drives(settings: &mut Settings, bus: &str, vm: &mut Definition) -> Result<()> {
     // A controller sorts before its drives. `None`: it is switched off.
     let mut models = BTreeMap::new();
     for slot in settings.devices(bus) {
         let mut device = settings.take_device(&slot);
         let present = device.take("present").map(|value| is_true(&value));
         let Some((controller, _)) = slot.split_once(':') else {
-            let model = device.take("virtualdev").unwrap_or_else(|| bus.to_owned());
+            let model = printable(device.take("virtualdev").as_deref().unwrap_or(bus));
             models.insert(slot, (present != Some(false)).then_some(model));
             continue;
         };
@@ -180,14 +180,21 @@ fn drives(settings: &mut Settings, bus: &str, vm: &mut Definition) {
             _ if kind.contains("cdrom") || is_iso => {
                 vm.add_cdrom(&slot, file.as_deref().filter(|_| is_iso));
             }
-            Some(file) if !kind.contains("passthru") => disk(&slot, &model, &file, device, vm),
+            Some(file) if !kind.contains("passthru") => disk(&slot, &model, &file, device, vm)?,
             _ => vm.dropped(&slot, "a device of the host, or a disk without a file"),
         }
     }
+    Ok(())
 }
 
-fn disk(slot: &str, model: &str, file: &str, mut device: Settings, vm: &mut Definition) {
-    vm.add_disk(slot, model, Some(file), None);
+fn disk(
+    slot: &str,
+    model: &str,
+    file: &str,
+    mut device: Settings,
+    vm: &mut Definition,
+) -> Result<()> {
+    vm.add_disk(slot, model, Some(file), None)?;
     let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
     let suffix = stem.rsplit_once('-').map_or("", |(_, suffix)| suffix);
     if suffix.len() == 6 && suffix.starts_with("00") && suffix.bytes().all(|it| it.is_ascii_digit())
@@ -200,6 +207,7 @@ fn disk(slot: &str, model: &str, file: &str, mut device: Settings, vm: &mut Defi
     if device.take("sharing").is_some_and(|sharing| sharing == "multi-writer") {
         vm.changed(slot, "a shared disk becomes a private copy");
     }
+    Ok(())
 }
 
 fn nic(slot: &str, mut device: Settings, vm: &mut Definition) {
@@ -223,7 +231,8 @@ fn nic(slot: &str, mut device: Settings, vm: &mut Definition) {
 fn boot_order(settings: &mut Settings, vm: &mut Definition) {
     let mut list = |key: &str| -> Vec<String> {
         let value = settings.take(key).unwrap_or_default().to_ascii_lowercase();
-        value.split(',').map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect()
+        let entries = value.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        entries.take(BOOT_ENTRIES_MAX).map(str::to_owned).collect()
     };
     let (kinds, mut disks) = (list("bios.bootorder"), list("bios.hddorder"));
     if kinds.is_empty() {

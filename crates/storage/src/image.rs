@@ -24,6 +24,8 @@ mod extract;
 mod fetch;
 mod file_set;
 mod foreign;
+#[cfg(test)]
+mod fuzz;
 mod iso;
 mod local_file;
 mod lock;

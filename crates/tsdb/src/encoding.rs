@@ -5,6 +5,9 @@ use crate::{Error, Labels, Result};
 /// The version of all formats that this release writes.
 pub const VERSION: u8 = 1;
 
+/// About 140,000 years. Sums and differences of stored times cannot overflow.
+const TIME_MAX: u64 = 1 << 52;
+
 const TRUNCATED: Error = Error::Corrupt("the data is truncated or malformed");
 
 /// Maps small negative and positive numbers to small unsigned ones.
@@ -103,6 +106,10 @@ impl<'a> Decoder<'a> {
 
     pub fn signed(&mut self) -> Result<i64> {
         self.unsigned().map(unzigzag)
+    }
+
+    pub fn time(&mut self) -> Result<i64> {
+        Some(self.signed()?).filter(|time| time.unsigned_abs() <= TIME_MAX).ok_or(TRUNCATED)
     }
 
     pub fn size(&mut self) -> Result<usize> {

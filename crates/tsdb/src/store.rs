@@ -4,6 +4,8 @@
 mod block;
 mod downsample;
 mod files;
+#[cfg(test)]
+mod fuzz;
 mod head;
 mod retention;
 mod wal;

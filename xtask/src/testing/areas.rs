@@ -106,6 +106,13 @@ pub const AREAS: &[Area] = &[
         ..DEFAULTS
     },
     Area {
+        name: "fuzz",
+        covers: "Damaged images, VM definitions, backups, metrics, series files, NBD and PROXY",
+        packages: &["novacron-fuzz"],
+        other_tests: Some("test(/(^|::)fuzz::/)"),
+        ..DEFAULTS
+    },
+    Area {
         name: "hosts",
         covers: "Uplinks, the data network, updates, the shutdown, host health and support bundles",
         other_tests: Some("test(/^host_operations::/)"),

@@ -6,6 +6,7 @@ use crate::workspace::{Dependency, Package};
 const LAYERS: &[(&str, i8)] = &[
     ("novacron-xml", -1),
     ("novacron-base", 0),
+    ("novacron-fuzz", 0),
     ("novacron-http", 0),
     ("novacron-model", 0),
     ("novacron-import", 0),

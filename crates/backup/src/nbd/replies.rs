@@ -14,6 +14,11 @@ use super::protocol::{
     read_sized, violation,
 };
 
+/// The client asks for the allocation and for one bitmap.
+const CONTEXTS_MAX: usize = 2;
+/// The most content chunks of a reply: one for each sector of the largest read.
+const CHUNKS_MAX: usize = PAYLOAD_MAX as usize / 512;
+
 /// A complete, successful reply.
 #[derive(Default)]
 pub struct Reply {
@@ -159,6 +164,7 @@ impl Pending {
                 self.cover(payload.try_get_u64()?, payload.try_get_u32()?)?;
             }
             chunk::BLOCK_STATUS => {
+                ensure(self.reply.extents.len() < CONTEXTS_MAX, "too many contexts")?;
                 let context = payload.try_get_u32()?;
                 let mut extents = Vec::new();
                 while !payload.is_empty() {
@@ -185,6 +191,7 @@ impl Pending {
             .map(|start| start..start.saturating_add(length as usize))
             .filter(|range| !range.is_empty() && range.end <= self.reply.data.len())
             .ok_or_else(|| violation("data outside the request"))?;
+        ensure(self.covered.len() < self.reply.data.len().min(CHUNKS_MAX), "too many chunks")?;
         self.covered.push(range.clone());
         Ok(range)
     }

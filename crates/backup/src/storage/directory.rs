@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 
-use super::{Object, Storage, TEMPORARY};
+use super::{Object, Storage, TEMPORARY, WHOLE_OBJECT_MAX};
 use crate::blocking::run_limited;
 use crate::error::optional;
 use crate::key::random_name;
@@ -79,6 +79,8 @@ impl Storage for Directory {
             // A bad sector is damage to one object, and must not end a scrub.
             if Errno::from_io_error(&error) == Some(Errno::IO) {
                 Error::Damaged(format!("{path} (I/O error)"))
+            } else if error.kind() == io::ErrorKind::FileTooLarge {
+                Error::Damaged(format!("{path} (too large)"))
             } else {
                 classify(path, &error)
             }
@@ -141,6 +143,9 @@ fn publish(temporary: &Path, path: &Path, data: &[u8], replace: bool) -> io::Res
 fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let size = file.metadata()?.len();
+    if range.is_none() && size > WHOLE_OBJECT_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
     let range = range.unwrap_or(0..size);
     let mut data = vec![0; range.end.min(size).saturating_sub(range.start) as usize];
     file.read_exact_at(&mut data, range.start)?;

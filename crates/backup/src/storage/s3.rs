@@ -15,7 +15,7 @@ use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use serde::{Deserialize, Serialize};
 
-use super::{Object, Storage};
+use super::{Object, Storage, WHOLE_OBJECT_MAX};
 use crate::error::optional;
 use crate::{Error, Result};
 
@@ -256,7 +256,9 @@ impl Storage for S3 {
             }
             // The client retries, so the existing object may be from its own first attempt.
             Err(object_store::Error::AlreadyExists { .. }) => {
-                Ok(self.get(path, None).await? == data)
+                let length = data.len() as u64;
+                let range = (length > WHOLE_OBJECT_MAX).then_some(0..length + 1);
+                Ok(self.get(path, range).await? == data)
             }
             Err(error) => Err(self.classify(path, &error)),
         }
@@ -264,11 +266,15 @@ impl Storage for S3 {
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let object = self.path(path);
-        let data = match range {
-            Some(range) => self.store.get_range(&object, range).await,
-            None => async { self.store.get(&object).await?.bytes().await }.await,
-        };
-        data.map_err(|e| self.classify(path, &e))
+        let classify = |error: object_store::Error| self.classify(path, &error);
+        if let Some(range) = range {
+            return self.store.get_range(&object, range).await.map_err(classify);
+        }
+        let response = self.store.get(&object).await.map_err(classify)?;
+        if response.meta.size > WHOLE_OBJECT_MAX {
+            return Err(Error::Damaged(format!("{path} (too large)")));
+        }
+        response.bytes().await.map_err(classify)
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {

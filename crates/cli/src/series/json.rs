@@ -10,6 +10,8 @@ const SERIES_LISTS: [&str; 3] = ["/series", "/data/result", "/MetricDataResults"
 /// Where a series has its samples.
 const SAMPLE_LISTS: [&str; 3] = ["points", "Datapoints", "data"];
 const FIELDS_MAX: usize = 1000;
+/// Rows times fields. Only a file in which most items lack most fields can exceed it.
+const CELLS_MAX: usize = 4_000_000;
 const UNKNOWN: &str = "its JSON is neither the result of a range query nor a table";
 
 pub fn is_json(text: &str) -> bool {
@@ -100,7 +102,7 @@ fn table(header: Vec<String>, rows: impl Iterator<Item = Vec<String>>) -> Result
 
 /// Bounds the table, in which every row has a cell for every field.
 fn check_size(fields: usize, rows: usize) -> Result<()> {
-    if fields > FIELDS_MAX || fields * rows > FIELDS_MAX * 10_000 {
+    if fields > FIELDS_MAX || fields * rows > CELLS_MAX {
         return Err(format!("it has too many fields: {fields} in {rows} items"));
     }
     Ok(())

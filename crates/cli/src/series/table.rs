@@ -5,6 +5,8 @@ use novacron_model::text::excerpt;
 use super::{Result, dates, numbers};
 
 const COLUMNS_MAX: usize = 1000;
+/// Rows times columns. Each row is read for each column, even if it has no cell there.
+const CELLS_MAX: usize = 32 << 20;
 /// The kind of a column is decided from its last cells, which are below any titles.
 const CELLS_SAMPLED: usize = 200;
 /// Totals and the like at the end of a file.
@@ -39,12 +41,20 @@ pub enum Kind {
     Empty,
 }
 
+fn check_size(columns: usize, rows: usize) -> Result<()> {
+    if columns > COLUMNS_MAX {
+        return Err(format!("it has more than {COLUMNS_MAX} columns"));
+    }
+    if columns * rows > CELLS_MAX {
+        return Err(format!("it has too many cells: {columns} columns in {rows} rows"));
+    }
+    Ok(())
+}
+
 /// The kind of most cells of each column.
 pub fn kinds(rows: &[Row]) -> Result<Vec<Kind>> {
     let width = rows.iter().map(|row| row.cells.len()).max().unwrap_or(0);
-    if width > COLUMNS_MAX {
-        return Err(format!("it has more than {COLUMNS_MAX} columns"));
-    }
+    check_size(width, rows.len())?;
     let mut samples = vec![Vec::new(); width];
     for row in rows.iter().rev() {
         for (sample, cell) in samples.iter_mut().zip(&row.cells) {
@@ -90,6 +100,7 @@ impl Table {
         if rows.is_empty() {
             return Err("the series is empty".to_owned());
         }
+        check_size(header.len(), rows.len())?;
         let mut kinds = kinds(&rows)?;
         kinds.resize(kinds.len().max(header.len()), Kind::Empty);
         Ok(Self { header, kinds, rows, row_noun })

@@ -1,6 +1,5 @@
 //! Reads the devices of a libvirt domain.
 
-use crate::definition::DISKS_MAX;
 use crate::xml::Element;
 use crate::{Definition, Error, Result};
 
@@ -51,10 +50,6 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
         ("cdrom", medium) => vm.add_cdrom(slot, medium),
         ("floppy", _) => vm.dropped(slot, "floppy drives are not supported"),
         (_, None) => vm.dropped(slot, "a disk without a file, device or volume"),
-        // Each disk searches all devices for its controller.
-        (_, Some(_)) if vm.disks.len() >= DISKS_MAX => {
-            return Err(Error::new(format!("the VM has more than {DISKS_MAX} disks, the limit")));
-        }
         (_, Some(source)) => {
             if vm.disks.iter().any(|other| other.slot == slot) {
                 return Err(Error::new(format!(
@@ -62,7 +57,7 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
                     crate::printable(slot)
                 )));
             }
-            vm.add_disk(slot, &controller(slot, disk, devices), Some(source), None);
+            vm.add_disk(slot, &controller(slot, disk, devices), Some(source), None)?;
             let is_device = disk.attribute_of("source", "dev").is_some();
             vm.set_disk_format(disk.attribute_of("driver", "type").or(is_device.then_some("raw")));
             if disk.child("backingStore").is_some_and(|store| store.child("source").is_some()) {

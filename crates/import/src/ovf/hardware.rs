@@ -30,10 +30,7 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
         }
         let resource = field(item, "HostResource").and_then(|path| path.rsplit('/').next());
         let subtype = field(item, "ResourceSubType").unwrap_or_default();
-        let disk = package
-            .disks
-            .iter()
-            .position(|disk| resource.is_some() && disk.attribute("diskId") == resource);
+        let disk = resource.and_then(|id| package.disk_positions.get(id)).copied();
         match (field(item, "ResourceType").unwrap_or_default(), disk) {
             ("3", _) => processors(item, vm)?,
             ("4", _) => memory(item, vm)?,
@@ -48,12 +45,12 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
                 if resource.is_none() && field(item, "VirtualQuantity").is_some() =>
             {
                 let size = quantity("the disk size", item, "byte")?;
-                vm.add_disk(&slot, controller(item, &items), None, Some(size));
+                vm.add_disk(&slot, controller(item, &items), None, Some(size))?;
             }
             ("17" | "31", None) => {
                 let unknown = || Error::new(format!("\"{slot}\" names no disk of the descriptor"));
                 let file = resource.and_then(|id| href(package, id)).ok_or_else(unknown)?;
-                vm.add_disk(&slot, controller(item, &items), Some(inside_package(file)?), None);
+                vm.add_disk(&slot, controller(item, &items), Some(inside_package(file)?), None)?;
             }
             // Controllers and the display.
             ("5" | "6" | "20" | "24", _) => {}
@@ -119,7 +116,6 @@ fn device_order(items: &[Item<'_>]) -> Vec<usize> {
         if let (Some("17" | "31"), Some(parent)) =
             (field(item, "ResourceType"), parent(item, items))
         {
-            let address = |item: &Item<'_>, name: &str| field(item, name)?.parse::<u32>().ok();
             let bus = address(&items[parent], "Address");
             let disks = by_type.entry(field(&items[parent], "ResourceType")).or_default();
             disks.push((bus, parent, address(item, "AddressOnParent"), position));
@@ -136,6 +132,11 @@ fn device_order(items: &[Item<'_>]) -> Vec<usize> {
     order
 }
 
+/// A controller's address is read for each of its disks, so a long one is not parsed.
+fn address(item: &Item<'_>, name: &str) -> Option<u32> {
+    field(item, name).filter(|text| text.len() <= 20)?.parse().ok()
+}
+
 /// The position of a device's controller.
 fn parent(device: &Item<'_>, items: &[Item<'_>]) -> Option<usize> {
     let id = field(device, "Parent")?;
@@ -145,6 +146,7 @@ fn parent(device: &Item<'_>, items: &[Item<'_>]) -> Option<usize> {
 /// The items of a configuration. Those with the same `InstanceID` are merged, and later values win.
 fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<Item<'a>>> {
     let mut items: Vec<Item<'a>> = Vec::new();
+    let mut count = 0;
     for element in &hardware.children {
         let is_item = matches!(element.name.as_str(), "Item" | "StorageItem" | "EthernetPortItem");
         let listed = element.attribute("configuration");
@@ -173,7 +175,8 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
             Some(earlier) => earlier.extend(item),
             None => items.push(item),
         }
-        if items.len() > ITEMS_MAX {
+        count += 1;
+        if count > ITEMS_MAX {
             return Err(Error::new(format!("the VM has more than {ITEMS_MAX} hardware items")));
         }
     }
@@ -216,10 +219,8 @@ fn allocation(resource: &str, item: &Item<'_>, vm: &mut Definition) {
 }
 
 fn nic(package: &Package<'_>, item: &Item<'_>, slot: &str, vm: &mut Definition) {
-    let listed = package.system.descendants("NetworkConnection");
-    let is_this =
-        |it: &&&Element| it.text_of("NetworkConnectionIndex") == field(item, "AddressOnParent");
-    let of_vcloud = listed.iter().find(is_this).and_then(|it| it.text_of("MACAddress"));
+    let index = field(item, "AddressOnParent");
+    let of_vcloud = package.vcloud_macs.get(&index).copied().flatten();
     let mac = field(item, "Address").or(field(item, "MACAddress")).or(of_vcloud);
     let adapter = field(item, "ResourceSubType").unwrap_or("e1000");
     vm.add_nic(slot, adapter, mac, field(item, "Connection"));
@@ -267,15 +268,14 @@ fn add_disk(
         .and_then(|it| bytes("capacity", property(package, it), unit).ok());
     let Some(reference) = disk.attribute("fileRef") else {
         let size = size.ok_or_else(|| unusable("has neither a file nor a capacity"))?;
-        vm.add_disk(slot, controller, None, Some(size));
-        return Ok(());
+        return vm.add_disk(slot, controller, None, Some(size));
     };
-    let file = package.files.iter().find(|file| file.attribute("id") == Some(reference));
+    let file = package.files.get(reference).map(|file| file.element);
     if file.is_some_and(|file| file.attribute("chunkSize").is_some()) {
         return Err(unusable("has a file that is split into chunks"));
     }
     let name = href(package, reference).ok_or_else(|| unusable("names an unknown file"))?;
-    vm.add_disk(slot, controller, Some(inside_package(name)?), size);
+    vm.add_disk(slot, controller, Some(inside_package(name)?), size)?;
     let is_compressed = file.is_some_and(|file| file.attribute("compression") == Some("gzip"));
     let is_raw = name.rsplit('.').next().is_some_and(|end| end.eq_ignore_ascii_case("raw"));
     vm.set_disk_format((is_compressed && is_raw).then_some("raw_compressed"));
@@ -293,7 +293,7 @@ fn property<'a>(package: &Package<'a>, text: &'a str) -> &'a str {
 }
 
 fn href<'a>(package: &Package<'a>, id: &str) -> Option<&'a str> {
-    package.files.iter().find(|file| file.attribute("id") == Some(id))?.attribute("href")
+    package.files.get(id)?.href
 }
 
 /// Rejects a URL, and a path that leaves the descriptor's directory or enters a hidden one.

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod formats;
+mod fuzz;
 mod invalid;
 mod public_data;
 

@@ -1,12 +1,14 @@
 //! Reads and writes the PROXY protocol's header, which carries the client's address.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ppp::{HeaderResult, PartialResult, v1, v2};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::config::ProxyProtocol;
 
@@ -43,12 +45,18 @@ pub(super) fn local(version: ProxyProtocol) -> Vec<u8> {
 }
 
 /// Reads a header of either version. Returns the client, if it names one, and the bytes after it.
-pub(super) async fn read(stream: &mut TcpStream) -> io::Result<(Option<SocketAddr>, Bytes)> {
+pub(super) async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<(Option<SocketAddr>, Bytes)> {
     let mut buffer = BytesMut::with_capacity(256);
     while buffer.len() < HEADER_MAX && stream.read_buf(&mut buffer).await? > 0 {
-        // The parser of version 1 rejects some truncated lines instead of asking for more.
-        if buffer[0] == b'P' && !buffer.contains(&b'\n') {
-            continue;
+        // The parser of version 1 rejects some truncated lines instead of asking for more, and
+        // accepts some that end with only a line feed.
+        if buffer[0] == b'P' {
+            let Some(end) = buffer.iter().position(|byte| *byte == b'\n') else { continue };
+            if buffer[end - 1] != b'\r' {
+                break;
+            }
         }
         let (client, length) = match HeaderResult::parse(&buffer) {
             HeaderResult::V1(Ok(header)) => (v1_client(header.addresses), header.header.len()),

@@ -24,7 +24,8 @@ pub type Files = BTreeMap<String, PathBuf>;
 const CONTAINER_ENTRIES_MAX: usize = 10_000;
 const BLOCK: u64 = 512;
 /// The maximum size of an entry's headers and sparse map, which are held in memory.
-const METADATA_MAX: u64 = 16 << 20;
+pub(super) const METADATA_MAX: u64 = 16 << 20;
+const NAME_BYTES_MAX: usize = 4096;
 
 /// Whether the archive has a bundle's manifest. Damage is reported when it is unpacked.
 pub fn is_bundle(path: &Path) -> Result<bool> {
@@ -93,6 +94,10 @@ fn unpack_entry(
         (name, size) = sparse;
         ranges = sparse_map(entry, size).map_err(|error| damaged(&error))?;
     }
+    if name.len() > NAME_BYTES_MAX {
+        let message = format!("a name in it is longer than {NAME_BYTES_MAX} bytes");
+        return Err(damaged(&io::Error::other(message)));
+    }
     extractor.check_length(size)?;
     budget.set(u64::MAX);
     for (offset, length) in ranges {
@@ -157,9 +162,9 @@ fn sparse_map(entry: &mut dyn Read, size: u64) -> io::Result<Vec<(u64, u64)>> {
 }
 
 /// A file that fails once `budget` bytes have been read.
-struct Budgeted<'a> {
-    file: File,
-    budget: &'a Cell<u64>,
+pub(super) struct Budgeted<'a> {
+    pub file: File,
+    pub budget: &'a Cell<u64>,
 }
 
 impl Read for Budgeted<'_> {

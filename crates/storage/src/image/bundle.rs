@@ -27,6 +27,7 @@
 
 pub mod manifest;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -41,6 +42,7 @@ use novacron_model::{Code, Error, Name, Result};
 use tar::{Archive, Entry, EntryType};
 
 use self::manifest::{MANIFEST, Manifest};
+use super::archive::{Budgeted, METADATA_MAX};
 use super::sparse::{BLOCK, ZEROS};
 use crate::io_error;
 
@@ -129,7 +131,8 @@ struct Unpacker {
 impl Unpacker {
     fn run(&self, from: &Path) -> Result<Bundle> {
         let file = File::open(from).map_err(io_error::at(from, "read"))?;
-        let mut archive = Archive::new(file);
+        let budget = Cell::new(METADATA_MAX);
+        let mut archive = Archive::new(Budgeted { file, budget: &budget });
         let mut entries = archive.entries().map_err(|error| bad(&error.to_string()))?;
         let first = entries.next().ok_or_else(|| bad("it is empty"))?;
         let manifest = read_manifest(&mut first.map_err(|error| bad(&error.to_string()))?)?;
@@ -140,7 +143,9 @@ impl Unpacker {
             let Some((file_name, max)) = missing.remove(&name) else {
                 return Err(bad(&format!("\"{name}\" is named twice or not at all in {MANIFEST}")));
             };
+            budget.set(u64::MAX);
             self.copy(&mut entry, &name, &self.to.join(file_name), max)?;
+            budget.set(METADATA_MAX);
         }
         if let Some(name) = missing.keys().next() {
             return Err(bad(&format!("\"{name}\" is missing")));
@@ -198,7 +203,7 @@ impl Unpacker {
         Ok(wanted)
     }
 
-    fn copy(&self, entry: &mut Entry<File>, name: &str, to: &Path, max: u64) -> Result<()> {
+    fn copy(&self, entry: &mut Entry<impl Read>, name: &str, to: &Path, max: u64) -> Result<()> {
         if entry.size() > max {
             let message = format!("\"{name}\" in the bundle is larger than {}", Bytes(max));
             return Err(Error::new(Code::TooLarge, message).at("spec.source"));
@@ -226,7 +231,7 @@ impl Unpacker {
     }
 }
 
-fn read_manifest(entry: &mut Entry<File>) -> Result<Manifest> {
+fn read_manifest(entry: &mut Entry<impl Read>) -> Result<Manifest> {
     if plain_name(entry)? != MANIFEST || entry.size() > MANIFEST_MAX {
         return Err(bad(&format!("its first entry is not {MANIFEST}")));
     }
@@ -238,7 +243,8 @@ fn read_manifest(entry: &mut Entry<File>) -> Result<Manifest> {
 /// Returns an entry's name; rejects anything but a regular file with a plain name.
 fn plain_name(entry: &Entry<impl Read>) -> Result<String> {
     let bytes = entry.path_bytes();
-    let shown: String = String::from_utf8_lossy(&bytes).escape_default().take(80).collect();
+    let shown: String =
+        String::from_utf8_lossy(&bytes[..bytes.len().min(80)]).escape_default().take(80).collect();
     if !matches!(entry.header().entry_type(), EntryType::Regular | EntryType::Continuous) {
         return Err(bad(&format!("\"{shown}\" is not a plain file")));
     }

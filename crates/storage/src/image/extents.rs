@@ -4,6 +4,7 @@
 //! QEMU never sees the original descriptor, which could name any file. It gets a generated one that
 //! lists only validated files of the import, under generated names.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ const SNAPSHOTS_MAX: usize = 32;
 pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Bytes)> {
     let (mut layer, mut size) = (from, None);
     let mut content = read_layer(layer)?;
+    let mut sparse_files = BTreeSet::new();
     for depth in 0..=SNAPSHOTS_MAX {
         let parent = descriptor::vmdk_parent(&content)?;
         let mut text = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\n".to_owned();
@@ -36,7 +38,8 @@ pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Byte
             text += "parentCID=ffffffff\n";
         }
         text += "createType=\"twoGbMaxExtentFlat\"\n";
-        let own_size = add_extents(&mut text, layer, &content, files, to, depth)?;
+        let own_size =
+            add_extents(&mut text, layer, &content, files, (to, depth), &mut sparse_files)?;
         let size = *size.get_or_insert(own_size);
         let path = to.join(name_of(depth));
         std::fs::write(&path, text).map_err(io_error::at(&path, "write"))?;
@@ -71,13 +74,14 @@ fn read_layer(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Links the extents of one disk, appends their lines to `text`, and returns their total size.
+/// `sparse_files` are the sparse extents of the chain so far.
 fn add_extents(
     text: &mut String,
     layer: &Path,
     content: &[u8],
     files: &FileSet,
-    to: &Path,
-    depth: usize,
+    (to, depth): (&Path, usize),
+    sparse_files: &mut BTreeSet<PathBuf>,
 ) -> Result<Bytes> {
     // Such a file is its own extent, whatever name it had when it was made.
     let resolve = |file: &str| {
@@ -96,6 +100,12 @@ fn add_extents(
                 format!("FLAT \"{name}\" {offset}")
             }
             ExtentData::Sparse { file, format } => {
+                // Its tables would be read again each time.
+                if !sparse_files.insert(resolve(file)?.to_owned()) {
+                    let message = format!("the VMDK disk uses the extent \"{file}\" twice");
+                    return Err(Error::invalid("spec.source", message)
+                        .hint("compare its descriptors with the originals"));
+                }
                 let (opened, length) = link(resolve(file)?, &path)?;
                 let (kind, capacity) = match format {
                     SparseFormat::Hosted => ("SPARSE", vmdk::check_extent(&opened, length)?),

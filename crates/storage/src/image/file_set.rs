@@ -1,6 +1,7 @@
 //! Images that consist of several files: finds the main file of an archive, resolves the references
 //! of descriptors, and downloads the files that a descriptor at a URL references.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -115,7 +116,7 @@ fn check_referenced(name: &str, path: &Path) -> Result<()> {
 
 /// Removes the disks that a VMDK snapshot among the candidates is based on.
 fn drop_parents(files: &Files, ranked: &mut Vec<(u8, &str)>) -> Result<()> {
-    let mut below = Vec::new();
+    let mut below = BTreeSet::new();
     for (_, name) in ranked.iter().filter(|(rank, _)| *rank > 0) {
         let head = read_head(&files[*name])?;
         let is_vmdk = head.starts_with(&super::vmdk::MAGIC) || descriptor::is_vmdk(&head);
@@ -125,10 +126,11 @@ fn drop_parents(files: &Files, ranked: &mut Vec<(u8, &str)>) -> Result<()> {
         let directory = name.rfind('/').map_or("", |slash| &name[..=slash]);
         // The conversion reports a descriptor that cannot be read.
         let referenced = descriptor::referenced_files(&head).unwrap_or_default();
-        below.extend(referenced.iter().map(|file| format!("{directory}{file}")));
+        let paths = referenced.iter().map(|file| format!("{directory}{file}"));
+        below.extend(paths.filter(|path| files.contains_key(path)));
     }
-    if ranked.iter().any(|(_, name)| below.iter().all(|other| other != name)) {
-        ranked.retain(|(_, name)| below.iter().all(|other| other != name));
+    if ranked.iter().any(|(_, name)| !below.contains(*name)) {
+        ranked.retain(|(_, name)| !below.contains(*name));
     }
     Ok(())
 }

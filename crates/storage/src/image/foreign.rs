@@ -8,7 +8,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
-use super::tables::{BlockMap, big_endian, little_endian};
+use super::tables::{BlockMap, big_endian, little_endian, read_in_parts};
 use crate::io_error;
 use crate::qemu_img::Format;
 
@@ -143,11 +143,16 @@ impl Header<'_> {
         let is_extended = self.bytes.starts_with(b"WithouFreSpacExt");
         let (cluster, table_size) = (self.little_endian(28, 4), self.little_endian(32, 4) * 4);
         self.require_length(64 + table_size)?;
-        let size = usize::try_from(table_size).ok().filter(|_| table_size <= TABLE_MAX);
-        let mut table = vec![0; size.ok_or_else(|| self.damaged("its table is too large"))?];
-        read_at(file, &mut table, 64).map_err(|error| io_error::unreadable(&error))?;
-        let offsets = table.as_chunks::<4>().0.iter().map(|entry| u32::from_le_bytes(*entry));
-        if let Some(last) = offsets.max().filter(|last| *last > 0) {
+        if table_size > TABLE_MAX {
+            return Err(self.damaged("its table is too large"));
+        }
+        let mut last = 0;
+        read_in_parts(file, 64..64 + table_size, |part| {
+            let offsets = part.as_chunks::<4>().0.iter().map(|entry| u32::from_le_bytes(*entry));
+            last = offsets.fold(last, u32::max);
+            Ok(())
+        })?;
+        if last > 0 {
             let start = u64::from(last) * if is_extended { cluster } else { 1 };
             self.require_length(start.saturating_add(cluster).saturating_mul(SECTOR))?;
         }

@@ -1,10 +1,18 @@
 //! Finds where the data of a disk with a two-level block map ends. QEMU reads a block beyond the
 //! end of the file as zeros, so a disk that was cut off would otherwise convert without an error.
 
+use std::fs::File;
+use std::ops::Range;
+
 use novacron_model::Result;
+
+use super::detect::read_at;
+use crate::io_error;
 
 /// Directory entries that are read at once.
 const BATCH: u64 = 8192;
+/// A multiple of the size of every entry.
+const PART_BYTES: u64 = 64 << 10;
 
 /// A directory of tables, whose entries locate the blocks of a disk.
 pub struct BlockMap {
@@ -58,6 +66,22 @@ impl BlockMap {
         let entries = entries.chunks_exact(self.entry_bytes).map(self.decode);
         (first..).zip(entries).filter(|(_, entry)| *entry != 0)
     }
+}
+
+/// Calls `visit` with each part of the table in `range`, which may be too large to read at once.
+pub fn read_in_parts(
+    file: &File,
+    range: Range<u64>,
+    mut visit: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    let mut at = range.start;
+    while at < range.end {
+        let mut part = buffer(PART_BYTES.min(range.end - at));
+        read_at(file, &mut part, at).map_err(|error| io_error::unreadable(&error))?;
+        visit(&part)?;
+        at += PART_BYTES;
+    }
+    Ok(())
 }
 
 fn buffer(bytes: u64) -> Vec<u8> {

@@ -8,7 +8,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
-use super::tables::little_endian;
+use super::tables::{little_endian, read_in_parts};
 use crate::io_error;
 
 const SECTOR: u64 = 512;
@@ -54,16 +54,19 @@ pub fn check_se_sparse(file: &File, length: u64) -> Result<Bytes> {
     let [capacity, directory, directory_size, tables, grains] =
         [16, 128, 136, 144, 192].map(|at| little_endian(&header[at..at + 8]));
     let directory_size = directory_size.saturating_mul(SECTOR);
-    if !header.starts_with(SE_MAGIC) || directory_size > SE_DIRECTORY_BYTES_MAX {
+    let directory = directory.saturating_mul(SECTOR);
+    let directory = directory..directory.saturating_add(directory_size);
+    let fits = directory_size <= SE_DIRECTORY_BYTES_MAX && directory.end <= length;
+    if !header.starts_with(SE_MAGIC) || !fits {
         return Err(damaged());
     }
     let in_use = |bytes: &[u8], kind: u64| -> Vec<u64> {
         bytes.chunks(8).map(little_endian).filter(|entry| entry >> 60 == kind).collect()
     };
-    let mut used_tables = in_use(&read(file, length, directory, directory_size)?, SE_TABLE_IN_USE);
-    used_tables.sort_unstable();
-    used_tables.dedup();
-    for table in used_tables {
+    // A directory that names one table many times would have it read many times.
+    let mut tables_left = length / (SE_TABLE * SECTOR);
+    let mut check_table = |table: u64| -> Result<()> {
+        tables_left = tables_left.checked_sub(1).ok_or_else(damaged)?;
         let sector = tables.saturating_add((table & 0xffff_ffff) * SE_TABLE);
         for entry in in_use(&read(file, length, sector, SE_TABLE * SECTOR)?, SE_GRAIN_IN_USE) {
             // The low twelve bits of a grain's number are stored above its other bits.
@@ -73,6 +76,10 @@ pub fn check_se_sparse(file: &File, length: u64) -> Result<Bytes> {
                 return Err(damaged());
             }
         }
-    }
+        Ok(())
+    };
+    read_in_parts(file, directory, |part| {
+        in_use(part, SE_TABLE_IN_USE).into_iter().try_for_each(&mut check_table)
+    })?;
     Ok(Bytes(capacity.saturating_mul(SECTOR)))
 }

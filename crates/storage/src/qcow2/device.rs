@@ -115,7 +115,12 @@ pub fn image_end(path: &Path) -> Result<Bytes> {
     let table_length = (u64::from(u32_at(&header, 56)) * cluster).min(REFCOUNT_TABLE_MAX);
     let table = read(u64_at(&header, 48), table_length)?;
     let blocks = table.chunks_exact(8).map(|entry| u64_at(entry, 0)).enumerate();
-    for (index, offset) in blocks.rev().filter(|(_, offset)| *offset != 0) {
+    let blocks = blocks.rev().filter(|(_, offset)| *offset != 0);
+    // Each block has a cluster of its own, which also bounds the work.
+    if blocks.clone().count() as u64 > length(&file)? / cluster {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    for (index, offset) in blocks {
         if let Some(last) = read(offset, cluster)?.iter().rposition(|byte| *byte != 0) {
             let bits = (index as u64 * cluster + last as u64 + 1) * 8;
             let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster);

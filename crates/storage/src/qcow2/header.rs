@@ -19,9 +19,9 @@ const COMMON: usize = 72;
 /// Length of a version 3 header without its optional fields.
 const VERSION_3: u32 = 104;
 /// QEMU's limits (`block/qcow2.h`): a 32 MiB L1 table, an 8 MiB refcount table.
-const L1_BYTES_MAX: u64 = 32 << 20;
+pub(super) const L1_BYTES_MAX: u64 = 32 << 20;
 const REFCOUNT_TABLE_BYTES_MAX: u64 = 8 << 20;
-const SNAPSHOTS_MAX: u32 = 65_536;
+pub(super) const SNAPSHOTS_MAX: u32 = 65_536;
 
 const DIRTY: u64 = 1 << 0;
 const CORRUPT: u64 = 1 << 1;

@@ -9,6 +9,8 @@ use std::os::unix::fs::FileExt;
 
 use novacron_model::units::Bytes;
 
+use super::header::{L1_BYTES_MAX, SNAPSHOTS_MAX};
+
 /// The bits of an L1 or L2 entry that hold the offset of the table or cluster.
 const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
@@ -21,16 +23,21 @@ pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     let mut header = [0; 72];
     file.read_exact_at(&mut header, 0)?;
     let bits = u32_at(&header, 20);
-    if !(9..=21).contains(&bits) {
+    if !(9..=21).contains(&bits) || u32_at(&header, 60) > SNAPSHOTS_MAX {
         return Err(ErrorKind::InvalidData.into());
     }
     let Some((l1, entries)) = find(file, &header, name)? else { return Ok(None) };
-    let tables = numbers(file, l1, u64::from(entries) * 8)?;
+    let l1_table = read_table(file, l1, u64::from(entries) * 8)?;
+    let tables = numbers(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
+    // Each table has a cluster of its own, which also bounds the work.
+    if tables.clone().count() as u64 > super::device::length(file)? >> bits {
+        return Err(ErrorKind::InvalidData.into());
+    }
     let mut clusters = 0;
-    for table in tables.into_iter().map(|entry| entry & OFFSET).filter(|at| *at != 0) {
-        let entries = numbers(file, table, 1 << bits)?;
-        let allocated = |entry: &&u64| **entry & (OFFSET | COMPRESSED) != 0;
-        clusters += entries.iter().filter(allocated).count() as u64;
+    for table in tables {
+        let table = read_table(file, table, 1 << bits)?;
+        let allocated = |entry: &u64| entry & (OFFSET | COMPRESSED) != 0;
+        clusters += numbers(&table).filter(allocated).count() as u64;
     }
     Ok(Some(Bytes(clusters << bits)))
 }
@@ -53,14 +60,18 @@ fn find(file: &File, header: &[u8], name: &str) -> io::Result<Option<(u64, u32)>
     Ok(None)
 }
 
-fn numbers(file: &File, at: u64, length: u64) -> io::Result<Vec<u64>> {
+fn read_table(file: &File, at: u64, length: u64) -> io::Result<Vec<u8>> {
     let end = super::device::length(file)?;
-    if at.checked_add(length).is_none_or(|behind| behind > end) {
+    if length > L1_BYTES_MAX || at.checked_add(length).is_none_or(|behind| behind > end) {
         return Err(ErrorKind::InvalidData.into());
     }
     let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, at)?;
-    Ok(bytes.chunks_exact(8).map(|bytes| u64_at(bytes, 0)).collect())
+    Ok(bytes)
+}
+
+fn numbers(table: &[u8]) -> impl Iterator<Item = u64> + Clone {
+    table.chunks_exact(8).map(|entry| u64_at(entry, 0))
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> u16 {

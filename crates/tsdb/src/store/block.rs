@@ -11,20 +11,30 @@ use std::io::{BufWriter, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::HOUR;
 use super::files::{self, BLOCK, TEMPORARY};
+use super::head::LABELS_SIZE_MAX;
 use crate::chunk::Chunk;
 use crate::encoding::{Decoder, Encoder, HEADER_LENGTH, header};
 use crate::selection::Filter;
-use crate::{Aggregate, Error, Labels, NAME, Result, Selected, Selection};
+use crate::{Aggregate, Condition, Error, Labels, NAME, Result, Selected, Selection};
 
 const MAGIC: [u8; 4] = *b"NCBL";
 const TOO_SHORT: Error = Error::Corrupt("the file is truncated");
+const MALFORMED: Error = Error::Corrupt("its directory or an index is malformed");
 
 /// A part of the file.
 #[derive(Debug, Clone, Copy)]
 struct Extent {
     offset: u64,
     length: usize,
+}
+
+/// The part of the file that one metric has: its series, and then its index.
+struct MetricSection {
+    name: String,
+    start: u64,
+    index: Extent,
 }
 
 pub struct Block {
@@ -36,8 +46,7 @@ pub struct Block {
     /// The numbers of the segments or blocks from which this one was made.
     pub replaces: Vec<u64>,
     pub bytes: u64,
-    /// Each metric name and its index.
-    directory: Vec<(String, Extent)>,
+    directory: Vec<MetricSection>,
     path: PathBuf,
     /// Stays open, so that a running query can still read a deleted block.
     file: File,
@@ -53,13 +62,12 @@ impl Block {
         let offset = (bytes - 4).checked_sub(length.into()).ok_or(TOO_SHORT)?;
         let frame = read(offset, length as usize)?;
         let mut from = Decoder(&frame).frame()?;
-        let (start, end, resolution) = (from.signed()?, from.signed()?, from.signed()?);
-        let replaces = (0..from.size()?).map(|_| from.unsigned()).collect::<Result<_>>()?;
-        let mut directory = Vec::new();
-        while !from.is_empty() {
-            let name = from.text()?.to_owned();
-            directory.push((name, Extent { offset: from.unsigned()?, length: from.size()? }));
+        let (start, end, resolution) = (from.time()?, from.time()?, from.signed()?);
+        if end < start || !(0..=HOUR).contains(&resolution) {
+            return Err(MALFORMED);
         }
+        let replaces = (0..from.size()?).map(|_| from.unsigned()).collect::<Result<_>>()?;
+        let directory = read_metrics(from)?;
         let path = path.to_owned();
         Ok(Self { number, start, end, resolution, replaces, bytes, directory, path, file })
     }
@@ -69,7 +77,7 @@ impl Block {
     }
 
     pub fn metric_names(&self) -> impl Iterator<Item = &str> {
-        self.directory.iter().map(|(name, _)| name.as_str())
+        self.directory.iter().map(|metric| metric.name.as_str())
     }
 
     pub fn delete(&self) {
@@ -93,21 +101,33 @@ impl Block {
         }
         let start = if selection.labels_only { selection.start } else { start };
         let mut result = Ok(());
-        for (name, index) in self.directory.iter().filter(|(name, _)| filter.accepts_name(name)) {
-            result = result.and(self.select_metric(name, *index, (selection, start), filter, out));
+        for metric in
+            self.candidates(selection).iter().filter(|metric| filter.accepts_name(&metric.name))
+        {
+            result = result.and(self.select_metric(metric, (selection, start), filter, out));
         }
         result
     }
 
+    /// Only one section if the selection names its metric, and otherwise all.
+    fn candidates(&self, selection: &Selection) -> &[MetricSection] {
+        let wanted = selection.matchers.iter().find_map(|matcher| match &matcher.condition {
+            Condition::Equal(name) if matcher.label == NAME => Some(name),
+            _ => None,
+        });
+        let Some(wanted) = wanted else { return &self.directory };
+        let found = self.directory.binary_search_by(|metric| metric.name.cmp(wanted));
+        found.map_or(&[], |position| &self.directory[position..=position])
+    }
+
     fn select_metric(
         &self,
-        name: &str,
-        index: Extent,
+        metric: &MetricSection,
         (selection, start): (&Selection, i64),
         filter: &Filter<'_>,
         out: &mut Selected,
     ) -> Result<()> {
-        let frame = read_extent(&self.file, self.bytes, index)?;
+        let frame = read_extent(&self.file, self.bytes, metric.index)?;
         let mut index = Decoder(&frame).frame()?;
         let mut offset = index.unsigned()?;
         let label_names: Vec<&str> =
@@ -115,7 +135,7 @@ impl Block {
         let (mut pairs, mut result) = (Vec::new(), Ok(()));
         while !index.is_empty() {
             pairs.clear();
-            pairs.push((NAME, name));
+            pairs.push((NAME, metric.name.as_str()));
             for _ in 0..index.size()? {
                 let label = label_names.get(index.size()?).ok_or(TOO_SHORT)?;
                 pairs.push((label, index.text()?));
@@ -124,6 +144,12 @@ impl Block {
             let last = first.wrapping_add(index.signed()?);
             let extent = Extent { offset, length: index.size()? };
             offset = offset.saturating_add(extent.length as u64);
+            let labels_size: usize =
+                pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+            let is_inside = metric.start <= extent.offset && offset <= metric.index.offset;
+            if !is_inside || labels_size > LABELS_SIZE_MAX {
+                return Err(MALFORMED);
+            }
             let value_of =
                 |label: &str| pairs.iter().find(|(key, _)| *key == label).map_or("", |it| it.1);
             if last < start || selection.end < first || !filter.accepts(value_of) {
@@ -157,6 +183,23 @@ impl Block {
         }
         Ok(chunks)
     }
+}
+
+/// The sections must be sorted by name. They must not overlap, so that a query reads no
+/// part of the file twice.
+fn read_metrics(mut from: Decoder<'_>) -> Result<Vec<MetricSection>> {
+    let mut metrics: Vec<MetricSection> = Vec::new();
+    let mut start = HEADER_LENGTH as u64;
+    while !from.is_empty() {
+        let name = from.text()?.to_owned();
+        let index = Extent { offset: from.unsigned()?, length: from.size()? };
+        if index.offset < start || metrics.last().is_some_and(|previous| previous.name >= name) {
+            return Err(MALFORMED);
+        }
+        metrics.push(MetricSection { name, start, index });
+        start = index.offset.saturating_add(index.length as u64);
+    }
+    Ok(metrics)
 }
 
 fn read_extent(file: &File, file_length: u64, extent: Extent) -> Result<Vec<u8>> {

@@ -10,7 +10,7 @@ use crate::{Labels, Result, STALE, Sample, Selected, Selection, is_stale};
 /// Number of samples that a series collects before it compresses them.
 const TAIL_MAX: usize = 32;
 /// Maximum size of a series' labels, in bytes.
-const LABELS_SIZE_MAX: usize = 2048;
+pub const LABELS_SIZE_MAX: usize = 2048;
 
 #[derive(Default)]
 pub struct Head {

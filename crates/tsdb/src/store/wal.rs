@@ -9,7 +9,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::files::{self, SEGMENT};
-use super::head::Head;
+use super::head::{Head, LABELS_SIZE_MAX};
 use crate::encoding::{Decoder, Encoder, header};
 use crate::{Error, Labels, Result};
 
@@ -130,11 +130,15 @@ fn replay_segment(content: &[u8], head: &mut Head) -> Result<()> {
     from.header(MAGIC)?;
     while !from.is_empty() {
         let mut record = from.frame()?;
-        let time = record.signed()?;
+        let time = record.time()?;
         while !record.is_empty() {
             let tag = record.size()?;
             if tag >> 1 == series.len() {
-                series.push((record.labels()?, 0.0));
+                let labels = record.labels()?;
+                if labels.size() > LABELS_SIZE_MAX {
+                    return Err(Error::Corrupt("the labels of a series are too long"));
+                }
+                series.push((labels, 0.0));
             }
             let unknown = Error::Corrupt("a record refers to an unknown series");
             let (labels, value) = series.get_mut(tag >> 1).ok_or(unknown)?;
