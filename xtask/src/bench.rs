@@ -13,6 +13,7 @@ mod console;
 mod containers;
 mod create;
 mod daemon;
+mod encrypted_volume;
 mod example;
 mod failover;
 mod heartbeats;
@@ -94,6 +95,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("backup-large", |report, _| backup::memory(report)),
     ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
     ("prefetch", |report, args| prefetch::measure(report, args.backup_rounds)),
+    ("encrypted-volume", |report, _| encrypted_volume::measure(report)),
     ("hotplug", |report, _| hotplug::measure(report)),
     ("commits", |report, _| commits::measure(report)),
     ("raft", |report, _| raft::measure(report)),
@@ -106,6 +108,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("cluster-size", |report, _| cluster_size::measure(report)),
     ("failover", |report, _| failover::measure(report)),
     ("network-throughput", |report, _| network::measure_throughput(report)),
+    ("network-encryption", |report, _| network::measure_encryption(report)),
     ("network-rules", |report, _| network::measure_rule_changes(report)),
     ("network-outage", |report, _| network::measure_outages(report)),
     ("tenants", |report, _| tenants::measure(report)),

@@ -3,6 +3,7 @@ import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { objectPath } from './kinds'
 import { createFromDraft, createObject, patchLatestSpec } from './objects'
+import type { Schemas } from './requestTypes'
 import type {
   DeletePreview,
   DiskBus,
@@ -120,6 +121,10 @@ export async function verifyVolume({ meta }: Volume): Promise<void> {
   await request('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/verify`)
 }
 
+export async function rotateVolumeKey({ meta }: Volume): Promise<void> {
+  await request('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/rotate-key`)
+}
+
 export async function moveVolume(
   { meta }: Volume,
   body: { pool: string; bandwidth?: number; reset_change_tracking: boolean },
@@ -222,8 +227,14 @@ export const removeMember = (member: string, force: boolean) =>
 
 export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activate')
 
+export const testProvider = (name: string, body: Schemas['ProviderTestRequest']) =>
+  request<Schemas['ProviderTest']>('POST', `${objectPath('provider', '', name)}/test`, { body })
+
 /** Ends all sessions, including this one. */
 export const rotateDataKey = () => request<unknown>('POST', '/v1/cluster/key/rotate', { body: {} })
+
+/** Also rotates the data key. */
+export const rotateClusterCa = () => request<unknown>('POST', '/v1/cluster/ca/rotate', { body: {} })
 
 /** Starts the migrations that the scheduler proposes. */
 export async function applyBalance(load: string): Promise<void> {

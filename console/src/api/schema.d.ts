@@ -350,6 +350,43 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/ca": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows the cluster CA and its last rotation. */
+        get: operations["get_cluster_ca"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/ca/rotate": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Replaces the cluster CA, and then the data key.
+         * @description Every member must be reachable. Sessions and join tokens end.
+         */
+        post: operations["rotate_cluster_ca"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/capacity-plan": {
         parameters: {
             query?: never;
@@ -4370,6 +4407,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/volumes/{name}/rotate-key": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Replaces the key of an encrypted volume, also while its VM runs. */
+        post: operations["rotate_key_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/volumes/{name}/verify": {
         parameters: {
             query?: never;
@@ -4430,6 +4487,28 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_provider"];
+        trace?: never;
+    };
+    "/v1/providers/{name}/test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Tries each step of a sign-in, and explains it.
+         * @description The responding node contacts the provider. Nothing is stored.
+         */
+        post: operations["test_provider"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/quotas": {
@@ -5100,6 +5179,8 @@ export interface components {
             name: components["schemas"]["Name"];
             /** @description The identity provider that the user signs in with instead of a password. */
             provider?: components["schemas"]["Name"] | null;
+            /** @description That provider's protocol. */
+            provider_kind?: components["schemas"]["ProviderKind"] | null;
             /**
              * Format: int32
              * @description How many recovery codes are left.
@@ -5109,11 +5190,13 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback" | "check" | "power_on" | "power_off" | "power_cycle" | "update" | "shutdown";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall" | "cutover" | "rollback" | "check" | "power_on" | "power_off" | "power_cycle" | "update" | "shutdown" | "rotate_key";
         /** @description Body of `add-disk`. */
         AddDiskRequest: {
             /** @description The disk's bus; defaults to that of the VM's `preset`. A SATA disk is attached at the next start. */
             bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Whether the new volume is encrypted. Defaults to true if another disk of the VM is, or if the pool or the project has `encrypt_volumes`. */
+            encrypted?: boolean | null;
             /** @description Name of the disk in the VM; the volume is named `VM-DISK`. Defaults to `disk1`, `disk2` and so on. */
             name?: components["schemas"]["Name"] | null;
             /** @description The pool of the new volume. Defaults to that of the VM's first disk. */
@@ -5845,6 +5928,8 @@ export interface components {
             id: string;
             /** @description It is the archive of a volume that the project does not have, or a copy of an archive. `spec.vm` and `vm_uid` are then those of the volume. */
             is_archive?: boolean;
+            /** @description In an immutable repository, it cannot be deleted before this time. */
+            locked_until?: components["schemas"]["Time"] | null;
             /** @description The ids of up to 8 earlier backups of the VM, those with the latest times. They order backups whose times come from a wrong clock. */
             predecessors?: string[];
             /** @description Read from the disks. */
@@ -5862,6 +5947,8 @@ export interface components {
         /** @enum {string} */
         BackupDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
         BackupDisk: {
+            /** @description The volume was encrypted, and so is one that is restored from it. */
+            encrypted?: boolean;
             /** @description The format that the volume had. */
             format: components["schemas"]["DiskFormat"];
             /** @description The I/O limits that the volume had, if any. */
@@ -7614,6 +7701,15 @@ export interface components {
         Bytes: number;
         /** @description A number of bytes. Requests may also give a string with a unit, such as `4GiB`. */
         BytesInput: components["schemas"]["Bytes"] | string;
+        /** @description Response of `GET /v1/cluster/ca`. */
+        CaStatus: {
+            /** @description The SHA-256 fingerprint of the CA with which the responding node issues certificates. */
+            fingerprint: string;
+            /** @description When the last rotation finished; absent if there has been none. */
+            rotated_at?: components["schemas"]["Time"] | null;
+            /** @description A rotation is running or was interrupted. Until one finishes, members may trust an earlier CA, and no node can join. */
+            rotating: boolean;
+        };
         /** @enum {string} */
         Cadence: "hourly" | "daily" | "weekly" | "monthly";
         /** @description When a pool, or the cluster's CPU or memory, runs out at its present growth. */
@@ -7831,11 +7927,15 @@ export interface components {
         };
         /** @description Response of `GET /v1/cluster/settings`. */
         ClusterSettings: {
+            /** @description The traffic of managed networks and replicated pools passes between nodes through WireGuard. */
+            encrypt_overlay?: boolean;
             /** @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster, and on in one that was created before cluster version 5. */
             reserve_stopped_vms: boolean;
         };
         /** @description Body of `PATCH /v1/cluster/settings`. An omitted setting is unchanged. */
         ClusterSettingsPatch: {
+            /** @description Whether the traffic of managed networks and replicated pools is encrypted between nodes. */
+            encrypt_overlay?: boolean | null;
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
             reserve_stopped_vms?: boolean | null;
         };
@@ -8390,6 +8490,8 @@ export interface components {
         Disk: {
             /** @description The bus that the disk is attached to. Defaults to that of the VM's `preset`. */
             bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Whether a volume that is created with the VM is encrypted. Defaults to `encrypt_volumes` of its pool or project. */
+            encrypted?: boolean | null;
             /** @description Image of a volume that is created with the VM; the first disk uses the VM's image. */
             image?: components["schemas"]["ImageName"] | null;
             /** @description The disk's name, which is unique in the VM. It is also the disk's serial number in the guest. */
@@ -8420,6 +8522,8 @@ export interface components {
         DiskInput: {
             /** @description The bus that the disk is attached to. Defaults to that of the VM's `preset`. */
             bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Whether a volume that is created with the VM is encrypted. Defaults to `encrypt_volumes` of its pool or project. */
+            encrypted?: boolean | null;
             /** @description Image of a volume that is created with the VM; the first disk uses the VM's image. */
             image?: components["schemas"]["ImageName"] | null;
             /** @description The disk's name, which is unique in the VM. It is also the disk's serial number in the guest. */
@@ -9228,7 +9332,7 @@ export interface components {
         GroupPolicy: "affinity" | "anti_affinity";
         /** @description Maps a provider group to a role. */
         GroupRole: {
-            /** @description The group name at the provider; `*` matches all its users. */
+            /** @description The group name at the provider, or the DN of an LDAP group; `*` matches all its users. */
             group: string;
             /** @description The organization in which the role applies. Without this or a project, it applies system-wide. */
             organization?: components["schemas"]["Name"] | null;
@@ -9755,6 +9859,8 @@ export interface components {
         };
         /** @description A user's identity at a provider. */
         Identity: {
+            /** @description Why the directory no longer admits the user. Their tokens are rejected meanwhile. */
+            blocked_reason?: string | null;
             /** @description The user's groups that mapped to a role at the last sign-in. */
             groups: string[];
             /** @description The name of the identity provider. */
@@ -10399,6 +10505,81 @@ export interface components {
              */
             version?: number | null;
         };
+        LdapSpec: {
+            /**
+             * @description The entry under which users are searched.
+             * @example DC=corp,DC=example
+             */
+            base: string;
+            /** @description The password of `bind_user`. It is required again when the URLs or the certificates change. */
+            bind_password?: components["schemas"]["Secret"] | null;
+            /** @description The account that searches: a DN, or `user@realm` in Active Directory. Without one, searches are anonymous. */
+            bind_user?: string | null;
+            /** @description The CA certificates to trust, as PEM. Defaults to those that the voters trust. */
+            ca?: string | null;
+            /** @description The SHA-256 hash of the only server certificate to accept. */
+            fingerprint?: string | null;
+            /** @description The entry under which groups are searched. Defaults to the domain in Active Directory, and to `base` elsewhere. */
+            group_base?: string | null;
+            /** @description How often the accounts and groups of known users are checked. Defaults to one minute. */
+            sync_interval?: components["schemas"]["Seconds"];
+            /** @description Replicas of one directory, tried in order: `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS. */
+            urls: string[];
+            /** @description The attribute with the user name. Defaults to `sAMAccountName` in Active Directory, and to `uid` elsewhere. */
+            user_attribute?: string | null;
+            /** @description An LDAP filter. A user who does not match it is blocked. */
+            user_filter?: string | null;
+        };
+        LdapSpecInput: {
+            /**
+             * @description The entry under which users are searched.
+             * @example DC=corp,DC=example
+             */
+            base: string;
+            /** @description The password of `bind_user`. It is required again when the URLs or the certificates change. */
+            bind_password?: components["schemas"]["Secret"] | null;
+            /** @description The account that searches: a DN, or `user@realm` in Active Directory. Without one, searches are anonymous. */
+            bind_user?: string | null;
+            /** @description The CA certificates to trust, as PEM. Defaults to those that the voters trust. */
+            ca?: string | null;
+            /** @description The SHA-256 hash of the only server certificate to accept. */
+            fingerprint?: string | null;
+            /** @description The entry under which groups are searched. Defaults to the domain in Active Directory, and to `base` elsewhere. */
+            group_base?: string | null;
+            /** @description How often the accounts and groups of known users are checked. Defaults to one minute. */
+            sync_interval?: components["schemas"]["SecondsInput"];
+            /** @description Replicas of one directory, tried in order: `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS. */
+            urls: string[];
+            /** @description The attribute with the user name. Defaults to `sAMAccountName` in Active Directory, and to `uid` elsewhere. */
+            user_attribute?: string | null;
+            /** @description An LDAP filter. A user who does not match it is blocked. */
+            user_filter?: string | null;
+        };
+        LdapSpecPatch: {
+            /**
+             * @description The entry under which users are searched.
+             * @example DC=corp,DC=example
+             */
+            base?: string;
+            /** @description The password of `bind_user`. It is required again when the URLs or the certificates change. */
+            bind_password?: components["schemas"]["Secret"] | null;
+            /** @description The account that searches: a DN, or `user@realm` in Active Directory. Without one, searches are anonymous. */
+            bind_user?: (string | null) | null;
+            /** @description The CA certificates to trust, as PEM. Defaults to those that the voters trust. */
+            ca?: (string | null) | null;
+            /** @description The SHA-256 hash of the only server certificate to accept. */
+            fingerprint?: (string | null) | null;
+            /** @description The entry under which groups are searched. Defaults to the domain in Active Directory, and to `base` elsewhere. */
+            group_base?: (string | null) | null;
+            /** @description How often the accounts and groups of known users are checked. Defaults to one minute. */
+            sync_interval?: components["schemas"]["SecondsInput"] | null;
+            /** @description Replicas of one directory, tried in order: `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS. */
+            urls?: string[];
+            /** @description The attribute with the user name. Defaults to `sAMAccountName` in Active Directory, and to `uid` elsewhere. */
+            user_attribute?: (string | null) | null;
+            /** @description An LDAP filter. A user who does not match it is blocked. */
+            user_filter?: (string | null) | null;
+        };
         /** @description A node that still has to clean up after a migration of the VM. */
         Left: {
             /** @description Leftover files of disks that were migrated away, or whose migration to this node was rolled back. */
@@ -10882,6 +11063,8 @@ export interface components {
              * @description The newest cluster version that its binary supports; absent means the first version.
              */
             version?: number | null;
+            /** @description Present while the cluster encrypts its overlay. */
+            wireguard?: components["schemas"]["WireGuardStatus"] | null;
         };
         MemberView: {
             /** @description `HOST:PORT` at which other nodes reach the member; may be empty in a single-node cluster. */
@@ -11614,6 +11797,8 @@ export interface components {
             simulated?: boolean;
             /** @description When the node's daemon started. */
             started: components["schemas"]["Time"];
+            /** @description The node has the privileges and programs for an encrypted overlay. */
+            supports_wireguard?: boolean;
             /** @description The host's operating system. Absent for simulated nodes, and before cluster version 5. */
             system?: components["schemas"]["HostSystem"] | null;
             /** @description The NovaCron version on the node. */
@@ -12080,6 +12265,8 @@ export interface components {
              * @description The price per GiB and month, in the same currency for all pools.
              */
             cost?: number | null;
+            /** @description New volumes in the pool are encrypted, unless they have `encrypted: false`. */
+            encrypt_volumes?: boolean;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"];
             /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
@@ -12103,6 +12290,8 @@ export interface components {
              * @description The price per GiB and month, in the same currency for all pools.
              */
             cost?: number | null;
+            /** @description New volumes in the pool are encrypted, unless they have `encrypted: false`. */
+            encrypt_volumes?: boolean;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"];
             /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
@@ -12123,6 +12312,8 @@ export interface components {
         PoolSpecPatch: {
             /** @description The price per GiB and month, in the same currency for all pools. */
             cost?: (number | null) | null;
+            /** @description New volumes in the pool are encrypted, unless they have `encrypted: false`. */
+            encrypt_volumes?: boolean | null;
             /** @description The storage backend. Defaults to `dir`, and cannot be changed. */
             kind?: components["schemas"]["PoolKind"] | null;
             /** @description The LVM thin pool to use. Required for the kinds `lvm` and `drbd`. */
@@ -12586,6 +12777,8 @@ export interface components {
             default_network?: components["schemas"]["Name"] | null;
             /** @description Free text that describes the project. */
             description?: string;
+            /** @description New volumes of the project are encrypted, unless they have `encrypted: false`. */
+            encrypt_volumes?: boolean;
             /** @description Whether the scheduler prefers the least or the most allocated eligible node. */
             placement?: components["schemas"]["PlacementPolicy"];
         };
@@ -12594,6 +12787,8 @@ export interface components {
             default_network?: components["schemas"]["Name"] | null;
             /** @description Free text that describes the project. */
             description?: string | null;
+            /** @description New volumes of the project are encrypted, unless they have `encrypted: false`. */
+            encrypt_volumes?: boolean | null;
             /** @description Whether the scheduler prefers the least or the most allocated eligible node. */
             placement?: components["schemas"]["PlacementPolicy"] | null;
         };
@@ -12655,7 +12850,7 @@ export interface components {
             spec: components["schemas"]["ProviderSpecInput"];
         };
         /** @enum {string} */
-        ProviderKind: "oidc" | "github";
+        ProviderKind: "oidc" | "github" | "ldap";
         ProviderPage: {
             /** @description The entries of this page. */
             items: components["schemas"]["Provider"][];
@@ -12682,19 +12877,21 @@ export interface components {
             spec?: components["schemas"]["ProviderSpecPatch"];
         };
         ProviderSpec: {
-            /** @description NovaCron's client registration at the provider. */
-            client: components["schemas"]["ProviderClient"];
+            /** @description NovaCron's client registration at the provider. Its ID is empty for LDAP. */
+            client?: components["schemas"]["ProviderClient"];
             /** @description The client for CLI sign-in, if the provider requires a separate registration for the device flow. */
             device_client?: components["schemas"]["ProviderClient"] | null;
             /** @description The claim that holds a group or a list of groups; dots select nested fields. Defaults to `groups`. */
             groups_claim?: string | null;
             /**
-             * @description The provider's exact issuer URL; must be `https` except on loopback. Immutable.
+             * @description The provider's exact issuer URL; must be `https` except on loopback. Empty for LDAP. Immutable.
              * @example https://sso.example.org/realms/staff
              */
-            issuer: string;
+            issuer?: string;
             /** @description The provider's protocol. Defaults to `oidc`, and cannot be changed. */
             kind?: components["schemas"]["ProviderKind"];
+            /** @description The directory's settings, for the kind `ldap`. */
+            ldap?: components["schemas"]["LdapSpec"] | null;
             /** @description The organization that the provider's users belong to. To avoid revealing the tenant, the sign-in page does not list such a provider; its users go to `/signin/NAME`. Immutable. */
             organization?: components["schemas"]["Name"] | null;
             /** @description Group-to-role mappings. Users who match none cannot sign in. */
@@ -12703,19 +12900,21 @@ export interface components {
             scopes?: string[];
         };
         ProviderSpecInput: {
-            /** @description NovaCron's client registration at the provider. */
-            client: components["schemas"]["ProviderClientInput"];
+            /** @description NovaCron's client registration at the provider. Its ID is empty for LDAP. */
+            client?: components["schemas"]["ProviderClientInput"];
             /** @description The client for CLI sign-in, if the provider requires a separate registration for the device flow. */
             device_client?: components["schemas"]["ProviderClientInput"] | null;
             /** @description The claim that holds a group or a list of groups; dots select nested fields. Defaults to `groups`. */
             groups_claim?: string | null;
             /**
-             * @description The provider's exact issuer URL; must be `https` except on loopback. Immutable.
+             * @description The provider's exact issuer URL; must be `https` except on loopback. Empty for LDAP. Immutable.
              * @example https://sso.example.org/realms/staff
              */
-            issuer: string;
+            issuer?: string;
             /** @description The provider's protocol. Defaults to `oidc`, and cannot be changed. */
             kind?: components["schemas"]["ProviderKind"];
+            /** @description The directory's settings, for the kind `ldap`. */
+            ldap?: components["schemas"]["LdapSpecInput"] | null;
             /** @description The organization that the provider's users belong to. To avoid revealing the tenant, the sign-in page does not list such a provider; its users go to `/signin/NAME`. Immutable. */
             organization?: components["schemas"]["Name"] | null;
             /** @description Group-to-role mappings. Users who match none cannot sign in. */
@@ -12724,19 +12923,18 @@ export interface components {
             scopes?: string[];
         };
         ProviderSpecPatch: {
-            /** @description NovaCron's client registration at the provider. */
-            client?: components["schemas"]["ProviderClientPatch"];
+            /** @description NovaCron's client registration at the provider. Its ID is empty for LDAP. */
+            client?: components["schemas"]["ProviderClientPatch"] | null;
             /** @description The client for CLI sign-in, if the provider requires a separate registration for the device flow. */
             device_client?: components["schemas"]["ProviderClientPatch"] | null;
             /** @description The claim that holds a group or a list of groups; dots select nested fields. Defaults to `groups`. */
             groups_claim?: (string | null) | null;
-            /**
-             * @description The provider's exact issuer URL; must be `https` except on loopback. Immutable.
-             * @example https://sso.example.org/realms/staff
-             */
-            issuer?: string;
+            /** @description The provider's exact issuer URL; must be `https` except on loopback. Empty for LDAP. Immutable. */
+            issuer?: string | null;
             /** @description The provider's protocol. Defaults to `oidc`, and cannot be changed. */
             kind?: components["schemas"]["ProviderKind"] | null;
+            /** @description The directory's settings, for the kind `ldap`. */
+            ldap?: components["schemas"]["LdapSpecPatch"] | null;
             /** @description The organization that the provider's users belong to. To avoid revealing the tenant, the sign-in page does not list such a provider; its users go to `/signin/NAME`. Immutable. */
             organization?: components["schemas"]["Name"] | null;
             /** @description Group-to-role mappings. Users who match none cannot sign in. */
@@ -12747,11 +12945,35 @@ export interface components {
         ProviderStatus: {
             /** @description The redirect URI to register at the provider. Derived from `[api] public_url` when read. */
             redirect_uri?: string;
+            /** @description Why the accounts of an LDAP provider's users could not be checked. */
+            sync_error?: string | null;
             /**
              * Format: int64
              * @description Number of users who have signed in through this provider. Derived when read.
              */
             users?: number;
+        };
+        /** @description The result of testing a provider. */
+        ProviderTest: {
+            /** @description Whether every step passed. */
+            passed: boolean;
+            /** @description The steps that were taken, in order. */
+            steps: components["schemas"]["ProviderTestStep"][];
+        };
+        /** @description Body of `POST /v1/providers/{name}/test`. */
+        ProviderTestRequest: {
+            /** @description That user's password, to check it too. */
+            password?: string | null;
+            /** @description A user to look up in an LDAP directory. */
+            user?: string | null;
+        };
+        ProviderTestStep: {
+            /** @description What was found, or what went wrong. */
+            message: string;
+            /** @description What was tried, such as `connect`, `tls`, `bind`, `user`, `password`, `groups` or `roles`. */
+            name: string;
+            /** @description Whether it succeeded. */
+            passed: boolean;
         };
         /** @enum {string} */
         ProxyProtocol: "none" | "v1" | "v2";
@@ -13718,6 +13940,8 @@ export interface components {
             access_key_id: string;
             /** @description PEM certificates of CAs to trust in addition to the system's. */
             ca?: string | null;
+            /** @description For this long, nobody can delete or change a new backup or the data that it needs. The bucket must have Object Lock. A change does not shorten existing locks. */
+            immutable_for?: components["schemas"]["Seconds"] | null;
             /** @description Defaults to the region in the host name of a well-known provider, or else to `us-east-1`. */
             region?: string | null;
             /** @description The secret access key of the S3 credentials. It is stored encrypted and never returned. */
@@ -13732,6 +13956,8 @@ export interface components {
             access_key_id: string;
             /** @description PEM certificates of CAs to trust in addition to the system's. */
             ca?: string | null;
+            /** @description For this long, nobody can delete or change a new backup or the data that it needs. The bucket must have Object Lock. A change does not shorten existing locks. */
+            immutable_for?: components["schemas"]["SecondsInput"] | null;
             /** @description Defaults to the region in the host name of a well-known provider, or else to `us-east-1`. */
             region?: string | null;
             /** @description The secret access key of the S3 credentials. It is stored encrypted and never returned. */
@@ -13746,6 +13972,8 @@ export interface components {
             access_key_id?: string;
             /** @description PEM certificates of CAs to trust in addition to the system's. */
             ca?: (string | null) | null;
+            /** @description For this long, nobody can delete or change a new backup or the data that it needs. The bucket must have Object Lock. A change does not shorten existing locks. */
+            immutable_for?: components["schemas"]["SecondsInput"] | null;
             /** @description Defaults to the region in the host name of a well-known provider, or else to `us-east-1`. */
             region?: (string | null) | null;
             /** @description The secret access key of the S3 credentials. It is stored encrypted and never returned. */
@@ -14608,7 +14836,7 @@ export interface components {
             second_factor?: string | null;
             /** @description Return tokens instead of setting cookies. */
             tokens?: boolean;
-            /** @description The user name, for a sign-in with a password. */
+            /** @description The user name, for a sign-in with a password. Users of a directory may also write `user@realm` or `DOMAIN\user`. */
             user?: string | null;
         };
         /** @description A sign-in in progress at a provider. */
@@ -16519,6 +16747,18 @@ export interface components {
             /** @description The desired state. */
             spec: components["schemas"]["VolumeSpecInput"];
         };
+        /** @description The state of a volume's key. */
+        VolumeEncryption: {
+            /** @description Why the requested rotation has not finished. The node keeps trying. */
+            error?: components["schemas"]["Error"] | null;
+            /** @description When the key was generated. */
+            key_created_at: components["schemas"]["Time"];
+            /**
+             * Format: uuid
+             * @description The task of the last rotation that has finished.
+             */
+            rotation?: string | null;
+        };
         VolumeHeat: {
             /** @description The end of the last step. */
             end: components["schemas"]["Time"];
@@ -16642,6 +16882,8 @@ export interface components {
             volume?: components["schemas"]["Name"];
         };
         VolumeSpec: {
+            /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
+            encrypted?: boolean | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
@@ -16658,6 +16900,8 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecInput: {
+            /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
+            encrypted?: boolean | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"];
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
@@ -16674,6 +16918,8 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecPatch: {
+            /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
+            encrypted?: (boolean | null) | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
             format?: components["schemas"]["DiskFormat"] | null;
             /** @description The source image. A qcow2 volume is an overlay backed by the image. */
@@ -16706,6 +16952,13 @@ export interface components {
             data?: components["schemas"]["VolumeData"] | null;
             /** @description When a tiering policy with an archive first saw it detached. */
             detached_since?: components["schemas"]["Time"] | null;
+            /** @description The key of an encrypted volume. */
+            encryption?: components["schemas"]["VolumeEncryption"] | null;
+            /**
+             * Format: uuid
+             * @description The task of the latest request to rotate that key.
+             */
+            key_rotation?: string | null;
             /** @description Which node holds it. */
             location?: components["schemas"]["Location"] | null;
             /** @description What the latest restore or recall with `skip_damaged` could not read. */
@@ -16736,6 +16989,13 @@ export interface components {
             state?: components["schemas"]["VolumeState"];
             /** @description Derived: the last comparison of those copies. */
             verification?: components["schemas"]["ReplicaVerification"] | null;
+        };
+        /** @description A node's end of the encrypted overlay. */
+        WireGuardStatus: {
+            /** @description Why traffic to some or all nodes is dropped. */
+            error?: string | null;
+            /** @description The key with which the other nodes encrypt for this one, in Base64. The private key never leaves the node. */
+            public_key?: string | null;
         };
         /** @enum {string} */
         WorkloadClass: "idle" | "steady" | "periodic" | "bursty";
@@ -17820,6 +18080,60 @@ export interface operations {
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_cluster_ca: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The CA's status. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CaStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    rotate_cluster_ca: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Members trust only the new CA. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CaStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
         };
     };
@@ -30356,6 +30670,39 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    rotate_key_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     verify_volume: {
         parameters: {
             query?: never;
@@ -30629,6 +30976,42 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    test_provider: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ProviderTestRequest"];
+            };
+        };
+        responses: {
+            /** @description The steps, whether or not they passed. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ProviderTest"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     list_quotas: {

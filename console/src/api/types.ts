@@ -124,7 +124,10 @@ export type DeviceClass = Obj<Sent<S['DeviceClassSpec']>, Sent<S['DeviceClassSta
 export type Bmc = Obj<Sent<S['BmcSpec']>, Sent<S['BmcStatus']>>
 export type Hypervisor = Obj<Sent<S['HypervisorSpec']>, Sent<S['HypervisorStatus']>>
 export type DiscoveredVm = Obj<Sent<S['DiscoveredVmSpec']>, Sent<S['DiscoveredVmStatus']>>
-export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
+/** The server omits `encrypt_volumes` while it is false. */
+type PoolSpec = Omit<Sent<S['PoolSpec']>, 'encrypt_volumes'> &
+  Pick<S['PoolSpec'], 'encrypt_volumes'>
+export type Pool = Obj<PoolSpec, Sent<S['PoolStatus']>>
 export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
 export type NodePatch = S['NodePatch']
 export type HostNic = S['HostNic']

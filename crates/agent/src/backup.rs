@@ -166,6 +166,7 @@ pub(crate) fn engine_error(error: novacron_backup::Error) -> Error {
         | Engine::NotFound(_)
         | Engine::Damaged(_)
         | Engine::Pinned(_)
+        | Engine::Locked(..)
         | Engine::Unlisted(_)
         | Engine::EmptyListing
         | Engine::DamagedManifest(_) => Code::Conflict,

@@ -95,10 +95,10 @@ pub trait PeerClient: Send + Sync + 'static {
 /// Encrypts and decrypts secrets that are sealed in the store.
 #[async_trait]
 pub trait Secrets: Send + Sync + 'static {
-    /// The plain text of a secret that VM `vm` needs.
+    /// The plain text of a secret that the object `vm` needs.
     async fn open(&self, vm: &Key, secret: &Secret) -> Result<String>;
 
-    /// Encrypts the firmware state of VM `vm`; `None` while the cluster version is too old.
+    /// Encrypts a secret of the object `vm`; `None` while the cluster version is too old.
     async fn seal(&self, state: &Snapshot, vm: &Key, plain: String) -> Result<Option<Secret>>;
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod data_path;
 mod desired;
+mod encryption;
 mod replication;
 mod status;
 pub(crate) mod uplink;
@@ -31,8 +32,16 @@ use crate::report;
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const RESTORE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The kinds that affect the data path. Load balancers have rows of `network::access_row`.
-const WATCHED: [&str; 6] =
-    ["network", "port", "security-group", "floating-ip", "load-balancer", "uplink"];
+const WATCHED: [&str; 8] = [
+    "network",
+    "port",
+    "security-group",
+    "floating-ip",
+    "load-balancer",
+    "uplink",
+    "member",
+    "cluster",
+];
 
 pub(crate) async fn run(node: Arc<Node>) {
     let bridges = node.drivers.enabled().into_iter().find_map(novacron_driver::Hypervisor::bridges);
@@ -132,7 +141,9 @@ async fn report_all(
     if state.get(&key::object::<novacron_model::Node>(None, node.name())).is_none() {
         return false;
     }
-    let mut all_reported = true;
+    let published = encryption::report(node, applied, failures.encryption.as_ref()).await;
+    let mut all_reported =
+        published.inspect_err(|error| tracing::warn!(%error, "WireGuard key not reported")).is_ok();
     for key in object_keys(applied) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {
             Ok(Some(network)) if network.spec.kind != NetworkKind::User => {

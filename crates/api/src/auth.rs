@@ -1,6 +1,7 @@
 //! Authentication: peer credentials on the unix socket; tokens, sessions and tickets over TCP.
 
 pub mod account;
+mod directory;
 pub mod guard;
 pub mod join_tokens;
 pub mod links;

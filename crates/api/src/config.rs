@@ -10,6 +10,7 @@ use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
 use novacron_model::{Bytes, Error, Result};
 
 use crate::agents::ByteStream;
+use crate::ca_rotation::ClusterCa;
 use crate::cluster::{Cluster, Standalone};
 use crate::console::ConsoleFiles;
 use crate::history::History;
@@ -40,6 +41,8 @@ pub struct ApiConfig {
     pub simulated: bool,
     /// The data keys that encrypt stored secrets; a worker has none.
     pub keys: Option<Arc<dyn Keys>>,
+    /// The cluster CA; a worker has none.
+    pub cluster_ca: Option<Arc<dyn ClusterCa>>,
     /// Free space on the store's disk, and whether it accepts only deletions.
     pub store_space: StoreSpace,
     /// Produces a state backup.
@@ -102,6 +105,7 @@ impl ApiConfig {
             node,
             simulated: false,
             keys,
+            cluster_ca: None,
             store_space: Arc::new(|| (Bytes(0), false)),
             backup: Arc::new(|| {
                 Err(Error::unsupported("this server does not support state backups"))

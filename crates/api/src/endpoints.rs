@@ -20,6 +20,7 @@ mod network_check;
 pub(crate) mod objects;
 mod placement;
 mod predictions;
+mod providers;
 mod search;
 mod sessions;
 pub(crate) mod system;
@@ -52,6 +53,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         network_check::operations,
         placement::operations,
         predictions::operations,
+        providers::operations,
         search::operations,
         sessions::operations,
         system::operations,

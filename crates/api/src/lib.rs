@@ -19,6 +19,7 @@ pub mod auth;
 pub mod authz;
 mod autoscaling;
 mod backup_keys;
+mod ca_rotation;
 pub mod cluster;
 pub mod config;
 mod console;
@@ -49,6 +50,7 @@ mod verbs;
 pub mod watch;
 
 pub use agents::Agents;
+pub use ca_rotation::ClusterCa;
 pub use cluster::{Cluster, Invite};
 pub use config::{ApiConfig, Readiness, ServedCertificate, TlsFiles};
 pub use console::ConsoleFiles;

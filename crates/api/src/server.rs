@@ -115,7 +115,7 @@ pub async fn serve(
     let (socket_path, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
     let tls = tls::setup(&config, &addresses)?;
     let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
-    let fingerprint = tls.authority.as_ref().map(|authority| authority.fingerprint.clone());
+    let fingerprint = tls.authority.as_ref().map(|authority| authority.borrow().fingerprint());
     let base_url = names::base_url(&config, &addresses);
     let grouped = config.group.is_some();
     let history = config.history.clone().unwrap_or_else(|| Arc::new(Streams(store.clone())));

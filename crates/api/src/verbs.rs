@@ -9,8 +9,8 @@ use novacron_control::compute::import::bulk;
 use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
 use novacron_control::network::uplink;
-use novacron_control::storage::archive;
 use novacron_control::storage::replication::verbs as replicas;
+use novacron_control::storage::{archive, encryption};
 use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::AlertRoute;
 use novacron_model::Volume;
@@ -268,6 +268,7 @@ impl VerbCommand {
             (Volume::KIND, "move-replica") => Self::on_volume(body, replicas::move_replica),
             (Volume::KIND, "promote") => Self::on_volume(body, replicas::promote),
             (Volume::KIND, "verify") => Ok(Self::Volume(Box::new(replicas::verify))),
+            (Volume::KIND, "rotate-key") => Ok(Self::Volume(Box::new(encryption::rotate_key))),
             (Backup::KIND, "pin" | "unpin") => Ok(Self::PinBackup(verb == "pin")),
             (BackupPolicy::KIND, "prune") => Ok(Self::PruneBackupPolicy),
             (BackupPolicy::KIND, "preview-prune") => Ok(Self::PreviewPrune),

@@ -164,14 +164,16 @@ impl Namespace {
         for plan in plans {
             maps.push(store_disk(plan, &chunker, &mut writer, &mut statistics, transfer).await?);
         }
-        drop(chunker);
         writer.flush().await?;
+        let packs =
+            self.packs_to_lock(maps.iter().flatten().map(|(_, id)| id), &chunker.index, &writer);
+        drop(chunker);
 
         statistics.stored_bytes = writer.stored_bytes;
         statistics.duration_ms = started.elapsed().as_millis() as u64;
         let manifest = request.manifest(&maps, statistics);
         let object = StoredBackup::encode(&self.cipher, &manifest, maps, &request.attachments)?;
-        let created = session.commit(&request.id, object).await?;
+        let created = session.commit(&request.id, object, packs).await?;
         session.finish().await;
         if created {
             Ok(BackupOutcome { manifest, created })

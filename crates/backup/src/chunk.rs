@@ -64,8 +64,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Also recomputes the id, which detects data that was corrupted before it was encrypted.
+    /// Also recomputes the id, which detects data that was corrupted before it was encrypted, or
+    /// forged by someone with the key.
+    pub fn decode_and_verify(&mut self, id: &ChunkId, blob: &[u8]) -> Option<Bytes> {
+        self.decode(id, blob).filter(|data| self.cipher.chunk_id(data) == *id)
+    }
+
     pub fn is_intact(&mut self, id: &ChunkId, blob: &[u8]) -> bool {
-        self.decode(id, blob).is_some_and(|data| self.cipher.chunk_id(&data) == *id)
+        self.decode_and_verify(id, blob).is_some()
     }
 }

@@ -37,6 +37,9 @@ pub enum Error {
     Damaged(String),
     #[error("backup \"{0}\" is pinned in the repository")]
     Pinned(String),
+    /// Holds the object, and the time until which it cannot be deleted.
+    #[error("{0} is immutable until {1}")]
+    Locked(String, jiff::Timestamp),
     /// Holds the ids of the backups that were expected.
     #[error("the repository does not list {} of its backups, so nothing was pruned", .0.len())]
     Unlisted(Vec<String>),

@@ -79,12 +79,15 @@ async fn read_run(
         other => other?,
     };
     let cipher = namespace.cipher.clone();
+    // Someone who cannot change a locked pack can still add another with a forged chunk.
+    let distrusts_key = namespace.storage().object_lock().is_some();
     let decode = move || -> Result<Vec<(usize, Bytes)>> {
         let mut decoder = Decoder::new(&cipher)?;
         let chunks = run.into_iter().filter_map(|(slot, entry)| {
             let start = (entry.offset - first.offset) as usize;
             let blob = data.get(start..start + entry.length as usize)?;
             let chunk = match form {
+                Form::Plain if distrusts_key => decoder.decode_and_verify(&entry.id, blob),
                 Form::Plain => decoder.decode(&entry.id, blob),
                 Form::Encoded => decoder.is_intact(&entry.id, blob).then(|| data.slice_ref(blob)),
             };

@@ -34,6 +34,7 @@ mod error;
 mod fetch;
 mod index;
 mod key;
+mod lock;
 mod manifest;
 pub mod nbd;
 mod pack;

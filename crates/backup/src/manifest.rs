@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::SystemTime;
 
 use bytes::{BufMut, Bytes};
 use futures::{StreamExt, stream};
@@ -256,7 +257,7 @@ impl Namespace {
         backup.read_section(self, backup.manifest.disks.len() + number).await
     }
 
-    /// Deletes a backup if it exists and is not pinned. [`Self::prune`] frees the space.
+    /// Deletes a backup if it exists and is neither pinned nor locked. [`Self::prune`] frees the space.
     pub async fn delete(&self, id: &str) -> Result<()> {
         validate_id(id)?;
         self.check_present().await?;
@@ -267,6 +268,10 @@ impl Namespace {
         }
         if self.is_pinned(id).await? {
             return Err(Error::Pinned(id.to_owned()));
+        }
+        let locked_until = self.locked_until(id).await?.filter(|until| *until > SystemTime::now());
+        if let Some(until) = locked_until.and_then(|until| until.try_into().ok()) {
+            return Err(Error::Locked(format!("backup \"{id}\""), until));
         }
         // Releases up to 0.2.0 created namespaces without the marker.
         match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {

@@ -70,6 +70,8 @@ pub(crate) struct PackWriter {
     uploads: JoinSet<Result<()>>,
     throttle: Throttle,
     pub stored_bytes: u64,
+    /// The packs whose upload has started.
+    pub pack_names: Vec<String>,
 }
 
 impl PackWriter {
@@ -84,6 +86,7 @@ impl PackWriter {
             uploads: JoinSet::new(),
             throttle: Throttle::new(transfer.bandwidth_limit),
             stored_bytes: 0,
+            pack_names: Vec::new(),
         }
     }
 
@@ -117,6 +120,7 @@ impl PackWriter {
         data.extend_from_slice(&sealed);
         self.sequence += 1;
         self.stored_bytes += data.len() as u64;
+        self.pack_names.push(name.clone());
         let namespace = self.namespace.clone();
         self.uploads
             .spawn(async move { namespace.put_object(PACKS, &name, Bytes::from(data)).await });

@@ -97,6 +97,10 @@ impl Namespace {
         let writers = list_names(self, SESSIONS).await?;
         let references = self.find_references(&index, options).await?;
         let mut actions = choose_actions(&index, &references, &writers, options);
+        let selected = (0..actions.len()).filter(|pack| actions[*pack] != Action::Keep).collect();
+        for pack in self.locked_packs(&index, selected, now).await? {
+            actions[pack] = Action::Keep;
+        }
         // A directory that was unmounted meanwhile lists no backups, and has no lease.
         session.check_lease().await?;
 
@@ -212,7 +216,11 @@ impl Namespace {
         for number in packs {
             let pack = &index.packs[*number];
             if due.contains(&pack.name) {
-                self.delete_object(PACKS, &pack.name).await?;
+                match self.delete_object(PACKS, &pack.name).await {
+                    // A backup has locked it during this run.
+                    Err(Error::Locked(..)) => continue,
+                    other => other?,
+                }
                 self.delete_markers(&pack.name).await?;
                 report.deleted_packs += 1;
                 report.deleted_bytes += pack.size;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use crate::chunk::ChunkId;
 use crate::fetch::{BATCH, ChunkReader, Form};
@@ -35,7 +36,9 @@ impl Namespace {
         let mut report = RepairReport::default();
         for id in ids {
             let mut is_intact = self.is_intact(id, transfer).await?;
-            if !is_intact {
+            // An interrupted repair has left its packs unlocked.
+            if !is_intact || self.locked_until(id).await?.is_some_and(|end| end > SystemTime::now())
+            {
                 report.stored_bytes += self.repair_backup(source, id, transfer).await?;
                 is_intact = self.is_intact(id, transfer).await?;
             }
@@ -82,37 +85,41 @@ impl Namespace {
         };
         let session = Session::start(self).await?;
         let mut writer = PackWriter::new(self, &session, transfer);
-        self.copy_unusable_chunks(source, chunks, &mut writer).await?;
+        let index = Index::load(self, None).await?;
+        copy_unusable_chunks(source, &index, chunks.clone(), &mut writer).await?;
         session.check_lease().await?;
         if let Some(object) = object {
             self.put_object(BACKUPS, id, object).await?;
         }
+        // The data must stay for as long as the backup is locked.
+        let until = self.locked_until(id).await?.filter(|until| *until > SystemTime::now());
+        let packs = self.packs_to_lock(chunks.iter(), &index, &writer);
+        self.lock_data(packs, until).await?;
         session.finish().await;
         Ok(writer.stored_bytes)
     }
+}
 
-    /// Leaves out the chunks that are damaged in `source`.
-    async fn copy_unusable_chunks(
-        &self,
-        source: &Self,
-        mut chunks: Vec<ChunkId>,
-        writer: &mut PackWriter,
-    ) -> Result<()> {
-        let index = Index::load(self, None).await?;
-        let mut wanted = BTreeSet::new();
-        chunks.retain(|chunk| !index.is_usable(chunk) && wanted.insert(*chunk));
-        let filter = Arc::new(move |chunk: &ChunkId| wanted.contains(chunk));
-        let reader = ChunkReader::open(source, filter).await?;
-        for batch in chunks.chunks(4 * BATCH) {
-            let blobs = reader.read_intact(batch, Form::Encoded).await?;
-            for (chunk, blob) in batch.iter().zip(blobs) {
-                if let Some(blob) = blob {
-                    writer.add(chunk, &blob).await?;
-                }
+/// Leaves out the chunks that are damaged in `source`.
+async fn copy_unusable_chunks(
+    source: &Namespace,
+    index: &Index,
+    mut chunks: Vec<ChunkId>,
+    writer: &mut PackWriter,
+) -> Result<()> {
+    let mut wanted = BTreeSet::new();
+    chunks.retain(|chunk| !index.is_usable(chunk) && wanted.insert(*chunk));
+    let filter = Arc::new(move |chunk: &ChunkId| wanted.contains(chunk));
+    let reader = ChunkReader::open(source, filter).await?;
+    for batch in chunks.chunks(4 * BATCH) {
+        let blobs = reader.read_intact(batch, Form::Encoded).await?;
+        for (chunk, blob) in batch.iter().zip(blobs) {
+            if let Some(blob) = blob {
+                writer.add(chunk, &blob).await?;
             }
         }
-        writer.flush().await
     }
+    writer.flush().await
 }
 
 /// `None` if the backup is absent or its object is damaged.

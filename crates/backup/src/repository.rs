@@ -13,7 +13,7 @@ use crate::storage::{Identified, Location, Object, Storage, TEMPORARY};
 use crate::{Error, Key, Result};
 
 const FORMAT_VERSION: u32 = 1;
-const CONFIG: &str = "config";
+pub(crate) const CONFIG: &str = "config";
 const ID: &str = "id";
 const NAMESPACES: &str = "namespaces";
 const NAMESPACE_MARKER: &str = "created";
@@ -28,6 +28,18 @@ pub(crate) const PACKS: &str = "packs";
 pub(crate) const MARKS: &str = "marks";
 pub(crate) const DAMAGED: &str = "damaged";
 pub(crate) const SESSIONS: &str = "sessions";
+
+/// The directory of a namespace in which an object is.
+pub(crate) fn namespace_directory(path: &str) -> Option<&str> {
+    let mut parts = path.split('/');
+    parts.next().filter(|first| *first == NAMESPACES).and(parts.nth(1))
+}
+
+/// Whether the object never changes, and backups need it.
+pub(crate) fn is_written_once(path: &str) -> bool {
+    matches!(path, CONFIG | ID)
+        || matches!(namespace_directory(path), Some(BACKUPS | PACKS | NAMESPACE_MARKER))
+}
 
 /// A repository whose format has been checked. Clones share the connection.
 #[derive(Clone)]
@@ -51,6 +63,7 @@ impl Repository {
 
     /// Like [`Self::create`], on any back end.
     pub async fn create_on(storage: Arc<dyn Storage>) -> Result<Self> {
+        check_object_lock(&*storage).await?;
         if optional(storage.get(CONFIG, None).await)?.is_none() {
             storage.put_new(ID, id_line(&random_name()?)).await?;
             storage.put_new(CONFIG, config_line(FORMAT_VERSION).into()).await?;
@@ -111,6 +124,7 @@ impl Repository {
     /// Checks that listings work, and show the object of [`Self::check_writing`] if it exists.
     /// Without them a backup could be written but not restored. Writes nothing.
     pub async fn check_listing(&self) -> Result<()> {
+        check_object_lock(&*self.storage).await?;
         let probe = optional(self.storage.get(&format!("{PROBE_DIRECTORY}/{PROBE}"), None).await)?;
         let listed = self.storage.list(PROBE_DIRECTORY).await?;
         if probe.is_none() || listed.iter().any(|object| object.name == PROBE) {
@@ -161,6 +175,13 @@ impl Repository {
             }
         }
         Ok(usage)
+    }
+}
+
+async fn check_object_lock(storage: &dyn Storage) -> Result<()> {
+    match storage.object_lock() {
+        Some(lock) => lock.check_supported().await,
+        None => Ok(()),
     }
 }
 
@@ -245,6 +266,12 @@ impl Namespace {
             return Ok(());
         };
         Err(Error::Invalid(problem.into()))
+    }
+
+    /// The objects without which the namespace would not be found or trusted.
+    pub(crate) fn identifying_paths(&self) -> [String; 4] {
+        let marker = format!("{NAMESPACES}/{}/{NAMESPACE_MARKER}", self.id);
+        [CONFIG.to_owned(), ID.to_owned(), marker, self.path(BACKUPS, LISTING_MARKER)]
     }
 
     pub(crate) fn pack_size(&self) -> usize {

@@ -55,9 +55,16 @@ impl Session {
         Ok(session)
     }
 
-    /// Writes a backup object. Returns false if one with this id exists.
-    pub async fn commit(&mut self, id: &str, object: Bytes) -> Result<bool> {
+    /// Writes a backup object. Returns false if one with this id exists. `packs` are from
+    /// [`Namespace::packs_to_lock`].
+    pub async fn commit(&mut self, id: &str, object: Bytes, packs: Vec<String>) -> Result<bool> {
         self.check_lease().await?;
+        if let Some(lock) = self.namespace.storage().object_lock() {
+            // Prune cannot delete locked packs, so the lease no longer matters.
+            let until = SystemTime::now() + lock.period();
+            self.namespace.lock_data(packs, Some(until)).await?;
+            return lock.put_locked(&self.namespace.path(BACKUPS, id), object, until).await;
+        }
         // A cancelled or failed write can still arrive, so the lease then stays until it expires.
         self.release_on_drop = false;
         let path = self.namespace.path(BACKUPS, id);

@@ -7,7 +7,7 @@ mod s3;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -35,7 +35,10 @@ impl Location {
     pub fn storage(&self) -> Result<Arc<dyn Storage>> {
         Ok(match self {
             Self::Directory(root) => Arc::new(directory::Directory::new(root)),
-            Self::S3(location) => Arc::new(s3::S3::new(location)?),
+            Self::S3(location) => match location.immutable {
+                Some(period) => Arc::new(s3::ImmutableS3::new(location, period)?),
+                None => Arc::new(s3::S3::new(location)?),
+            },
         })
     }
 }
@@ -62,6 +65,11 @@ pub trait Storage: Send + Sync {
         false
     }
 
+    /// Present if backups are to be immutable.
+    fn object_lock(&self) -> Option<&dyn ObjectLock> {
+        None
+    }
+
     /// Writes or replaces an object.
     async fn put(&self, path: &str, data: Bytes) -> Result<()>;
 
@@ -76,6 +84,26 @@ pub trait Storage: Send + Sync {
     /// Lists all objects below a directory, recursively and in any order.
     async fn list(&self, directory: &str) -> Result<Vec<Object>>;
 
-    /// Deletes an object. A missing object is not an error.
+    /// Deletes an object. A missing object is not an error, and a locked one is
+    /// [`crate::Error::Locked`].
     async fn delete(&self, path: &str) -> Result<()>;
+}
+
+/// Keeps objects from being deleted or changed until a time, whoever asks for it.
+#[async_trait]
+pub trait ObjectLock: Send + Sync {
+    /// How long a new backup is locked.
+    fn period(&self) -> Duration;
+
+    /// Fails if the storage cannot lock objects.
+    async fn check_supported(&self) -> Result<()>;
+
+    /// Locks an object at least until this time.
+    async fn extend(&self, path: &str, until: SystemTime) -> Result<()>;
+
+    /// The end of an object's lock, which may have passed.
+    async fn locked_until(&self, path: &str) -> Result<Option<SystemTime>>;
+
+    /// Like [`Storage::put_new`], for an object that is locked from the start.
+    async fn put_locked(&self, path: &str, data: Bytes, until: SystemTime) -> Result<bool>;
 }

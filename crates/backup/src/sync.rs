@@ -47,17 +47,20 @@ impl Namespace {
         let mut session = Session::start(target).await?;
         let mut copier = Copier::new(self, target, &session, transfer).await?;
         for id in ids {
-            let object = match self.read_backup(&id).await {
-                Ok((object, chunks)) => copier.copy(&chunks, transfer).await?.then_some(object),
+            let complete = match self.read_backup(&id).await {
+                Ok((object, chunks)) => {
+                    copier.copy(&chunks, transfer).await?.then_some((object, chunks))
+                }
                 Err(Error::NotFound(_)) => continue,
                 Err(Error::Damaged(_)) => None,
                 Err(error) => return Err(error),
             };
-            if let Some(object) = object {
+            if let Some((object, chunks)) = complete {
                 if self.is_pinned(&id).await? {
                     target.set_pinned(&id, true).await?;
                 }
-                if session.commit(&id, object).await? {
+                let packs = target.packs_to_lock(chunks.iter(), &copier.target, &copier.writer);
+                if session.commit(&id, object, packs).await? {
                     report.copied.push(id);
                 }
             } else if self.backup_ids().await?.contains(&id) {

@@ -33,6 +33,9 @@ const NOUN: ResourceKind<Backup> = ResourceKind::new(&[
     Column::new("State", |backup| text(&backup.status.state)),
     Column::detail("Reason", |backup| text(&backup.status.reason)),
     Column::new("Pinned", |backup| text(&backup.spec.pinned)),
+    Column::detail("Immutable until", |backup| {
+        seconds(data(backup).and_then(|data| data.locked_until))
+    }),
     Column::detail("Taken", |backup| seconds(data(backup).map(|data| data.taken))),
     Column::new("Consistency", |backup| text(&data(backup).map(|data| data.consistency))),
     Column::detail("Freeze failure", |backup| text(&data(backup).map(|data| &data.crash_reason))),

@@ -1,6 +1,7 @@
 //! `novacron cluster …`: cluster membership, voters, join tokens, backup and recovery.
 
 mod balance;
+mod ca;
 mod key;
 pub mod node;
 mod settings;
@@ -34,6 +35,10 @@ pub const NOUN: ResourceKind<Member> = ResourceKind::new(&[
     Column::new("Role", |member| text(&member.spec.role)),
     Column::new("Address", |member| text(&member.spec.address)),
     Column::detail("Data address", |member| text(&member.status.data_address)),
+    Column::below_row("WireGuard", |member| {
+        let status = member.status.wireguard.clone();
+        text(&status.map(|status| status.error.unwrap_or_else(|| "ready".to_owned())))
+    }),
     Column::AGE,
     Column::LABELS,
     Column::UID,
@@ -57,6 +62,14 @@ pub enum ClusterCommand {
     /// Show or rotate the data key that encrypts secrets
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Show the fingerprint of the cluster CA, and its last rotation
+    Ca,
+    /// Replace the cluster CA and the data key without downtime; signs out all users
+    RotateCa {
+        /// Skip the confirmation prompt
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Make members permanent Raft voters
     Promote(Names),
     /// Remove members from the Raft voters
@@ -142,6 +155,8 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Set(args) => settings::set(session, &args).await,
         ClusterCommand::Token(command) => token::run(session, command).await,
         ClusterCommand::Key(command) => key::run(session, command).await,
+        ClusterCommand::Ca => ca::show(session).await,
+        ClusterCommand::RotateCa { yes } => ca::rotate(session, yes).await,
         ClusterCommand::Promote(Names { names }) => change_voters(session, &names, "promote").await,
         ClusterCommand::Demote(Names { names }) => change_voters(session, &names, "demote").await,
         ClusterCommand::Remove(RemoveArgs { names, yes, force }) => {

@@ -225,9 +225,9 @@ pub enum Command {
     /// Manage users and service accounts
     #[command(subcommand)]
     User(identity::user::UserCommand),
-    /// Manage single sign-on (SSO) providers, such as Keycloak, Google, Microsoft and GitHub
+    /// Manage identity providers: LDAP, Active Directory, OpenID Connect and GitHub
     #[command(subcommand)]
-    Provider(identity::provider::ProviderCommand),
+    Provider(Box<identity::provider::ProviderCommand>),
     /// Manage your password and two-factor authentication (2FA)
     #[command(subcommand)]
     Account(identity::account::AccountCommand),
@@ -344,7 +344,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Account(command) => identity::account::run(&session, command).await,
         Command::Whoami => identity::login::whoami(&session).await,
         Command::User(command) => identity::user::run(&session, command).await,
-        Command::Provider(command) => identity::provider::run(&session, command).await,
+        Command::Provider(command) => identity::provider::run(&session, *command).await,
         Command::State(command) => cluster::state::run(&session, command).await,
         Command::SupportBundle(args) => cluster::support::run(&session, args).await,
         Command::Web => web::run(&session).await,

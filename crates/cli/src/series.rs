@@ -12,7 +12,7 @@ mod fuzz;
 mod json;
 mod numbers;
 mod overlaps;
-mod resample;
+pub mod resample;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -27,7 +27,7 @@ use crate::ClusterConfig;
 use crate::error::{Context, internal, with_causes};
 use crate::messages::{Admission, JOIN, JoinRequest, encode_base64};
 use crate::{Membership, address, keys, membership};
-use crate::{files, identity};
+use crate::{files, identity, trusted_cas};
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -52,6 +52,11 @@ pub fn finish_join(data: &Path) -> Result<()> {
     };
     if Membership::read(data)?.is_none() {
         files::move_aside(data, &["tls", "data.key", "history", "store"]).map_err(internal)?;
+        // The CAs of this node's former cluster.
+        let trust_file = trusted_cas::file(data);
+        if trust_file.exists() {
+            fs::remove_file(trust_file).map_err(internal)?;
+        }
         if let Some(keys) = &admission.keys {
             keys::install(data, &admission.ca, keys)?;
         }

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// All of the cluster's keys, for a member that becomes a replica.
 pub fn export(member: &Member) -> messages::Keys {
     let data_key = encode_base64(&member.keys.ring.to_bytes());
-    messages::Keys { ca_key: member.authority.key_pem(), data_key }
+    messages::Keys { ca_key: member.authority().key_pem(), data_key }
 }
 
 /// Writes the keys and the CA certificate (PEM) to the data directory. Idempotent.

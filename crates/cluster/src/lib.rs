@@ -11,6 +11,7 @@
 //!           check_in ─▶ announces its address, and finds out why it has no leader
 //!           leases ─▶ node liveness, and the right to run HA guests
 //!           keys ─▶ distributes the cluster's keys
+//!           ca_rotation ─▶ replaces the CA on all members; each keeps its part in trusted_cas
 //!           status ─▶ cluster status for the API
 //!  Worker:  replica_link ─▶ the replicas, one of which feeds the worker's store
 //! ```
@@ -19,6 +20,7 @@
 //! `--cluster-listen`, or when the cluster has other members.
 
 mod address;
+mod ca_rotation;
 mod check_in;
 pub mod clock;
 mod error;
@@ -42,6 +44,7 @@ pub mod route;
 mod rpc;
 pub mod service;
 mod status;
+mod trusted_cas;
 mod worker;
 mod worker_rpc;
 

@@ -1,6 +1,6 @@
 //! This node as a member that holds a replica: its TLS identity, keys and cluster port.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use tracing::warn;
 use crate::clock::HostClocks;
 use crate::key_file::KeyFile;
 use crate::port::Port;
+use crate::trusted_cas::{MemberReport, RotationStep, TrustedCas};
 use crate::{
     AgentDeps, ClusterConfig, Membership, PeerDirectory, PeerServices, leases, membership, rpc,
     worker_rpc,
@@ -32,8 +33,11 @@ pub const CERT_RENEWAL_INTERVAL: Duration = Duration::from_hours(10 * 24);
 pub struct Member {
     pub name: Name,
     pub number: u64,
-    pub(crate) authority: Authority,
-    identity: Identity,
+    pub(crate) authority: watch::Sender<Arc<Authority>>,
+    authority_dir: PathBuf,
+    /// Held while the CA or this member's certificate is replaced.
+    trusted_cas: Mutex<TrustedCas>,
+    pub(crate) identity: Identity,
     key: MemberKey,
     pub(crate) keys: Arc<KeyFile>,
     pub peers: Arc<PeerDirectory>,
@@ -55,16 +59,20 @@ impl Member {
     /// is issued at each start.
     pub fn new(config: &ClusterConfig, data: &Path, membership: Membership) -> Result<Arc<Self>> {
         let Membership { name, number, .. } = membership;
-        let authority = Authority::load_or_create(&data.join("tls"))?;
+        let authority_dir = data.join("tls");
+        let authority = Authority::load_or_create(&authority_dir)?;
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
         let certificate = issue_certificate(&authority, &key.public(), number)?;
         let identity = Identity::new(authority.certificate().clone(), &key, certificate)?;
+        let trusted_cas = TrustedCas::load(data, authority.pem(), identity.trust().clone())?;
         let connections = Arc::new(PeerConnections::new(identity.client()?));
         let leases = Leases::new(name.clone(), Arc::new(HostClocks));
         Ok(Arc::new(Self {
             name,
             number,
-            authority,
+            authority: watch::Sender::new(Arc::new(authority)),
+            authority_dir,
+            trusted_cas: Mutex::new(trusted_cas),
             identity,
             key,
             keys: Arc::new(KeyFile::open(data)?),
@@ -161,12 +169,35 @@ impl Member {
             .await
             .is_some()
         {
-            let renewed = issue_certificate(&self.authority, &self.key.public(), self.number)
-                .and_then(|certificate| self.identity.renew(&self.key, certificate));
-            if let Err(error) = renewed {
+            let _no_rotation = self.trusted_cas.lock().await;
+            if let Err(error) = self.renew_certificate(&self.authority()) {
                 warn!(%error, "the member's certificate was not renewed");
             }
         }
+    }
+
+    fn renew_certificate(&self, authority: &Authority) -> Result<()> {
+        let certificate = issue_certificate(authority, &self.key.public(), self.number)?;
+        self.identity.renew(authority.certificate(), &self.key, certificate)
+    }
+
+    /// The CA that issues certificates now.
+    pub(crate) fn authority(&self) -> Arc<Authority> {
+        self.authority.borrow().clone()
+    }
+
+    pub(crate) async fn take_rotation_step(&self, step: RotationStep) -> Result<MemberReport> {
+        let mut trusted_cas = self.trusted_cas.lock().await;
+        trusted_cas.apply(&step)?;
+        if let RotationStep::Switch { ca, key, .. } = step {
+            let key = key.ok_or_else(|| Error::conflict("it has become a replica meanwhile"))?;
+            let authority = Authority::parse(&ca, &key)?;
+            Authority::store(&self.authority_dir, &ca, &key)?;
+            self.renew_certificate(&authority)?;
+            self.authority.send_replace(Arc::new(authority));
+        }
+        let key_fingerprint = self.key.public().fingerprint();
+        Ok(MemberReport { serial: trusted_cas.serial(), key_fingerprint, is_worker: false })
     }
 }
 

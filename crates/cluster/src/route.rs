@@ -19,6 +19,7 @@ use crate::check_in::CHECK_IN;
 use crate::keys::KEY;
 use crate::leases::LEASE;
 use crate::messages::JOIN;
+use crate::trusted_cas::CA;
 
 const PREFIX: &str = "/member/";
 
@@ -71,7 +72,8 @@ impl RouteTable {
             return Err(Error::internal(format!("route name \"{name}\" is not one path segment")));
         }
         let mut routes = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if routes.contains_key(name) || [JOIN, KEY, LEASE, CHECK_IN].contains(&path(name).as_str())
+        if routes.contains_key(name)
+            || [JOIN, KEY, CA, LEASE, CHECK_IN].contains(&path(name).as_str())
         {
             return Err(Error::internal(format!("route name \"{name}\" is already in use")));
         }

@@ -13,7 +13,7 @@ use novacron_control::cluster::member::{self, Joined, Joining};
 use novacron_control::storage::catalogue::Published;
 use novacron_control::{Admitted, Request as AdmissionRequest, commit_error};
 use novacron_model::{Code, Error, Member as MemberKind, Name, Result};
-use novacron_pki::PublicKey;
+use novacron_pki::{PublicKey, Trust};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, full, refuse};
 use novacron_store::{CommitError, Store};
@@ -24,6 +24,7 @@ use crate::keys::{self, KEY};
 use crate::leases::{self, LEASE};
 use crate::messages::{Admission, JOIN, JoinRequest, decode_base64};
 use crate::peer_services::PeerCaller;
+use crate::trusted_cas::{self, CA};
 use crate::{Member, worker_rpc};
 use crate::{clock, identity};
 
@@ -59,6 +60,12 @@ impl Handler for ReplicaRpcHandler {
                     self.member.handle_check_in(number, request.into_body()).await
                 }
                 (&Method::POST, KEY) => self.receive_key(number, request).await,
+                (&Method::POST, CA) => {
+                    let sender = self.member.peers.member(number);
+                    let is_from_replica = sender.is_some_and(|sender| sender.spec.replica);
+                    let take = |step| self.member.take_rotation_step(step);
+                    trusted_cas::serve(is_from_replica, request.into_body(), take).await
+                }
                 (&Method::CONNECT, _) => match self.peer_caller(number) {
                     Ok(peer) => self.member.peer_services.tunnel(peer, request),
                     Err(refused) => *refused,
@@ -78,6 +85,10 @@ impl Handler for ReplicaRpcHandler {
             .ok()
             .filter(|store| novacron_leader::accepts_raft_from(store, member))
             .cloned()
+    }
+
+    fn trust(&self) -> Option<Arc<Trust>> {
+        Some(self.member.identity.trust().clone())
     }
 }
 
@@ -167,7 +178,7 @@ impl ReplicaRpcHandler {
             name: join.name,
             number: joined.number,
             role: joined.role,
-            ca: self.member.authority.pem().to_owned(),
+            ca: self.member.authority().pem().to_owned(),
             keys: joined.replica.then(|| keys::export(&self.member)),
             worker: (!joined.replica).then(worker).transpose()?,
         })

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_api::cluster::{Cluster, Invite};
+use novacron_control::cluster::ca_rotation;
 use novacron_control::cluster::member::version;
 use novacron_model::cluster::MemberView;
 use novacron_model::cluster::node::NodeState;
@@ -36,6 +37,7 @@ impl Cluster for ReplicaClusterApi {
     }
 
     async fn invite(&self, loopback: bool) -> Result<Invite> {
+        ca_rotation::check_not_rotating(&self.member.store()?.snapshot())?;
         let advertised =
             self.member.listen().await.map_err(|error| Error::conflict(error.message))?;
         if address::is_loopback(&advertised) && !loopback {
@@ -49,7 +51,7 @@ impl Cluster for ReplicaClusterApi {
             ));
         }
         self.member.register().await?;
-        Ok(Invite { address: advertised, fingerprint: self.member.authority.fingerprint() })
+        Ok(Invite { address: advertised, fingerprint: self.member.authority().fingerprint() })
     }
 
     async fn catch_up(&self) -> bool {

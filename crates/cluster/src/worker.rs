@@ -13,12 +13,13 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use novacron_api::{Cluster, Invite};
 use novacron_model::{ClusterView, Error, JoinString, Member as MemberKind, Name, Result, key};
-use novacron_pki::{Identity, MemberKey};
+use novacron_pki::{Identity, MemberKey, Trust};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, full, refuse};
 use novacron_store::{Selection, Snapshot, Store, object};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::warn;
 
@@ -34,6 +35,7 @@ use crate::peer_services::{PeerCaller, PeerServices};
 use crate::peers::PeerDirectory;
 use crate::port::Port;
 use crate::replica_link::{GuestLister, ReplicaLink};
+use crate::trusted_cas::{self, CA, MemberReport, RotationStep, TrustedCas};
 use crate::{Membership, joining, keys, membership};
 
 /// Delay before retrying a failed request to a voter.
@@ -49,6 +51,9 @@ pub struct Worker {
     number: u64,
     key: MemberKey,
     identity: Identity,
+    /// Held while the certificate is replaced or the keys are fetched. `None` once the data
+    /// directory is that of a replica.
+    trusted_cas: Mutex<Option<TrustedCas>>,
     pub peers: Arc<PeerDirectory>,
     pub peer_services: PeerServices,
     port: Port,
@@ -65,6 +70,7 @@ impl Worker {
         let credentials = read_credentials(data)?;
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
         let identity = tls_identity(&credentials, &key)?;
+        let trusted_cas = TrustedCas::load(data, &credentials.ca, identity.trust().clone())?;
         let connections = Arc::new(PeerConnections::new(identity.client()?));
         let (name, address) = (membership.name.clone(), joining::advertised_address(config)?);
         let link = ReplicaLink::new(name, address, guests, connections.clone());
@@ -74,6 +80,7 @@ impl Worker {
             number: membership.number,
             key,
             identity,
+            trusted_cas: Mutex::new(Some(trusted_cas)),
             peers: PeerDirectory::new(connections),
             peer_services: PeerServices::default(),
             port: Port::new(config),
@@ -110,7 +117,10 @@ impl Worker {
             let mut changes = store.watch(members, state.revision());
             let current = listed_replicas(&state);
             if known.as_ref() != Some(&current) {
-                if let Err(error) = self.renew().await {
+                let no_rotation = self.trusted_cas.lock().await;
+                let renewed = self.renew().await;
+                drop(no_rotation);
+                if let Err(error) = renewed {
                     warn!(%error, "the node's certificate was not renewed");
                     sleep(RETRY_DELAY).await;
                     continue;
@@ -133,16 +143,33 @@ impl Worker {
     /// Fetches and stores the cluster's keys. The membership is written last, so a node that
     /// crashes earlier starts as a worker and retries.
     async fn promote(&self) -> Result<()> {
+        let mut trusted_cas = self.trusted_cas.lock().await;
         let keys = self.link.call(KEYS, &()).await?;
         keys::install(&self.data, &read_credentials(&self.data)?.ca, &keys)?;
         let name = self.link.node.clone();
-        Membership { name, number: self.number, worker: false }.write(&self.data)
+        Membership { name, number: self.number, worker: false }.write(&self.data)?;
+        *trusted_cas = None;
+        Ok(())
+    }
+
+    async fn take_rotation_step(&self, step: RotationStep) -> Result<MemberReport> {
+        let mut guard = self.trusted_cas.lock().await;
+        let trusted_cas = guard.as_mut().ok_or_else(|| Error::conflict("it is being promoted"))?;
+        trusted_cas.apply(&step)?;
+        if let RotationStep::Switch { ca, .. } = step {
+            self.renew().await?;
+            if read_credentials(&self.data)?.ca != ca {
+                return Err(Error::conflict("its replica has issued a certificate of another CA"));
+            }
+        }
+        let key_fingerprint = self.key.public().fingerprint();
+        Ok(MemberReport { serial: trusted_cas.serial(), key_fingerprint, is_worker: true })
     }
 
     async fn renew(&self) -> Result<()> {
         let key = encode_base64(self.key.public().as_bytes());
         let credentials: Credentials = self.link.call(CERTIFICATE, &key).await?;
-        self.identity.renew(&self.key, certificate(&credentials)?)?;
+        self.identity.renew(&authority(&credentials)?, &self.key, certificate(&credentials)?)?;
         self.link.set_replicas(&credentials.replicas, 0);
         membership::write(&membership::credentials_file(&self.data), &credentials)
     }
@@ -172,9 +199,12 @@ fn read_credentials(data: &Path) -> Result<Credentials> {
 
 /// Builds the node's TLS identity from its credentials.
 fn tls_identity(credentials: &Credentials, key: &MemberKey) -> Result<Identity> {
+    Identity::new(authority(credentials)?, key, certificate(credentials)?)
+}
+
+fn authority(credentials: &Credentials) -> Result<CertificateDer<'static>> {
     let ca = CertificateDer::from_pem_slice(credentials.ca.as_bytes());
-    let ca = ca.context("the certificate of the cluster's CA is damaged")?;
-    Identity::new(ca, key, certificate(credentials)?)
+    ca.context("the certificate of the cluster's CA is damaged")
 }
 
 fn certificate(credentials: &Credentials) -> Result<CertificateDer<'static>> {
@@ -218,6 +248,10 @@ impl Handler for WorkerRpcHandler {
             let Some(peer) = known else {
                 return refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
             };
+            if (request.method(), request.uri().path()) == (&Method::POST, CA) {
+                let take = |step| self.worker.take_rotation_step(step);
+                return trusted_cas::serve(peer.replica, request.into_body(), take).await;
+            }
             if request.method() == Method::CONNECT {
                 return self.worker.peer_services.tunnel(peer, request);
             }
@@ -231,6 +265,10 @@ impl Handler for WorkerRpcHandler {
 
     fn store(&self, _member: u64) -> Option<Arc<RaftStore>> {
         None
+    }
+
+    fn trust(&self) -> Option<Arc<Trust>> {
+        Some(self.worker.identity.trust().clone())
     }
 }
 

@@ -14,11 +14,14 @@ use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
 use novacron_api::Cluster;
 use novacron_control::backup;
+use novacron_control::cluster::ca_rotation;
 use novacron_control::cluster::member::was_assigned;
 use novacron_control::network::balancer;
+use novacron_control::storage::encryption;
 use novacron_model::compute::vm::firmware_state;
 use novacron_model::compute::vm::migration::LEFT;
 use novacron_model::key::NODE_INDEX;
+use novacron_model::storage::encryption::prefix as volume_key_prefix;
 use novacron_model::{Code, Error, Member as MemberKind, Name, Object, Result, Secret, Vm};
 use novacron_pki::{PublicKey, Purpose, member_name};
 use novacron_raft::RaftStore;
@@ -62,7 +65,7 @@ pub async fn handle_request(
                 json_response(&view_server(member)?.commit(node.as_str(), since, txn).await)
             }
             SECRET => json_response(&decrypt_secret(member, number, &body)?),
-            SEAL => json_response(&seal_firmware(member, number, &body).await?),
+            SEAL => json_response(&seal_secret(member, number, &body).await?),
             CERTIFICATE => {
                 let (_, key): (_, String) = parse_request(member, number, &body)?;
                 let key =
@@ -185,6 +188,7 @@ async fn release_keys(member: &Member, number: u64, body: &[u8]) -> Result<Keys>
     if !listed.spec.replica || !listed.spec.role.may_vote() {
         return Err(Error::new(Code::Denied, format!("node \"{node}\" may not fetch the keys")));
     }
+    ca_rotation::check_not_rotating(&store.snapshot())?;
     // A worker only dials out, but a replica must accept connections, or it would wait forever.
     let peer = member.peers.peer(node.as_str())?;
     let unreachable = |reason: &dyn std::fmt::Display| {
@@ -206,7 +210,7 @@ async fn caught_up_store(member: &Member) -> Result<Arc<RaftStore>> {
     store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
-/// Decrypts a secret that a VM, backup, restore, pool or load balancer on the worker needs.
+/// Decrypts a secret that a VM, volume, backup, pool or load balancer on the worker needs.
 fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, DecryptRequest { vm, secret }) = parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
@@ -221,6 +225,8 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     };
     let pool_credential = novacron_control::storage::pool::credential(&state, vm.as_str());
     let pool_credential = pool_credential.as_ref().and_then(decrypt);
+    let has_vm = |vm: &str| vm_on_node(&state, vm, node.as_str()).is_some();
+    let volume = encryption::needed_by(&state, vm.as_str(), node.as_str(), has_vm);
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
     let password = vm.and_then(|vm| vm.spec.password().cloned());
@@ -228,6 +234,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let is_own = |plain: &String| {
         for_backups.contains(plain)
             || is_for_balancer(plain)
+            || volume.is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)))
             || Some(plain) == password.as_ref()
             || Some(plain) == pool_credential.as_ref()
             || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
@@ -235,13 +242,15 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))
 }
 
-/// Encrypts the firmware state of a VM, or the issued key of a load balancer, on the worker.
-async fn seal_firmware(member: &Member, number: u64, body: &[u8]) -> Result<Option<Secret>> {
+/// Encrypts the firmware state of a VM, or the key of a volume or load balancer, on the worker.
+async fn seal_secret(member: &Member, number: u64, body: &[u8]) -> Result<Option<Secret>> {
     let (node, (key, plain)): (_, (novacron_store::Key, String)) =
         parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
     let vm = vm_on_node(&state, key.as_str(), node.as_str());
-    if !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid)))
+    let volume = encryption::stored_on(&state, key.as_str(), node.as_str());
+    if !volume.is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)))
+        && !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid)))
         && !balancer::secrets::is_issued_key(&state, key.as_str(), node.as_str(), &plain)
     {
         return Err(not_own_secret(&node));
@@ -269,7 +278,8 @@ fn vm_on_node(state: &Snapshot, vm: &str, node: &str) -> Option<Object<Vm>> {
 /// valid for the cluster-wide name, to which joining nodes send their token's secret.
 pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Credentials> {
     let names = vec![member_name(number)];
-    let certificate = member.authority.issue(key, names, Purpose::Member, CERT_LIFETIME)?;
+    let authority = member.authority();
+    let certificate = authority.issue(key, names, Purpose::Member, CERT_LIFETIME)?;
     let members = object::list::<MemberKind>(&member.store()?.snapshot(), None);
     let replicas = members.into_iter().filter(|member| member.spec.replica);
     let contact = |member: Object<MemberKind>| Contact {
@@ -277,7 +287,7 @@ pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Cred
         address: member.spec.address,
     };
     Ok(Credentials {
-        ca: member.authority.pem().to_owned(),
+        ca: authority.pem().to_owned(),
         certificate: encode_base64(&certificate),
         replicas: replicas.map(contact).collect(),
     })

@@ -119,6 +119,11 @@ impl Resource for Backup {
             return task::find_or_start(request, old, Action::Delete);
         }
         pin::check_unpinned(old)?;
+        if let Some(until) = old.status.active_lock(request.now) {
+            let message = format!("backup \"{}\" is immutable until {until}", old.name());
+            return Err(Error::conflict(message)
+                .hint("--force removes it from the list of backups, and keeps its data"));
+        }
         check_not_archive_of_volume(request, old)?;
         repository::check_distinct(request.state, &old.spec.repository)
             .map_err(|error| error.hint("remove the backup from the list with --force"))?;

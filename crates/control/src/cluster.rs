@@ -2,6 +2,7 @@
 
 pub mod bmc;
 pub mod bootstrap;
+pub mod ca_rotation;
 pub mod data_key;
 pub mod fence;
 pub mod health;

@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod catalogue;
+pub mod encryption;
 pub mod image;
 pub(crate) mod image_prefetch;
 pub mod pending_image;

@@ -8,9 +8,10 @@
 //! ```
 //!
 //! The daemon supervises the others as separate services on every replica. [`Autoscaler`],
-//! [`Models`], [`Tiering`] and [`HistoryMirror`] act only while their replica is the leader. So do
-//! [`run_alerting`] and the sources in [`series`], except that every replica reports a lost quorum
-//! and its own Raft series, and [`PowerControl`], except that every possible leader checks BMCs.
+//! [`Models`], [`Tiering`], [`DirectorySync`] and [`HistoryMirror`] act only while their replica is
+//! the leader. So do [`run_alerting`] and the sources in [`series`], except that every replica
+//! reports a lost quorum and its own Raft series, and [`PowerControl`], except that every possible
+//! leader checks BMCs.
 //!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.
@@ -18,6 +19,7 @@
 mod alerts;
 mod autoscaler;
 pub mod control_loop;
+mod directory_sync;
 mod history_mirror;
 mod leadership;
 mod leases;
@@ -31,6 +33,7 @@ mod tiering;
 
 pub use alerts::run_alerting;
 pub use autoscaler::Autoscaler;
+pub use directory_sync::DirectorySync;
 pub use history_mirror::HistoryMirror;
 pub use leadership::{LeaderFlag, leader_flag};
 pub use leases::{Clocks, LeaseResponse, Leases};

@@ -219,6 +219,11 @@ impl BackupStatus {
         self.data.as_ref().map(|data| data.id).or(self.unreadable_id)
     }
 
+    /// The end of its lock, unless that has passed.
+    pub fn active_lock(&self, now: Time) -> Option<Time> {
+        self.data.as_ref()?.locked_until.filter(|until| *until > now)
+    }
+
     /// Whether the repository holds a pin of it.
     pub fn is_pin_stored(&self) -> bool {
         self.pin.as_ref().is_some_and(|pin| pin.stored)
@@ -290,6 +295,9 @@ pub struct BackupData {
     /// `spec.vm` and `vm_uid` are then those of the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_archive: bool,
+    /// In an immutable repository, it cannot be deleted before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locked_until: Option<Time>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -307,6 +315,9 @@ pub struct BackupDisk {
     /// The I/O limits that the volume had, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<IoLimits>,
+    /// The volume was encrypted, and so is one that is restored from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
     /// Why all data was read. Absent if only the changed blocks were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rescan_reason: Option<String>,

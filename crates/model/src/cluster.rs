@@ -1,6 +1,7 @@
 //! Cluster status: members, leader, quorum and failure tolerance.
 
 pub mod bmc;
+pub mod ca;
 pub mod host;
 pub mod join_string;
 pub mod join_token;

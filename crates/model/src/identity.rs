@@ -1,6 +1,7 @@
 //! Users, authentication and RBAC.
 
 pub mod grant;
+pub mod ldap;
 pub mod password;
 pub mod permission;
 pub mod provider;

@@ -16,6 +16,7 @@ pub mod routing;
 pub mod security_group;
 pub mod uplink;
 mod validate;
+pub mod wireguard;
 
 use std::net::IpAddr;
 

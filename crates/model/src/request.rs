@@ -72,6 +72,10 @@ pub struct AddDiskRequest {
     /// The pool of the new volume. Defaults to that of the VM's first disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
+    /// Whether the new volume is encrypted. Defaults to true if another disk of the VM is, or if
+    /// the pool or the project has `encrypt_volumes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
     /// The disk's bus; defaults to that of the VM's `preset`. A SATA disk is attached at the next
     /// start.
     #[serde(default, skip_serializing_if = "Option::is_none")]

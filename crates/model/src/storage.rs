@@ -4,6 +4,7 @@ pub mod archive;
 pub mod catalogue;
 pub mod checksum;
 pub mod disk_source;
+pub mod encryption;
 pub mod image;
 pub mod pool;
 pub mod replication;

@@ -140,6 +140,8 @@ pub enum Action {
     Update,
     /// Stops all guests, and powers the hosts off.
     Shutdown,
+    /// Replaces the key of an encrypted volume.
+    RotateKey,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

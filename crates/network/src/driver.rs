@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -10,6 +10,7 @@ use novacron_model::compute::vm::Protocol;
 use novacron_model::network::Cidr;
 use novacron_model::network::port::PortSpec;
 use novacron_model::network::security_group::SecurityRule;
+use novacron_model::network::wireguard::PublicKey;
 use novacron_model::{Error, Name, Result};
 use uuid::Uuid;
 
@@ -62,6 +63,16 @@ pub trait NetworkDriver: Send + Sync + 'static {
         None
     }
 
+    /// Whether this node has the privileges and programs for [`NodeNetworks::encryption`].
+    async fn supports_wireguard(&self) -> bool {
+        false
+    }
+
+    /// The state of the tunnels after the last [`Self::apply`].
+    async fn tunnels(&self) -> Tunnels {
+        Tunnels::default()
+    }
+
     /// Whether [`NodeNetworks::has_user_mode_guests`] is needed, because guests run as root.
     fn guests_are_root(&self) -> bool {
         false
@@ -86,12 +97,14 @@ pub struct Inspection {
 pub struct Failures {
     /// The rules and addresses of the node itself.
     pub host: Option<Error>,
+    /// The WireGuard tunnels. The traffic that they should carry is dropped.
+    pub encryption: Option<Error>,
     pub networks: BTreeMap<Uuid, Error>,
 }
 
 impl Failures {
     pub fn is_empty(&self) -> bool {
-        self.host.is_none() && self.networks.is_empty()
+        self.host.is_none() && self.encryption.is_none() && self.networks.is_empty()
     }
 }
 
@@ -123,6 +136,8 @@ pub struct NodeNetworks {
     /// Those of `members` from which no VXLAN packet is accepted.
     pub excluded: BTreeSet<Ipv4Addr>,
     pub replication: ReplicationPorts,
+    /// If present, VXLAN and replication traffic is exchanged only with these nodes, encrypted.
+    pub encryption: Option<Vec<TunnelPeer>>,
     /// The cluster has a managed network.
     pub has_managed_networks: bool,
     /// The underlay addresses of the other members, if a managed network exists.
@@ -141,11 +156,31 @@ pub struct NodeNetworks {
     pub confined: BTreeSet<Uuid>,
 }
 
+/// Another node, as a WireGuard peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TunnelPeer {
+    /// Traffic for a node that has not published a key is dropped.
+    pub key: Option<PublicKey>,
+    pub address: Ipv4Addr,
+    /// Present if this node replicates volumes with it over the data network.
+    pub data_address: Option<Ipv4Addr>,
+}
+
+/// This node's end of the encrypted overlay.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tunnels {
+    pub public_key: Option<PublicKey>,
+    /// The peers that have not completed a handshake in time, as of the last repair.
+    pub without_handshake: BTreeSet<SocketAddrV4>,
+}
+
 /// The TCP connections of the node's replicated volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicationPorts {
     /// The ports on which this node listens, each with the only peer that may connect to it.
     pub inbound: BTreeSet<(Ipv4Addr, u16)>,
+    /// All ports on which this node listens, also those without a peer.
+    pub own: BTreeSet<u16>,
     /// Where the peers listen.
     pub outbound: BTreeSet<(Ipv4Addr, u16)>,
 }
@@ -197,6 +232,9 @@ pub struct NetworkConfig {
     pub groups: BTreeMap<Name, Vec<SecurityRule>>,
     /// The driver fills this in.
     pub host: HostAddresses,
+    /// The largest VXLAN packet that WireGuard sends without fragments, while the overlay is
+    /// encrypted. The driver fills this in.
+    pub tunnel_payload: Option<u32>,
 }
 
 /// The node's own addresses, which a network's router keeps its guests from.

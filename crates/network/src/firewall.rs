@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use novacron_model::Result;
+use novacron_model::network::wireguard::CLUSTER_PORT;
 
-use crate::linux::io_failed;
+use crate::linux::{VXLAN_PORT, io_failed};
 pub use obstacles::{Obstacle, find as find_obstacles};
 
 /// A firewall manager that the daemon adds its own rules to.
@@ -99,6 +100,16 @@ impl Firewall {
 pub(crate) struct Openings {
     /// The nodes that send VXLAN packets to this one.
     pub peers: BTreeSet<Ipv4Addr>,
+    /// They send them through WireGuard.
+    pub is_encrypted: bool,
+}
+
+impl Openings {
+    /// Each peer with the UDP ports that it must reach.
+    fn ports(&self) -> impl Iterator<Item = (Ipv4Addr, u16)> {
+        let ports = [VXLAN_PORT].into_iter().chain(self.is_encrypted.then_some(CLUSTER_PORT));
+        self.peers.iter().flat_map(move |peer| ports.clone().map(move |port| (*peer, port)))
+    }
 }
 
 /// Keeps NovaCron's rules in one firewall.

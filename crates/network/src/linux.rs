@@ -19,6 +19,7 @@
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
+//! * `wireguard`: the encryption of the overlay and of replication.
 //! * `connections`: the tracked connections that outlive a change of those rules.
 //! * `ruleset_events`: notices when another program changes them.
 //! * `outbound`, `resolvers`: the other firewalls and the DNS relay.
@@ -41,6 +42,7 @@ mod resolvers;
 mod router_links;
 mod router_rules;
 mod ruleset_events;
+mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -58,7 +60,7 @@ use uuid::Uuid;
 
 use crate::driver::{
     Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Overlay,
-    Transport,
+    Transport, Tunnels,
 };
 use crate::namespace::{self, Namespace};
 use crate::uplinks::HostUplinks;
@@ -71,6 +73,8 @@ pub(crate) use overlay::UPLINK_PREFIX;
 use process::Holder;
 pub use resolvers::DNS_RELAY;
 use resolvers::Resolvers;
+use wireguard::WireGuard;
+pub use wireguard::check_requirements as check_wireguard;
 
 /// Returns the user id of a VM's guest process.
 pub type GuestUser = fn(Uuid) -> u32;
@@ -105,6 +109,7 @@ impl LinuxNetworks {
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
         let table_marker = dir.join("host");
         let state = State {
+            wireguard: WireGuard::new(&dir, tag.clone()),
             host: Host::new(table_marker.clone(), tag, options.guest_user, options.block_loopback),
             outbound: Outbound::new(&dir, options.manage_firewall),
             resolvers: None,
@@ -129,7 +134,8 @@ impl LinuxNetworks {
         let nothing = NodeNetworks::default();
         let firewalls = state.outbound.apply_firewalls(&nothing, true);
         let failures = state.apply(nothing, true);
-        failures.host.or(failures.networks.into_values().next()).map_or(firewalls, Err)
+        let failure = failures.host.or(failures.encryption);
+        failure.or(failures.networks.into_values().next()).map_or(firewalls, Err)
     }
 
     /// Whether this process can install nftables rules.
@@ -205,7 +211,7 @@ impl NetworkDriver for LinuxNetworks {
         tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
             let error = Error::internal(format!("the network driver failed: {error}"));
             let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
-            Failures { host: Some(error), networks }
+            Failures { host: Some(error), encryption: None, networks }
         })
     }
 
@@ -237,6 +243,17 @@ impl NetworkDriver for LinuxNetworks {
         tokio::task::spawn_blocking(work).await.ok().flatten()
     }
 
+    async fn supports_wireguard(&self) -> bool {
+        tokio::task::spawn_blocking(check_wireguard).await.is_ok_and(|checked| checked.is_ok())
+    }
+
+    async fn tunnels(&self) -> Tunnels {
+        let state = Arc::clone(&self.state);
+        let work =
+            move || state.lock().unwrap_or_else(PoisonError::into_inner).wireguard.tunnels.clone();
+        tokio::task::spawn_blocking(work).await.unwrap_or_default()
+    }
+
     fn guests_are_root(&self) -> bool {
         self.guests_are_root
     }
@@ -248,6 +265,7 @@ struct State {
     public_dir: PathBuf,
     host: Host,
     outbound: Outbound,
+    wireguard: WireGuard,
     /// Read at each repair, while there are managed networks.
     resolvers: Option<Resolvers>,
     /// The node's own addresses; read when `resolvers` is.
@@ -275,11 +293,12 @@ impl State {
         }) || (desired.has_managed_networks
             && LinuxNetworks::check_requirements().is_ok());
         self.add_host_addresses(&mut desired, repair);
+        let encryption = self.encrypt(&mut desired, repair).err();
         let desired = &desired;
         let known = self.resolvers.take().filter(|_| !repair);
         self.resolvers =
             desired.has_managed_networks.then(|| known.unwrap_or_else(Resolvers::read));
-        let mut failures = Failures::default();
+        let mut failures = Failures { encryption, ..Failures::default() };
         for uid in self.existing() {
             if desired.networks.iter().all(|network| network.uid != uid)
                 && let Err(error) = self.remove(uid)
@@ -299,13 +318,23 @@ impl State {
             }
         }
         for network in &desired.networks {
-            if let Err(error) = self.link(network) {
+            let cut_off = network.overlay().and(failures.encryption.clone());
+            if let Some(error) = self.link(network).err().or(cut_off) {
                 failures.networks.insert(network.uid, error);
             }
         }
         failures.host =
             protected.and_then(|()| self.host.apply_addresses(desired, repair)).and(outbound).err();
         failures
+    }
+
+    /// If it fails, the traffic between nodes is dropped.
+    fn encrypt(&mut self, desired: &mut NodeNetworks, repair: bool) -> Result<()> {
+        let applied = self.wireguard.apply(desired.encryption.as_deref(), repair);
+        for network in desired.networks.iter_mut().filter(|network| network.overlay().is_some()) {
+            network.tunnel_payload = self.wireguard.payload;
+        }
+        applied
     }
 
     fn add_host_addresses(&mut self, desired: &mut NodeNetworks, repair: bool) {

@@ -1,4 +1,4 @@
-//! Backups of the cluster state: streamed on request, and written daily.
+//! Backups of the cluster state: streamed on request, and written daily and for new volume keys.
 //!
 //! `novacron_raft` defines the backup format. This module decides what a backup contains and when
 //! one is taken.
@@ -14,10 +14,12 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::agents::ByteStream;
 use novacron_cluster::clock;
-use novacron_model::{Error, Event, Level, Node, Result};
+use novacron_model::storage::encryption::KEYS;
+use novacron_model::{Error, Event, Level, Node, Result, Volume, key};
 use novacron_raft::{BackupDir, backup};
-use novacron_store::{Snapshot, Store, Txn, events, object};
+use novacron_store::{Revision, Snapshot, Store, Txn, events, object};
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -26,6 +28,8 @@ use tracing::{info, warn};
 pub const FILES: [&str; 3] = ["data.key", "tls/ca.pem", "tls/ca.key"];
 /// Interval for checking whether a daily backup is due; also the retry delay after a failure.
 const POLL_INTERVAL: Duration = Duration::from_mins(10);
+/// Interval for checking whether a volume has a key that is in no backup yet.
+const KEY_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A state snapshot and its accompanying files, by name.
 type Contents = (Snapshot, BTreeMap<String, Vec<u8>>);
@@ -61,26 +65,50 @@ impl BackupSource {
         Ok(chunks.boxed())
     }
 
-    /// Writes one backup per day until `stop` is cancelled.
-    pub async fn run_daily(self, backups: BackupDir, stop: CancellationToken) {
+    /// Writes one backup per day until `stop` is cancelled. A new volume key causes an interim
+    /// backup, because a restored state without that key could not open the volume.
+    pub async fn run_automatic(self, backups: BackupDir, stop: CancellationToken) {
         // Only the first of consecutive failures is published as an event.
         let mut reported = false;
+        let mut saved_keys = None;
         loop {
             let source = self.clone();
             let backups = backups.clone();
-            let result = tokio::task::spawn_blocking(move || source.write_if_due(&backups)).await;
+            let keys = self.last_key_change();
+            let write = move || source.write_if_due(&backups, keys > saved_keys);
+            let result = tokio::task::spawn_blocking(write).await;
             match result.map_err(io::Error::other).flatten() {
-                Ok(None) => {}
-                Ok(Some(path)) => {
-                    info!(path = %path.display(), "state backup written");
+                Ok(written) => {
+                    if let Some(path) = written {
+                        info!(path = %path.display(), "state backup written");
+                    }
                     reported = false;
+                    saved_keys = keys;
                 }
                 Err(error) => {
                     warn!(%error, "the daily state backup failed and will be retried");
                     reported = reported || self.report_failure(&error).await;
                 }
             }
-            if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
+            let next_check = timeout(POLL_INTERVAL, self.wait_for_key_change(keys));
+            if stop.run_until_cancelled(next_check).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// When a volume's key was last stored, if any volume has one.
+    fn last_key_change(&self) -> Option<Revision> {
+        let state = self.store.snapshot();
+        let prefix = key::prefix::<Volume>(None);
+        let keys = state.scan(&prefix, "").filter(|record| record.key.section() == Some(KEYS));
+        keys.map(|record| record.revision).max()
+    }
+
+    async fn wait_for_key_change(&self, seen: Option<Revision>) {
+        loop {
+            sleep(KEY_POLL_INTERVAL).await;
+            if self.last_key_change() > seen {
                 return;
             }
         }
@@ -106,17 +134,19 @@ impl BackupSource {
         self.store.commit(txn).await.is_ok()
     }
 
-    fn write_if_due(&self, backups: &BackupDir) -> io::Result<Option<PathBuf>> {
+    fn write_if_due(&self, backups: &BackupDir, has_new_keys: bool) -> io::Result<Option<PathBuf>> {
         let now = clock::now();
-        if !backups.is_due(now) {
+        let is_daily = backups.is_due(now);
+        if !(is_daily || has_new_keys && backups.is_enabled()) {
             return Ok(None);
         }
         let contents = self.capture()?;
-        let path = backups.add(now, |file| {
+        let write = |file: &mut fs::File| {
             let mut out = io::BufWriter::new(file);
             self.write(contents, &mut |chunk| out.write_all(chunk))?;
             out.flush()
-        });
+        };
+        let path = if is_daily { backups.add(now, write) } else { backups.add_interim(write) };
         let with_path = |error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", backups.dir().display()))
         };

@@ -50,7 +50,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     findings.extend(replication::findings(&data_dir).await);
     findings.extend(ipmi_finding().await);
     crate::xen::update_findings(&config.xen, &mut findings).await;
-    crate::drivers::update_findings(&config, &mut findings).await;
+    crate::drivers::update_findings(&config, &data_dir, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;

@@ -6,10 +6,11 @@ use anyhow::{Context, Result};
 use novacron_cluster::{clock, identity};
 use novacron_driver_qemu::doctor::{Finding, Verdict};
 use novacron_model::network::host_ports::{HostPortPolicy, PortRange};
+use novacron_model::network::wireguard::{CLUSTER_PORT, DATA_PORT};
 use novacron_model::network::{Cidr, NetworkKind, NetworkSpec};
 use novacron_network::firewall::{self, Firewall};
 use novacron_network::linux::{
-    DNS_RELAY, GuestUser, HostOptions, LinuxNetworks, VXLAN_PORT, host_networks,
+    DNS_RELAY, GuestUser, HostOptions, LinuxNetworks, VXLAN_PORT, check_wireguard, host_networks,
 };
 use novacron_store::Store;
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ pub fn host_port_policy(config: &Config, data_dir: &Path) -> HostPortPolicy {
             config.cluster.listen.port(),
             DNS_RELAY.port(),
         ],
-        reserved_udp: vec![VXLAN_PORT, DNS_RELAY.port()],
+        reserved_udp: vec![VXLAN_PORT, DNS_RELAY.port(), CLUSTER_PORT, DATA_PORT],
         tenant_ports: config.network.tenant_ports.clone(),
         tenant_addresses: config.network.tenant_addresses.clone(),
         is_upgraded: data_dir::is_from_0_2(data_dir),
@@ -108,6 +109,11 @@ pub fn findings(config: &Config, data_dir: &Path) -> Vec<Finding> {
             format!("{} is active; before other nodes join, open the cluster port", closed.name());
         findings.push(ok("firewall", sentence, Some(closed.open_port_command(port))));
     }
+    // Encryption is optional, so its absence is no warning.
+    findings.push(match check_wireguard() {
+        Ok(()) => ok("wireguard", "an encrypted overlay is available".to_owned(), None),
+        Err(error) => ok("wireguard", error.message, error.hint),
+    });
     if let Err(error) = LinuxNetworks::check_requirements() {
         findings.push(warning("networks", error.message, error.hint));
         return findings;

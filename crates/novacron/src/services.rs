@@ -4,6 +4,7 @@ mod alerts;
 mod autoscaler;
 mod backup_metrics;
 mod check_in;
+mod directory_sync;
 mod history;
 mod host_operations;
 pub mod hypervisors;
@@ -63,6 +64,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, models::service),
     (Stage::AgentsStarted, tiering::service),
     (Stage::AgentsStarted, power::service),
+    (Stage::AgentsStarted, directory_sync::service),
     (Stage::AgentsStarted, host_operations::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, hypervisors::service),

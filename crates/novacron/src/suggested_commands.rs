@@ -8,9 +8,11 @@ use novacron_model::{KindId, key};
 
 /// The placeholders for values that only the user can choose, each with an example. A message that
 /// knows the object must name it.
-const PLACEHOLDERS: [(&str, &str); 11] = [
+const PLACEHOLDERS: [(&str, &str); 13] = [
     ("FILE", "file"),
+    ("GROUP", "staff"),
     ("NAME", "name"),
+    ("NEW", "copy"),
     ("NODE", "n1"),
     ("PATH", "/path"),
     ("POOL", "fast"),

@@ -1,14 +1,16 @@
-//! The cluster CA: created once and stored on voters. It issues time-limited certificates.
+//! The cluster CA: stored on voters, and replaced by a rotation. It issues time-limited certificates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, date_time_ymd,
+    KeyUsagePurpose, PublicKeyData, SerialNumber, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -18,6 +20,11 @@ use crate::certificate_error;
 
 /// The tolerated clock skew in a cluster: new certificates are backdated by this much.
 const SKEW: Duration = Duration::from_hours(24);
+
+/// How many earlier CAs clients may still trust.
+const CROSS_MAX: usize = 4;
+const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_LINE_BYTES: usize = 48;
 
 /// The permitted use of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +40,9 @@ pub struct Authority {
     pem: String,
     certificate: CertificateDer<'static>,
     key: KeyPair,
+    /// After a rotation: this CA as certified by the previous one, that one by its predecessor, and
+    /// so on. A client that trusts an earlier CA can follow them.
+    cross_certificates: Vec<CertificateDer<'static>>,
 }
 
 impl Authority {
@@ -44,21 +54,27 @@ impl Authority {
         let key = KeyPair::generate().map_err(certificate_error)?;
         let pem = ca_params().self_signed(&key).map_err(certificate_error)?.pem();
         Self::store(directory, &pem, &key.serialize_pem())?;
-        Self::new(pem, key)
+        Self::parse(&pem, &key.serialize_pem())
     }
 
     /// The CA in a directory, if there is one.
     pub fn load(directory: &Path) -> Result<Option<Self>> {
-        let (pem, key) = paths(directory);
-        if !pem.exists() || !key.exists() {
+        let (pem_path, key_path) = paths(directory);
+        if !pem_path.exists() || !key_path.exists() {
             return Ok(None);
         }
         let failed = |error: &dyn std::fmt::Display| {
             Error::internal(format!("the cluster's CA in {}: {error}", directory.display()))
         };
-        let pem = fs::read_to_string(&pem).map_err(|error| failed(&error))?;
-        let key = fs::read_to_string(&key).map_err(|error| failed(&error))?;
-        Self::new(pem, KeyPair::from_pem(&key).map_err(|error| failed(&error))?).map(Some)
+        let pem = fs::read_to_string(&pem_path).map_err(|error| failed(&error))?;
+        let key = fs::read_to_string(&key_path).map_err(|error| failed(&error))?;
+        let authority = Self::parse(&pem, &key).map_err(|error| failed(&error))?;
+        if authority.pem != pem {
+            // A rotation was interrupted between the two files.
+            let written = AtomicFile::new(&pem_path).public().write(&authority.pem);
+            written.map_err(|error| failed(&error))?;
+        }
+        Ok(Some(authority))
     }
 
     /// Stores a CA that another member created. The key is written first, so that the certificate
@@ -73,10 +89,35 @@ impl Authority {
             })
     }
 
-    fn new(pem: String, key: KeyPair) -> Result<Self> {
-        let certificate =
-            CertificateDer::from_pem_slice(pem.as_bytes()).map_err(certificate_error)?;
-        Ok(Self { pem, certificate, key })
+    /// Reads the texts of [`Self::pem`] and [`Self::key_pem`]. A certificate in the second wins.
+    pub fn parse(pem: &str, key_pem: &str) -> Result<Self> {
+        let (key, certificates) =
+            key_pem.split_at(key_pem.find(PEM_BEGIN).unwrap_or(key_pem.len()));
+        let key = KeyPair::from_pem(key).map_err(certificate_error)?;
+        let all = CertificateDer::pem_slice_iter(certificates.as_bytes());
+        let mut all = all.collect::<std::result::Result<Vec<_>, _>>().map_err(certificate_error)?;
+        let pem = if all.is_empty() { pem.to_owned() } else { to_pem(&all.remove(0)) };
+        Ok(Self { certificate: parse_certificate(&pem)?, pem, key, cross_certificates: all })
+    }
+
+    /// Creates the CA that replaces this one. Nothing is stored.
+    pub fn successor(&self) -> Result<Self> {
+        let key = KeyPair::generate().map_err(certificate_error)?;
+        let own = ca_params().self_signed(&key).map_err(certificate_error)?.der().clone();
+        // A CA from release 0.2 or older has a path length of zero. This certificate has its issuer's
+        // name, so it does not count against that (RFC 5280, section 4.2.1.9).
+        let mut params = ca_params();
+        params.use_authority_key_identifier_extension = true;
+        params.serial_number = Some(SerialNumber::from_slice(&Sha256::digest(&own)[..16]));
+        let cross = params.signed_by(&key, &Issuer::new(ca_params(), &self.key));
+        let newest = std::iter::once(cross.map_err(certificate_error)?.der().clone());
+        let cross_certificates =
+            newest.chain(self.cross_certificates.iter().cloned()).take(CROSS_MAX).collect();
+        Ok(Self { pem: to_pem(&own), certificate: own, key, cross_certificates })
+    }
+
+    pub fn cross_certificates(&self) -> &[CertificateDer<'static>] {
+        &self.cross_certificates
     }
 
     pub fn pem(&self) -> &str {
@@ -87,9 +128,12 @@ impl Authority {
         &self.certificate
     }
 
-    /// The private key, for transfer to another voter.
+    /// The private key, for `ca.key` and for transfer to another voter. That of a rotated CA is
+    /// followed by its certificates, so that replacing this one file replaces the CA.
     pub fn key_pem(&self) -> String {
-        self.key.serialize_pem()
+        let own = Some(&self.certificate).filter(|_| !self.cross_certificates.is_empty());
+        let certificates = own.into_iter().chain(&self.cross_certificates).map(to_pem);
+        std::iter::once(self.key.serialize_pem()).chain(certificates).collect()
     }
 
     /// SHA-256 of the certificate: `AB:CD:…`.
@@ -123,6 +167,16 @@ impl Authority {
     }
 }
 
+pub fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>> {
+    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(certificate_error)
+}
+
+fn to_pem(certificate: &CertificateDer<'_>) -> String {
+    let lines: Vec<_> =
+        certificate.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
+    format!("{PEM_BEGIN}\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+}
+
 fn paths(directory: &Path) -> (PathBuf, PathBuf) {
     (directory.join("ca.pem"), directory.join("ca.key"))
 }
@@ -131,7 +185,9 @@ fn paths(directory: &Path) -> (PathBuf, PathBuf) {
 fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "NovaCron cluster CA");
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    // Go counts cross-certificates against a path length, so a limit would fail its clients after a
+    // rotation.
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }

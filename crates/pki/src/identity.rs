@@ -10,14 +10,16 @@ use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 use sha2::{Digest, Sha256};
 
-use crate::certificate_error;
+use crate::{Trust, certificate_error};
 
 const SUFFIX: &str = ".novacron.internal";
+/// The size of an uncompressed point on P-256.
+const POINT_BYTES: usize = 65;
 /// An additional name in the certificates of members with a replica of the state, for clients that
 /// do not know which member they will reach.
 pub const ANY_MEMBER: &str = "member.novacron.internal";
@@ -39,6 +41,12 @@ pub fn member_of(certificate: &CertificateDer<'_>) -> Option<u64> {
 pub fn is_replica_certificate(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
     certificate.valid_dns_names().any(|name| name == ANY_MEMBER)
+}
+
+/// The [`PublicKey::fingerprint`] of a certificate's key.
+pub(crate) fn key_fingerprint_of(certificate: &CertificateDer<'_>) -> Option<String> {
+    let key_info = webpki::EndEntityCert::try_from(certificate).ok()?.subject_public_key_info();
+    Some(PublicKey::new(key_info.last_chunk::<POINT_BYTES>()?).ok()?.fingerprint())
 }
 
 /// A member's own key. It never leaves the machine.
@@ -77,7 +85,7 @@ pub struct PublicKey(Vec<u8>);
 impl PublicKey {
     /// Parses a key that a node sent.
     pub fn new(point: &[u8]) -> Result<Self> {
-        if point.len() != 65 || point.first() != Some(&4) {
+        if point.len() != POINT_BYTES || point.first() != Some(&4) {
             return Err(Error::invalid("key", "the public key is not an uncompressed P-256 point"));
         }
         Ok(Self(point.to_vec()))
@@ -104,9 +112,10 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// A member's TLS identity as both client and server. The certificate can be replaced at run time.
+/// A member's TLS identity as both client and server. The certificate and the trusted CAs can be
+/// replaced at run time.
 pub struct Identity {
-    ca: CertificateDer<'static>,
+    trust: Arc<Trust>,
     resolver: Arc<CertResolver>,
 }
 
@@ -120,12 +129,22 @@ impl Identity {
         certificate: CertificateDer<'static>,
     ) -> Result<Self> {
         let certified_key = certified(&ca, key, certificate)?;
-        Ok(Self { ca, resolver: Arc::new(CertResolver(RwLock::new(certified_key))) })
+        let resolver = Arc::new(CertResolver(RwLock::new(certified_key)));
+        Ok(Self { trust: Arc::new(Trust::new(&[ca])?), resolver })
     }
 
-    /// Presents a new certificate from now on.
-    pub fn renew(&self, key: &MemberKey, certificate: CertificateDer<'static>) -> Result<()> {
-        let certified_key = certified(&self.ca, key, certificate)?;
+    pub fn trust(&self) -> &Arc<Trust> {
+        &self.trust
+    }
+
+    /// Presents a new certificate of this CA from now on.
+    pub fn renew(
+        &self,
+        ca: &CertificateDer<'static>,
+        key: &MemberKey,
+        certificate: CertificateDer<'static>,
+    ) -> Result<()> {
+        let certified_key = certified(ca, key, certificate)?;
         *self.resolver.0.write().unwrap_or_else(PoisonError::into_inner) = certified_key;
         Ok(())
     }
@@ -133,15 +152,10 @@ impl Identity {
     /// The TLS server configuration. Members present a certificate from the CA. A client without
     /// one may only ask to join, which the service must enforce.
     pub fn server(&self) -> Result<ServerConfig> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(
-            Arc::new(self.roots()?),
-            Arc::new(aws_lc_rs::default_provider()),
-        );
-        let verifier = verifier.allow_unauthenticated().build().map_err(certificate_error)?;
         let mut config = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(certificate_error)?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(self.trust.clone())
             .with_cert_resolver(self.resolver.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
@@ -152,16 +166,11 @@ impl Identity {
         let mut config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(certificate_error)?
-            .with_root_certificates(self.roots()?)
+            .dangerous()
+            .with_custom_certificate_verifier(self.trust.clone())
             .with_client_cert_resolver(self.resolver.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
-    }
-
-    fn roots(&self) -> Result<RootCertStore> {
-        let mut roots = RootCertStore::empty();
-        roots.add(self.ca.clone()).map_err(certificate_error)?;
-        Ok(roots)
     }
 }
 
@@ -307,13 +316,51 @@ mod tests {
             ca.issue(&key.public(), names, Purpose::Member, Duration::from_hours(1)).unwrap()
         };
         let seen = Identity::new(ca.certificate().clone(), &key, issue(1, &key)).unwrap();
-        seen.renew(&MemberKey::load_or_create(&path).unwrap(), issue(9, &key)).unwrap();
+        seen.renew(ca.certificate(), &MemberKey::load_or_create(&path).unwrap(), issue(9, &key))
+            .unwrap();
         let two = identity(&ca, 2);
         let result =
             handshake(seen.server().unwrap(), two.client().unwrap(), &member_name(9)).await;
         assert_eq!(result.unwrap(), Some(2));
         let other = MemberKey::load_or_create(&directory.path().join("other.key")).unwrap();
-        assert!(seen.renew(&key, issue(1, &other)).is_err());
+        assert!(seen.renew(ca.certificate(), &key, issue(1, &other)).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_retired_ca_is_refused_except_on_the_connections_of_known_keys() {
+        let (_directory, old) = authority();
+        let new = old.successor().unwrap();
+        let server = identity(&old, 1);
+        let [member, forger, renewed] = [&old, &old, &new].map(|ca| identity(ca, 2));
+        let both = [old.certificate().clone(), new.certificate().clone()];
+        let connects = async |client: &Identity| {
+            client.trust().set_authorities(&both).unwrap();
+            let name = member_name(1);
+            handshake(server.server().unwrap(), client.client().unwrap(), &name).await.is_ok()
+        };
+        assert!(!connects(&renewed).await);
+        server.trust().set_authorities(&both).unwrap();
+        assert!(connects(&renewed).await && connects(&forger).await);
+
+        let certificate = |peer: &Identity| peer.resolver.current().cert[0].clone();
+        let guards = [&member, &forger, &renewed]
+            .map(|peer| crate::PeerGuard::new(server.trust().clone(), certificate(peer)));
+        let known = (2, key_fingerprint_of(&certificate(&member)).unwrap());
+        server.trust().set_authorities(&both[1..]).unwrap();
+        server.trust().end_untrusted_connections([known].into());
+        assert!(connects(&renewed).await && !connects(&forger).await);
+        assert_eq!(guards.map(|mut guard| guard.is_trusted()), [true, false, true]);
+    }
+
+    #[test]
+    fn the_key_file_alone_replaces_the_ca() {
+        let (directory, old) = authority();
+        let new = old.successor().unwrap().successor().unwrap();
+        fs::write(directory.path().join("ca.key"), new.key_pem()).unwrap();
+        let loaded = Authority::load(directory.path()).unwrap().unwrap();
+        assert_eq!(loaded.fingerprint(), new.fingerprint());
+        assert_eq!(loaded.cross_certificates().len(), 2);
+        assert_eq!(fs::read_to_string(directory.path().join("ca.pem")).unwrap(), new.pem());
     }
 
     #[test]

@@ -12,12 +12,14 @@
 mod authority;
 mod identity;
 mod pinned;
+mod trust;
 
-pub use authority::{Authority, Purpose, fingerprint};
+pub use authority::{Authority, Purpose, fingerprint, parse_certificate};
 pub use identity::{
     ANY_MEMBER, Identity, MemberKey, PublicKey, is_replica_certificate, member_name, member_of,
 };
 pub use pinned::pinned;
+pub use trust::{PeerGuard, Trust};
 
 use novacron_model::Error;
 

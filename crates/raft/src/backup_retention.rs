@@ -1,4 +1,5 @@
-//! The daemon's directory of automatic state backups: one per day, keeping only the newest.
+//! The daemon's directory of automatic state backups: one per day, keeping only the newest, and at
+//! most one interim backup, which is newer than those.
 //!
 //! A backup is written to a temporary file and renamed, so each one is complete. The clock can be
 //! set back, so backups dated in the future do not count.
@@ -17,6 +18,7 @@ use crate::Backup;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 const PREFIX: &str = "state-";
 const SUFFIX: &str = ".backup";
+const INTERIM: &str = "state-interim.backup";
 
 /// The state backups in a directory, which need not exist yet.
 #[derive(Debug, Clone)]
@@ -35,25 +37,50 @@ impl BackupDir {
         &self.dir
     }
 
-    /// Whether a backup is due.
-    pub fn is_due(&self, now: Time) -> bool {
-        self.keep > 0 && is_due(self.times().into_iter(), now)
+    pub fn is_enabled(&self) -> bool {
+        self.keep > 0
     }
 
-    /// Stores the output of `write` as the backup for `now`, then removes backups beyond the
-    /// retention count. A failed write leaves nothing behind.
+    /// Whether a daily backup is due.
+    pub fn is_due(&self, now: Time) -> bool {
+        self.is_enabled() && is_due(self.times().into_iter(), now)
+    }
+
+    /// Stores the output of `write` as the backup for `now`, then removes the interim backup and
+    /// those beyond the retention count. A failed write leaves nothing behind.
     pub fn add(
         &self,
         now: Time,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        self.remove_partial_files()?;
-        let path = self.dir.join(name(now));
-        AtomicFile::new(&path).private().write_with(write)?;
+        let path = self.write_file(&name(now), write)?;
+        match fs::remove_file(self.dir.join(INTERIM)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         for old in surplus(self.times(), now, self.keep) {
             fs::remove_file(self.dir.join(name(old)))?;
         }
+        Ok(path)
+    }
+
+    /// Replaces the interim backup, which takes the place of no daily one.
+    pub fn add_interim(
+        &self,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<PathBuf> {
+        self.write_file(INTERIM, write)
+    }
+
+    fn write_file(
+        &self,
+        name: &str,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<PathBuf> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        self.remove_partial_files()?;
+        let path = self.dir.join(name);
+        AtomicFile::new(&path).private().write_with(write)?;
         Ok(path)
     }
 
@@ -61,8 +88,9 @@ impl BackupDir {
     pub fn newest(&self) -> Option<PathBuf> {
         let mut times = self.times();
         times.sort_unstable();
-        let paths = times.into_iter().rev().map(|time| self.dir.join(name(time)));
-        paths.into_iter().find(|path| Backup::read(path).is_ok())
+        let dated = |path: PathBuf| Some((Backup::read(&path).ok()?.head.created, path));
+        let daily = times.into_iter().rev().find_map(|time| dated(self.dir.join(name(time))));
+        daily.max(dated(self.dir.join(INTERIM))).map(|(_, path)| path)
     }
 
     /// The timestamps of the backups; other files in the directory are ignored.
@@ -76,7 +104,7 @@ impl BackupDir {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let name = entry.file_name();
             let final_name = name.to_str().and_then(|name| name.strip_suffix(PART_SUFFIX));
-            if final_name.and_then(time).is_some() {
+            if final_name.is_some_and(|name| name == INTERIM || time(name).is_some()) {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -152,6 +180,18 @@ mod tests {
         assert_eq!(surplus(times(&[3, 1, 2]), at(9), 2), times(&[1]));
         assert_eq!(surplus(times(&[3, 1, 20]), at(9), 2), times(&[20]));
         assert!(surplus(times(&[1]), at(9), 7).is_empty());
+    }
+
+    #[test]
+    fn an_interim_backup_displaces_no_daily_one_and_lasts_until_the_next() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDir::new(dir.path().to_owned(), 1);
+        let daily = backups.add(Time(0), |file| file.write_all(b"daily")).unwrap();
+        let interim = backups.add_interim(|file| file.write_all(b"interim")).unwrap();
+        let tomorrow = Time(24 * HOUR_MS);
+        assert!(daily.exists() && interim.exists() && backups.is_due(tomorrow));
+        backups.add(tomorrow, |file| file.write_all(b"daily")).unwrap();
+        assert!(!interim.exists());
     }
 
     #[test]

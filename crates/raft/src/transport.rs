@@ -10,6 +10,7 @@
 //! [`serve`] the server; the [`Handler`] interprets the requests.
 
 mod client;
+mod guarded;
 mod redirects;
 mod rpc;
 mod server;

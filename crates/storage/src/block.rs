@@ -150,7 +150,7 @@ impl BlockPool {
     /// Creates the volume with the content of its base, if it has one. An empty volume gets its
     /// name last too: an interrupted `rbd create` leaves a name that is taken but cannot be opened.
     pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
-        if wanted.format != DiskFormat::Raw {
+        if wanted.format != DiskFormat::Raw || wanted.key.is_some() {
             return Err(Error::unsupported(format!("volumes in {} are raw", self.location())));
         }
         if self.backend.size(&self.name(wanted.uid)).await?.is_some() {
@@ -175,8 +175,7 @@ impl BlockPool {
     }
 
     async fn fill(&self, name: &str, base: &BackingImage, size: Bytes) -> Result<()> {
-        let source = DiskSource::File(base.path.clone());
-        let from = DiskLayers { source, format: base.format, backing: None };
+        let from = base.layers();
         let to = raw(self.activate(name).await?);
         let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
         self.qemu_img.write_disk(copy, &mut |_| ()).await
@@ -330,7 +329,7 @@ async fn read_claim(sharing: &dyn Sharing, name: &str) -> Result<Option<Claim>> 
 }
 
 fn raw(source: DiskSource) -> DiskLayers {
-    DiskLayers { source, format: DiskFormat::Raw, backing: None }
+    DiskLayers { source, format: DiskFormat::Raw, backing: None, key: None }
 }
 
 fn check_epoch(stored: Option<Claim>, claim: &Claim) -> Result<()> {

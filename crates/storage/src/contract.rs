@@ -76,7 +76,7 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
     for format in [Qcow2, Raw] {
         let wanted = empty(format);
         assert!(
-            pool.grow_volume(wanted.uid, format, Bytes::mib(8)).await.is_err(),
+            pool.grow_volume(wanted.uid, format, Bytes::mib(8), None).await.is_err(),
             "the volume does not exist"
         );
         let path = ensure(&pool, &wanted).await;
@@ -85,16 +85,19 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
         }
         // 64 GiB needs more than one L1 entry, so the tables of a qcow2 disk grow too.
         for size in [Bytes::mib(8), Bytes::gib(64), Bytes::gib(64)] {
-            assert_eq!(pool.grow_volume(wanted.uid, format, size).await, Ok(size));
+            assert_eq!(pool.grow_volume(wanted.uid, format, size, None).await, Ok(size));
         }
-        assert_eq!(pool.grow_volume(wanted.uid, format, Bytes::mib(1)).await, Ok(Bytes::gib(64)));
+        assert_eq!(
+            pool.grow_volume(wanted.uid, format, Bytes::mib(1), None).await,
+            Ok(Bytes::gib(64))
+        );
         if format == Raw {
             let mut head = [0; 8];
             let mut file = fs::File::open(&path).expect("a readable file");
             std::io::Read::read_exact(&mut file, &mut head).expect("the first bytes");
             assert_eq!(&head, b"precious");
         }
-        let refused = pool.grow_volume(wanted.uid, format, Bytes(1 << 60)).await;
+        let refused = pool.grow_volume(wanted.uid, format, Bytes(1 << 60), None).await;
         let error = refused.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
     }
@@ -148,7 +151,7 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
         (Raw, Bytes(1 << 60), None),
     ];
     for (format, size, base) in cases {
-        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base };
+        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base, key: None };
         let error = pool.ensure_volume(&wanted).await.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
         assert!(pool.volume(wanted.uid, format).await.is_err());
@@ -186,8 +189,13 @@ pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&pool).await;
     for (size, expected) in [(Bytes(0), IMAGE_SIZE), (Bytes(IMAGE_SIZE.0 + 1), Bytes(5 << 9))] {
-        let wanted =
-            VolumeRequest { uid: Uuid::now_v7(), format: Raw, size, base: Some(base.clone()) };
+        let wanted = VolumeRequest {
+            uid: Uuid::now_v7(),
+            format: Raw,
+            size,
+            base: Some(base.clone()),
+            key: None,
+        };
         let content = read(&ensure(&pool, &wanted).await);
         assert_eq!(content.len() as u64, expected.0);
         assert!(content.starts_with(b"image"));
@@ -197,8 +205,13 @@ pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
 pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (id, base) = image(&pool).await;
-    let wanted =
-        VolumeRequest { uid: Uuid::now_v7(), format: Raw, size: Bytes(0), base: Some(base) };
+    let wanted = VolumeRequest {
+        uid: Uuid::now_v7(),
+        format: Raw,
+        size: Bytes(0),
+        base: Some(base),
+        key: None,
+    };
     let path = ensure(&pool, &wanted).await;
     assert_eq!(pool.delete_image(id).await, Ok(()));
     assert!(read(&path).starts_with(b"image"));
@@ -208,8 +221,13 @@ pub async fn export_is_standalone(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&pool).await;
     for format in [Qcow2, Raw] {
-        let wanted =
-            VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes(0), base: Some(base.clone()) };
+        let wanted = VolumeRequest {
+            uid: Uuid::now_v7(),
+            format,
+            size: Bytes(0),
+            base: Some(base.clone()),
+            key: None,
+        };
         let volume = wanted.uid;
         let backing = (format == Qcow2).then(|| base.clone());
         let export = ExportRequest { volume, format, backing, snapshot: None, into: Raw };
@@ -241,7 +259,7 @@ pub async fn usage_is_reported(fixture: &dyn Fixture) {
 const IMAGE_SIZE: Bytes = Bytes(4 * 512);
 
 fn empty(format: DiskFormat) -> VolumeRequest {
-    VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(1), base: None }
+    VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(1), base: None, key: None }
 }
 
 /// A published raw image of [`IMAGE_SIZE`].

@@ -27,6 +27,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -34,7 +36,7 @@ use uuid::Uuid;
 
 use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir, sync_tree};
 use self::marker::SharedPoolMember;
-use super::qemu_img::{Format, Layers};
+use super::qemu_img::{DiskCopy, Format, Layers};
 use super::{
     BackingImage, Claim, CopySource, ExportRequest, Exported, FileStream, Percent, QemuImg,
     ReceiveMode, Usage, VolumeRequest, io_error, qcow2,
@@ -175,13 +177,17 @@ impl DirPool {
     async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
         let size = volume_size(wanted)?;
         let (format, over) = (wanted.format, self.backing_of(wanted).cloned());
-        if let Some(base) = wanted.base.as_ref().filter(|_| over.is_none()) {
+        let base = wanted.base.as_ref().filter(|_| over.is_none());
+        let converted = base.filter(|_| wanted.key.is_none());
+        if let Some(base) = converted {
             let from = (base.path.as_path(), base.format.into());
             let to = (path, Format::from(format));
             self.inner.qemu_img.convert(from, to, size, &mut |_| ()).await?;
-            self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await?;
+            self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await?;
         }
-        let (copied, path) = (wanted.base.is_some() && over.is_none(), path.to_owned());
+        let (source, key) = (DiskSource::File(path.to_owned()), wanted.key.clone());
+        let disk = DiskLayers { source, format, backing: None, key: key.clone() };
+        let (copied, path) = (converted.is_some(), path.to_owned());
         let volumes = self.inner.path.join("volumes");
         blocking(move || {
             let mut options = OpenOptions::new();
@@ -191,16 +197,25 @@ impl DirPool {
                 _ if copied => Ok(()),
                 DiskFormat::Raw => file.set_len(size.0),
                 DiskFormat::Qcow2 => match &over {
-                    None => qcow2::create(&file, size, None),
+                    None => qcow2::create_with_key(&file, size, None, key.as_ref()),
                     Some(base) => {
                         let name = relative(&volumes, &base.path)?;
-                        qcow2::create(&file, size, Some((&name, base.format)))
+                        qcow2::create_with_key(
+                            &file,
+                            size,
+                            Some((&name, base.format)),
+                            key.as_ref(),
+                        )
                     }
                 },
             };
             written.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "write"))
         })
-        .await
+        .await?;
+        let Some(base) = base.filter(|_| !copied) else { return Ok(()) };
+        let copy =
+            DiskCopy { from: &base.layers(), to: &disk, size, bandwidth: None, bitmaps: false };
+        self.inner.qemu_img.write_disk(copy, &mut |_| ()).await
     }
 
     /// Returns the volume's backing image, if it gets one. Any other base is copied into the
@@ -214,7 +229,12 @@ impl DirPool {
     }
 
     /// Grows a disk that is not in use to at least `size`.
-    async fn enlarge(&self, disk: &BackingImage, size: Bytes) -> Result<()> {
+    async fn enlarge(
+        &self,
+        disk: &BackingImage,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<()> {
         if disk_size(disk).await? >= size {
             return Ok(());
         }
@@ -223,7 +243,7 @@ impl DirPool {
         }
         let format = disk.format;
         if format == DiskFormat::Qcow2 {
-            self.inner.qemu_img.grow(&disk.path, size).await?;
+            self.inner.qemu_img.grow(&disk.path, size, key).await?;
         }
         let path = disk.path.clone();
         blocking(move || {
@@ -301,10 +321,16 @@ impl DirPool {
 
     /// Grows an existing volume to at least `size` and returns its new virtual size. The volume
     /// must not be in use.
-    pub async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
+    pub async fn grow_volume(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
         let path = self.volume(uid, format).await?;
         let disk = BackingImage { path, format };
-        self.enlarge(&disk, size).await?;
+        self.enlarge(&disk, size, key).await?;
         disk_size(&disk).await
     }
 

@@ -4,10 +4,12 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
+
+use crate::{keys, qcow2};
 
 /// How long requests wait for an NBD server that has exited to be started again.
 const NBD_RECONNECT_SECONDS: u32 = 60;
@@ -73,6 +75,15 @@ pub fn source_options(
         flatten(prefix, &node, &mut options);
     }
     Ok(options.join(","))
+}
+
+/// The options for a disk whose header names no other file. Its key must be [passed](keys::pass).
+pub fn checked_options(disk: &DiskLayers) -> Result<String> {
+    if let Some(path) = disk.source.path() {
+        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
+    }
+    let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
+    Ok(source_options((&disk.source, disk.format), backing)? + &keys::options(disk.key.as_ref()))
 }
 
 fn flatten(prefix: &str, node: &Value, options: &mut Vec<String>) {

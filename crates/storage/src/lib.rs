@@ -17,6 +17,7 @@ pub mod export;
 mod guest_agent;
 pub mod image;
 pub mod io_error;
+pub mod keys;
 pub mod layers;
 pub mod qcow2;
 pub mod qemu_img;
@@ -28,6 +29,8 @@ use std::path::PathBuf;
 
 use futures::stream::BoxStream;
 use novacron_model::Result;
+use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use uuid::Uuid;
@@ -48,15 +51,19 @@ pub struct VolumeRequest {
     /// a shared pool, a qcow2 volume also copies a base from outside the pool, which other nodes
     /// may not reach.
     pub base: Option<BackingImage>,
+    /// Present if the volume is encrypted. It must then be qcow2.
+    pub key: Option<VolumeKey>,
 }
 
 /// The source of a copy: a volume in the same pool and of the same format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopySource {
     pub uid: Uuid,
     /// The tag of the snapshot to copy. Without one, the current content is copied, and the volume
     /// must not be written meanwhile.
     pub snapshot: Option<Uuid>,
+    /// Present if the source is encrypted.
+    pub key: Option<VolumeKey>,
 }
 
 /// A VM's claim on a volume. The epoch increases whenever the VM moves to another node.
@@ -86,6 +93,13 @@ pub type Percent<'a> = &'a mut (dyn FnMut(u64) + Send);
 pub struct BackingImage {
     pub path: PathBuf,
     pub format: DiskFormat,
+}
+
+impl BackingImage {
+    fn layers(&self) -> DiskLayers {
+        let source = DiskSource::File(self.path.clone());
+        DiskLayers { source, format: self.format, backing: None, key: None }
+    }
 }
 
 /// The capacity and free space of a pool.

@@ -1,7 +1,8 @@
 //! The qcow2 format, as defined in QEMU's `docs/interop/qcow2.txt`: parsing an untrusted header
 //! ([`Header`]), creating empty disks ([`create()`], twenty times as fast as running `qemu-img`),
 //! measuring a snapshot ([`snapshot_size()`]), and discarding everything but snapshots
-//! ([`discard_active()`]). [`device`] handles an image on a block device.
+//! ([`discard_active()`]). [`device`] handles an image on a block device, and [`luks`] the keys of
+//! an encrypted one.
 //!
 //! This module never touches data clusters; QEMU and qemu-img do.
 
@@ -9,9 +10,10 @@ mod create;
 pub mod device;
 mod discard_active;
 mod header;
+pub mod luks;
 mod snapshot_size;
 
-pub use create::{SIZE_MAX, create};
+pub use create::{SIZE_MAX, create, create_with_key};
 pub use discard_active::discard_active;
 pub use header::{Extension, Header, MAGIC, check_names};
 pub use snapshot_size::snapshot_size;

@@ -11,6 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use novacron_base::process::die_with_parent;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
@@ -25,7 +26,7 @@ pub use self::bitmaps::StoredBitmap;
 pub use self::flatten::Layers;
 pub use self::write_disk::DiskCopy;
 use super::qcow2::check_names;
-use super::{BackingImage, Percent, io_error, layers};
+use super::{BackingImage, Percent, io_error, keys, layers};
 
 /// Address space: caches and thread stacks of a conversion fit several times.
 const MEMORY_MAX: u64 = 4 << 30;
@@ -105,6 +106,8 @@ pub struct Copy<'a> {
     pub snapshot: Option<Uuid>,
     /// The size of the new disk.
     pub size: Bytes,
+    /// The keys of `from` and of `to`, for those that are encrypted.
+    pub keys: [Option<&'a VolumeKey>; 2],
 }
 
 impl Copy<'_> {
@@ -123,8 +126,9 @@ impl Copy<'_> {
             }
             None => args.push("--target-is-zero".into()),
         }
-        args.push(layers::options((self.from, self.format), image).into());
-        args.push(layers::options((self.to, self.format), image).into());
+        for (path, key) in [self.from, self.to].into_iter().zip(self.keys) {
+            args.push((layers::options((path, self.format), image) + &keys::options(key)).into());
+        }
         args
     }
 }
@@ -213,7 +217,7 @@ impl QemuImg {
         let limits = Limits { output: max_file_size(copy.size), time: time_for(copy.size.0) };
         let args = copy.arguments();
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
-        let result = self.run(&args, limits, progress).await?;
+        let result = self.run_with_keys(&args, &copy.keys, limits, progress).await?;
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(copy.to));
         }
@@ -222,17 +226,17 @@ impl QemuImg {
 
     /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
     /// the header last, so a crash leaves either the old size or the new one.
-    pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
+    pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
-        self.remove_bitmaps(path, |bitmap| !bitmap.consistent).await?;
+        self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
         let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         // Allow for the tables of the new part; snapshots keep their own tables as well.
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: TIMEOUT };
         let bytes = size.0.to_string();
-        let args = ["resize", "-q", "-f", "qcow2"].map(OsStr::new);
-        let args = [args.as_slice(), &[path.as_os_str(), OsStr::new(&bytes)]].concat();
-        let result = self.run(&args, limits, &mut |_| ()).await?;
+        let disk = top_layer(path, key);
+        let args = ["resize", "-q", "--image-opts", &disk, &bytes].map(OsStr::new);
+        let result = self.run_with_keys(&args, &[key], limits, &mut |_| ()).await?;
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(path));
         }
@@ -241,25 +245,37 @@ impl QemuImg {
 
     /// Changes the backing file name of a qcow2 disk that is not in use, without syncing. The new
     /// backing image must have the same content as the old one.
-    pub async fn rebase(&self, path: &Path, base: (&str, DiskFormat)) -> Result<()> {
+    pub async fn rebase(
+        &self,
+        path: &Path,
+        base: (&str, DiskFormat),
+        key: Option<&VolumeKey>,
+    ) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
         let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: now.saturating_add(64 << 20), time: TIMEOUT };
         let (name, format) = (base.0, base.1.as_str());
-        let args = ["rebase", "-q", "-u", "-f", "qcow2", "-F", format, "-b", name].map(OsStr::new);
-        let args = [args.as_slice(), &[path.as_os_str()]].concat();
-        self.run(&args, limits, &mut |_| ()).await?.succeeded("rebase")
+        let disk = top_layer(path, key);
+        let args = ["rebase", "-q", "-u", "-F", format, "-b", name, "--image-opts", &disk];
+        self.run_with_keys(&args.map(OsStr::new), &[key], limits, &mut |_| ())
+            .await?
+            .succeeded("rebase")
     }
 
     /// Rebuilds the refcounts of a qcow2 disk that is not in use, without syncing.
-    pub async fn recount(&self, path: &Path, image: Option<&BackingImage>) -> Result<()> {
+    pub async fn recount(
+        &self,
+        path: &Path,
+        image: Option<&BackingImage>,
+        key: Option<&VolumeKey>,
+    ) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), image.is_some())?;
         let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: max_file_size(Bytes(now)), time: time_for(now) };
         let image = image.map(|image| (image.path.as_path(), image.format));
-        let layers = layers::options((path, DiskFormat::Qcow2), image);
+        let layers = layers::options((path, DiskFormat::Qcow2), image) + &keys::options(key);
         let args = ["check", "-q", "-r", "all", "--image-opts", &layers].map(OsStr::new);
-        self.run(&args, limits, &mut |_| ()).await?.succeeded("check")
+        self.run_with_keys(&args, &[key], limits, &mut |_| ()).await?.succeeded("check")
     }
 
     async fn run(
@@ -268,8 +284,20 @@ impl QemuImg {
         limits: Limits,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<ProcessOutput> {
+        self.run_with_keys(args, &[], limits, progress).await
+    }
+
+    /// The first of `args` is the subcommand.
+    async fn run_with_keys(
+        &self,
+        args: &[&OsStr],
+        keys: &[Option<&VolumeKey>],
+        limits: Limits,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<ProcessOutput> {
         let mut command = Command::new(&self.program);
-        command.args(args).env("LC_ALL", "C").kill_on_drop(true);
+        keys::pass(command.args(args.first()), keys.iter().flatten().copied())?;
+        command.args(args.iter().skip(1)).env("LC_ALL", "C").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with_parent(&mut command);
         let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
@@ -298,6 +326,11 @@ impl QemuImg {
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
             .hint("on Debian: sudo apt install qemu-utils")
     }
+}
+
+/// The options for a qcow2 disk, without those for its backing image.
+fn top_layer(path: &Path, key: Option<&VolumeKey>) -> String {
+    layers::own_options((path, DiskFormat::Qcow2)) + &keys::options(key)
 }
 
 /// The file size limit for a disk of `size`. qcow2 tables take about 1/8000 of the content.

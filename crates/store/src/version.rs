@@ -113,6 +113,16 @@ pub const DATA_NETWORK: u32 = 5;
 pub const HOST_OPERATIONS: u32 = 5;
 /// Added the alerts on disks, NICs and clocks, and the route for support bundles.
 pub const HOST_HEALTH: u32 = 5;
+/// Added LDAP providers.
+pub const LDAP: u32 = 5;
+/// Added immutable repositories, and the time until which a backup is locked.
+pub const IMMUTABLE_BACKUPS: u32 = 5;
+/// Added the rotation of the cluster CA.
+pub const CA_ROTATION: u32 = 5;
+/// Added the encrypted overlay, and the WireGuard keys of members.
+pub const ENCRYPTED_OVERLAY: u32 = 5;
+/// Added encrypted volumes and their keys.
+pub const ENCRYPTED_VOLUMES: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

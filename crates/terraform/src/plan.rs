@@ -175,6 +175,9 @@ impl Planner<'_> {
             // The server puts the user's name before it.
             return text(stored).split_once('.').is_some_and(|(_, name)| new == name);
         }
+        if self.resource.kind == KindId::Volume && path == "encrypted" {
+            return stored.is_null() && *new == false;
+        }
         if attribute.place == Place::Meta {
             return stored.is_null() && *new == serde_json::json!({});
         }

@@ -2,6 +2,7 @@
 //! and are sent between nodes in that form.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::chunk::Chunk;
 use crate::encoding::{Decoder, Encoder, header};
@@ -179,24 +180,24 @@ fn merge_overlapping(samples: &[Sample]) -> Vec<Sample> {
     });
     let mut runs: Vec<&[Sample]> = runs.collect();
     runs.sort_by_key(|run| run[0].time);
-    let mut merged: Vec<Sample> = Vec::with_capacity(samples.len());
+    // In a vector, many short runs inside a long one would take quadratic time.
+    let mut merged: BTreeMap<i64, Sample> = BTreeMap::new();
     for run in runs {
         let marker = run.last().filter(|last| is_stale(last.value));
         let values = &run[..run.len() - usize::from(marker.is_some())];
         if let (Some(first), Some(last)) = (values.first(), values.last()) {
-            let from = merged.partition_point(|sample| sample.time < first.time);
-            let mut to = merged.partition_point(|sample| sample.time <= last.time);
             // The end of the replaced run does not end this one.
-            to += usize::from(merged.get(to).is_some_and(|next| is_stale(next.value)));
-            merged.splice(from..to, values.iter().copied());
+            let next = merged.range((Excluded(last.time), Unbounded)).next();
+            let end =
+                next.filter(|(_, next)| is_stale(next.value)).map_or(last.time, |next| *next.0);
+            merged.extract_if(first.time..=end, |_, _| true).for_each(drop);
+            merged.extend(values.iter().map(|sample| (sample.time, *sample)));
         }
-        if let Some(marker) = marker
-            && let Err(index) = merged.binary_search_by_key(&marker.time, |sample| sample.time)
-        {
-            merged.insert(index, *marker);
+        if let Some(marker) = marker {
+            merged.entry(marker.time).or_insert(*marker);
         }
     }
-    merged
+    merged.into_values().collect()
 }
 
 #[cfg(test)]
@@ -235,5 +236,13 @@ mod tests {
         let second: &[_] = &[(100, 4), (110, 5), (120, -1)];
         let expected = [(10, 1), (20, 2), (100, 4), (110, 5), (120, -1), (200, 7), (210, 8)];
         assert_eq!(merged(&[first, second]), expected);
+    }
+
+    #[test]
+    fn many_short_runs_inside_a_long_one_are_merged() {
+        let long = (0..300_000).map(|step| Sample::new(2 * step, 0.0));
+        let short = (0..300_000).rev().map(|step| Sample::new(2 * step + 1, 1.0));
+        let merged = merge_overlapping(&long.chain(short).collect::<Vec<_>>());
+        assert!(merged.iter().map(|sample| sample.time).eq(0..600_000));
     }
 }

@@ -36,6 +36,11 @@ impl Element {
         self.text.trim()
     }
 
+    /// Its own text, for values in which white space is significant.
+    pub fn untrimmed_text(&self) -> &str {
+        &self.text
+    }
+
     pub fn child(&self, name: &str) -> Option<&Self> {
         self.children.iter().find(|child| child.name == name)
     }

@@ -21,7 +21,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let unpacked = unpack.arg("containers").args(ContainerHost::PACKAGES).output()?;
     ensure!(unpacked.status.success(), "{}", String::from_utf8_lossy(&unpacked.stderr));
     let mut host = ContainerHost::start(Path::new(String::from_utf8(unpacked.stdout)?.trim()))?;
-    host.start_docker()?;
+    host.start_docker(false)?;
     let tar = host.build_image("idle", &json!({"Cmd": ["sleep", "1000"]}))?;
     for (driver, peer) in [("containerd", "ctr run"), ("docker", "docker run")] {
         let settings = host.path("novacron.toml");

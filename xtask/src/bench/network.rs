@@ -1,6 +1,7 @@
 //! Managed networks on three real nodes in network namespaces: throughput, the delay of a rule
 //! change, and the outages of a migration and of a failover.
 
+mod encrypted;
 mod outage;
 
 use std::io::{Read, Write};
@@ -22,6 +23,10 @@ const PROJECT: &str = "/v1/projects/default";
 
 pub fn measure_throughput(report: &mut Report) -> Result<()> {
     in_lab(report, throughput)
+}
+
+pub fn measure_encryption(report: &mut Report) -> Result<()> {
+    in_lab(report, encrypted::measure)
 }
 
 pub fn measure_rule_changes(report: &mut Report) -> Result<()> {

@@ -127,8 +127,9 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "identity",
-        covers: "Authentication, single sign-on, RBAC, tenants, secrets and the audit log",
-        packages: &["novacron-access", "novacron-history"],
+        covers: "Authentication, single sign-on, LDAP, RBAC, tenants, secrets and the audit log",
+        packages: &["novacron-access", "novacron-directory", "novacron-history"],
+        before: &[phases::SAMBA_TESTS],
         ..DEFAULTS
     },
     Area {

@@ -85,6 +85,11 @@ pub const SAN_TESTS: Phase = Phase::new("SAN pools", |shell| {
     shell.run(&ignored_tests("package(novacron-storage) & binary(san)"))
 });
 
+pub const SAMBA_TESTS: Phase = Phase::new("Samba domain controller", |shell| {
+    shell.run(&["setup/install", "samba"])?;
+    shell.run(&ignored_tests("test(/(^|::)samba::/)"))
+});
+
 pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     let minio = CondaProgram { name: "minio", package: "minio-server", folder: "minio" };
     minio.run_with(shell, &ignored_tests("test(/minio/)"))

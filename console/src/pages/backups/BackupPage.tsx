@@ -96,6 +96,7 @@ function Content({ backup }: { backup: Backup }) {
         details={[
           [data?.is_archive ? 'Archived volume' : 'VM', backup.spec.vm],
           ['Taken', data ? dateTime(data.taken) : <Dash />],
+          ['Immutable until', data?.locked_until ? dateTime(data.locked_until) : <Dash />],
           [
             'Consistency',
             data ? (

@@ -9,6 +9,7 @@ import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
+import { interval } from '../../components/format'
 import { startJob } from './requests'
 
 const KINDS = [
@@ -34,6 +35,7 @@ export function RepositoryDialog({
     secret: '',
     ca: old?.ca ?? '',
     virtualHosted: old?.virtual_hosted ?? false,
+    immutable: old?.immutable_for ? interval(old.immutable_for) : '',
     id: '',
   })
   const { name, path, url, region, accessKey } = values
@@ -48,12 +50,16 @@ export function RepositoryDialog({
     ca: values.ca.trim() || absent,
     virtual_hosted: values.virtualHosted,
   }
-  const spec = { ...(isS3 ? { s3 } : { path }), id: values.id.trim() || undefined }
+  const readSpec = () => {
+    const period = quantityField('spec.s3.immutable_for', values.immutable, 'duration') || absent
+    const location = isS3 ? { s3: { ...s3, immutable_for: period } } : { path }
+    return { ...location, id: values.id.trim() || undefined }
+  }
   const moved = repository && 'Change it only after you have moved the data'
   const submit = () =>
     repository
-      ? patchSpec('repository', repository, spec)
-      : createObject('repository', '', name, spec)
+      ? patchSpec('repository', repository, readSpec())
+      : createObject('repository', '', name, readSpec())
   const command = commandLine(
     ['repository', 'create', name || 'NAME'],
     isS3
@@ -63,6 +69,7 @@ export function RepositoryDialog({
           ['access-key-id', accessKey],
           ['ca', values.ca && 'FILE'],
           ['virtual-hosted', values.virtualHosted],
+          ['immutable', values.immutable],
         ]
       : [['path', path]],
   )
@@ -115,6 +122,12 @@ export function RepositoryDialog({
                 rows={2}
                 hint="In PEM format, if the nodes do not trust the server's CA"
                 {...bind('ca', problem, 'spec.s3.ca')}
+              />
+              <TextField
+                label="Immutable for"
+                placeholder="Not immutable"
+                hint="Such as 30d. Needs Object Lock. Nobody can delete a backup sooner, or undo this"
+                {...bind('immutable', problem, 'spec.s3.immutable_for')}
               />
               <Checkbox
                 label="The host name starts with the bucket"

@@ -17,6 +17,7 @@ import {
   RESTART_POLICIES,
   useProfileOptions,
 } from '../../components/vm/options'
+import { EncryptionField } from '../volumes/encryption'
 import type { LaunchForm } from './draft'
 import type { PartProps } from './LaunchPage'
 
@@ -57,6 +58,11 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
               .filter((item) => item.meta.name !== 'default')
               .map((item) => ({ value: item.meta.name, label: item.meta.name })),
           ]}
+        />
+        <EncryptionField
+          value={form.encryption}
+          error={errors['spec.disks[0].encrypted']}
+          onChange={(encryption) => set({ encryption })}
         />
         <SelectField
           label="Restart policy"

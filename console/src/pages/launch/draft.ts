@@ -16,6 +16,7 @@ import { parseQuantity, readQuantity } from '../../components/quantity'
 import { requestsOf, type Counts } from '../../components/vm/DeviceCounts'
 import { portSettings, type PortForm } from '../../components/vm/portForm'
 import { readPorts } from '../../components/vm/portForwards'
+import { encryptedOf, type Encryption } from '../volumes/encryption'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -44,6 +45,7 @@ export interface LaunchForm {
   /** Empty lets the scheduler choose. */
   node: string
   pool: string
+  encryption: Encryption
   restart: RestartPolicy
   ha: Ha
   preset: Preset
@@ -94,6 +96,7 @@ export const EMPTY_FORM: LaunchForm = {
   secondIso: '',
   node: '',
   pool: '',
+  encryption: '',
   restart: 'on_failure',
   ha: 'none',
   preset: 'linux',
@@ -171,8 +174,10 @@ export function readForm(
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = isosOf(form).map((image, index) => ({ name: `cd${index}`, image }))
   if (form.node) spec.initial_node = form.node
-  if (size || (hasDisk && form.pool && !form.empty))
-    spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
+  if (size || (hasDisk && (form.pool || form.encryption) && !form.empty))
+    spec.disks = [
+      { name: 'root', size, pool: form.pool || undefined, encrypted: encryptedOf(form.encryption) },
+    ]
   const moreNics = splitList(form.moreNetworks).map((network) => ({ network }))
   if (
     form.network ||
@@ -256,6 +261,8 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (form.whole || form.tpm) parts.push(`--tpm=${form.tpm}`)
   if (form.profile !== 'balanced') flag('--profile', form.profile)
   if (form.numa !== 'preferred') flag('--numa', form.numa)
+  if (form.encryption && !(form.empty && !form.disk.trim()))
+    parts.push(`--encrypted=${form.encryption}`)
   if (form.pinned) parts.push('--pinned')
   for (const request of requestsOf(form.devices))
     flag('--device', `${request.class}:${request.count}`)

@@ -1,6 +1,8 @@
-// Changes a pool's tier, cost, replication settings and access to Ceph or a SAN.
+// Changes a pool's tier, cost, encryption default, replication settings and access to Ceph or a SAN.
+import { useState } from 'react'
 import { patchLatestSpec } from '../../api/objects'
 import type { Pool } from '../../api/types'
+import { Checkbox } from '../../components/form/Checkbox'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
@@ -24,6 +26,7 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
     delay: durationFlag(replication?.rebuild_delay),
     interval: durationFlag(replication?.verify_interval),
   })
+  const [encrypts, setEncrypts] = useState(pool.spec.encrypt_volumes ?? false)
   const lun = useForm(sanFormOf(san))
   const replicationOf = () => ({
     resync_rate: quantityField('spec.replication.resync_rate', limits.rate, 'bandwidth'),
@@ -41,6 +44,7 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
     await patchLatestSpec('pool', '', pool.meta.name, {
       tier: values.tier || null,
       cost: costOf(values) ?? null,
+      encrypt_volumes: encrypts,
       rbd: access,
       san: san ? sanPatchOf(lun.values) : undefined,
       replication: replication ? replicationOf() : undefined,
@@ -56,6 +60,9 @@ export function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void 
       {(problem) => (
         <>
           <TierFields values={values} set={set} problem={problem} />
+          {!rbd && pool.spec.kind !== 'lvm' && (
+            <Checkbox label="Encrypt new volumes" checked={encrypts} onChange={setEncrypts} />
+          )}
           {replication && (
             <>
               <TextField

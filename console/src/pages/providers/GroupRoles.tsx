@@ -44,7 +44,7 @@ export function GrantGroupRole({ provider, onClose }: Props) {
             label="Group"
             data-autofocus=""
             value={group}
-            hint="The provider’s group name, or * for all its users. Applies from their next sign-in"
+            hint={`The provider’s group name${provider.spec.ldap ? ' or DN' : ''}, or * for all its users. Applies from their next sign-in`}
             onChange={(event) => setGroup(event.target.value)}
           />
           <RoleFields value={choice} onChange={setChoice} />

@@ -1,5 +1,5 @@
 // The identity providers, each with the roles of its groups: create, change, delete.
-import { useState } from 'react'
+import { useState, type ReactNode } from 'react'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { GroupRole, Provider } from '../../api/types'
@@ -7,15 +7,23 @@ import { Dash } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { Empty, DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { deleteAction, RowMenu } from '../../components/RowMenu'
+import { DirectoryForm } from './DirectoryForm'
 import { called, GrantGroupRole, RevokeGroupRole } from './GroupRoles'
 import { ProviderForm } from './ProviderForm'
+import { TestProvider } from './TestProvider'
 
 export function ProvidersPage() {
-  const [creating, setCreating] = useState(false)
+  const [creating, setCreating] = useState<'oauth' | 'ldap'>()
+  const close = () => setCreating(undefined)
   const create = (
-    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
-      Create an identity provider
-    </button>
+    <div className="flex flex-wrap justify-center gap-2">
+      <button type="button" className="btn" onClick={() => setCreating('ldap')}>
+        Add a directory
+      </button>
+      <button type="button" className="btn btn-primary" onClick={() => setCreating('oauth')}>
+        Create an identity provider
+      </button>
+    </div>
   )
   const command = (
     <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
@@ -26,7 +34,7 @@ export function ProvidersPage() {
         {({ items }) =>
           items.length === 0 ? (
             <Empty
-              text="No identity providers. Add one to enable single sign-on (SSO)."
+              text="No identity providers. Add one for single sign-on (SSO), LDAP or Active Directory."
               action={create}
               command={command}
             />
@@ -39,15 +47,36 @@ export function ProvidersPage() {
           )
         }
       </Loaded>
-      {creating && <ProviderForm onClose={() => setCreating(false)} />}
+      {creating === 'oauth' && <ProviderForm onClose={close} />}
+      {creating === 'ldap' && <DirectoryForm onClose={close} />}
     </Page>
   )
 }
 
+function connectionDetails({ spec, status }: Provider): [string, ReactNode][] {
+  if (spec.ldap)
+    return [
+      ['Servers', spec.ldap.urls.join(', ')],
+      ['User base', spec.ldap.base],
+      ['Bind user', spec.ldap.bind_user ?? 'anonymous'],
+    ]
+  return [
+    ['Issuer', spec.issuer],
+    ['Client ID', spec.client.id],
+    [
+      'Redirect URI',
+      <CopyText key="uri" text={status.redirect_uri}>
+        <span className="link">{status.redirect_uri}</span>
+      </CopyText>,
+    ],
+  ]
+}
+
 function ProviderPanel({ provider }: { provider: Provider }) {
   const { meta, spec, status } = provider
-  const [open, setOpen] = useState<'change' | 'give' | GroupRole>()
+  const [open, setOpen] = useState<'change' | 'give' | 'test' | GroupRole>()
   const close = () => setOpen(undefined)
+  const Form = spec.ldap ? DirectoryForm : ProviderForm
   // A new user does not change the provider, so its own count would not be live.
   const users = useList('user', '').data?.items.filter(
     (user) => user.status.identity?.provider === meta.name,
@@ -61,18 +90,16 @@ function ProviderPanel({ provider }: { provider: Provider }) {
     >
       <DetailList
         details={[
-          ['Issuer', spec.issuer],
-          ['Client ID', spec.client.id],
-          [
-            'Redirect URI',
-            <CopyText key="uri" text={status.redirect_uri}>
-              <span className="link">{status.redirect_uri}</span>
-            </CopyText>,
-          ],
+          ...connectionDetails(provider),
           ['Organization', spec.organization ?? <Dash />],
           ['Users', users ?? status.users],
         ]}
       />
+      {status.sync_error && (
+        <p className="mt-4 text-warn wrap-anywhere">
+          Its users cannot be checked: {status.sync_error}
+        </p>
+      )}
       <h3 className="mt-4 font-medium">Group role mappings</h3>
       {spec.roles.length === 0 && (
         <p className="text-warn">No mappings: no user can sign in yet.</p>
@@ -102,8 +129,14 @@ function ProviderPanel({ provider }: { provider: Provider }) {
         <button type="button" className="btn" onClick={() => setOpen('change')}>
           Change
         </button>
+        {spec.kind !== 'github' && (
+          <button type="button" className="btn" onClick={() => setOpen('test')}>
+            Test
+          </button>
+        )}
       </div>
-      {open === 'change' && <ProviderForm provider={provider} onClose={close} />}
+      {open === 'change' && <Form provider={provider} onClose={close} />}
+      {open === 'test' && <TestProvider provider={provider} onClose={close} />}
       {open === 'give' && <GrantGroupRole provider={provider} onClose={close} />}
       {typeof open === 'object' && (
         <RevokeGroupRole provider={provider} given={open} onClose={close} />

@@ -11,7 +11,7 @@ export function AccountPanel({ account }: { account: Account }) {
   const close = () => setOpen(undefined)
   const since = account.second_factor
   const name = account.full_name ? `${account.name} (${account.full_name})` : account.name
-  if (account.provider)
+  if (account.provider && account.provider_kind !== 'ldap')
     return (
       <Panel title="Your account">
         <DetailList
@@ -39,9 +39,11 @@ export function AccountPanel({ account }: { account: Account }) {
         ]}
       />
       <div className="mt-4 flex flex-wrap gap-2">
-        <button type="button" className="btn" onClick={() => setOpen('password')}>
-          Change password
-        </button>
+        {!account.provider && (
+          <button type="button" className="btn" onClick={() => setOpen('password')}>
+            Change password
+          </button>
+        )}
         <button type="button" className="btn" onClick={() => setOpen('factor')}>
           {since ? 'Disable two-factor authentication' : 'Enable two-factor authentication'}
         </button>

@@ -7,6 +7,8 @@ import { SelectField } from '../../components/form/Field'
 import { bytes, dateTime } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { AccountPanel } from './AccountPanel'
+import { ClusterCa } from './ClusterCa'
+import { OverlayEncryption } from './OverlayEncryption'
 import { DataKey } from './DataKey'
 import { StateBackup } from './StateBackup'
 
@@ -57,6 +59,8 @@ export function SettingsPage() {
         </Panel>
         {session?.account?.kind === 'person' && <AccountPanel account={session.account} />}
         {session?.system && <DataKey />}
+        {session?.system && <ClusterCa />}
+        {session?.system && <OverlayEncryption />}
         <StateBackup />
       </div>
     </Page>

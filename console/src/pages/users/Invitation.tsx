@@ -64,3 +64,19 @@ export function ResetPassword({ user, onClose }: { user: User; onClose: () => vo
     </FormDialog>
   )
 }
+
+/** For a user of a directory, who has no password here. */
+export function ResetSecondFactor({ user, onClose }: { user: User; onClose: () => void }) {
+  const { name } = user.meta
+  return (
+    <FormDialog
+      title={`Reset two-factor authentication of ${name}`}
+      submit="Reset"
+      danger
+      onSubmit={() => resetPassword(name, true)}
+      onClose={onClose}
+    >
+      {() => <p>This removes the second factor, and revokes all sessions and tokens.</p>}
+    </FormDialog>
+  )
+}

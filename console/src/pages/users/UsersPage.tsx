@@ -14,18 +14,20 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateUser } from './CreateUser'
-import { ResetPassword } from './Invitation'
+import { ResetPassword, ResetSecondFactor } from './Invitation'
 
-type State = 'disabled' | 'locked' | 'invited' | 'enabled'
+type State = 'disabled' | 'blocked' | 'locked' | 'invited' | 'enabled'
 
 /** The account state that determines whether the user can sign in. */
 function stateOf({ spec, status }: User): State {
   if (spec.disabled) return 'disabled'
+  if (status.identity?.blocked_reason) return 'blocked'
   if (status.lock && Date.parse(status.lock.until) > Date.now()) return 'locked'
   return spec.kind === 'person' && !status.password && !status.identity ? 'invited' : 'enabled'
 }
 const STYLES: Record<State, string> = {
   disabled: 'stopped',
+  blocked: 'stopped',
   locked: 'suspect',
   invited: 'pending',
   enabled: 'ready',
@@ -106,6 +108,10 @@ function Actions({ user }: { user: User }) {
             label: 'Reset password',
             dialog: (close) => <ResetPassword user={user} onClose={close} />,
           },
+        Boolean(user.status.identity && user.status.second_factor) && {
+          label: 'Reset two-factor authentication',
+          dialog: (close) => <ResetSecondFactor user={user} onClose={close} />,
+        },
         Boolean(user.status.lock) && { label: 'Unlock', onSelect: () => change(unlockUser(user)) },
         deleteAction(refOf('user', user)),
       ]}

@@ -7,6 +7,7 @@ import type { Volume } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readyOf } from '../../components/vm/snapshots'
+import { encryptedOf, EncryptionField, type Encryption } from './encryption'
 
 export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = projectOf(volume)
@@ -14,10 +15,14 @@ export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () =
   const snapshots = readyOf(vm, useList('snapshot', project).data?.items ?? [])
   const [name, setName] = useState('')
   const [snapshot, setSnapshot] = useState('')
+  const [encryption, setEncryption] = useState<Encryption>('')
   const { pool, format } = volume.spec
   const submit = () => {
     const source = { volume: volume.meta.name, ...(snapshot && { snapshot }) }
-    return createVolume(project, { meta: { name }, spec: { source, pool, format } })
+    return createVolume(project, {
+      meta: { name },
+      spec: { source, pool, format, encrypted: encryptedOf(encryption) },
+    })
   }
   return (
     <FormDialog
@@ -35,6 +40,12 @@ export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () =
             value={name}
             error={errorAt(problem, 'meta.name')}
             onChange={(e) => setName(e.target.value)}
+          />
+          <EncryptionField
+            value={encryption}
+            onChange={setEncryption}
+            error={errorAt(problem, 'spec.encrypted')}
+            defaultLabel={volume.spec.encrypted ? 'Encrypted, like the original' : undefined}
           />
           {snapshots.length > 0 && (
             <SelectField

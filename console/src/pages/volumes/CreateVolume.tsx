@@ -5,6 +5,7 @@ import { useList } from '../../api/queries'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
+import { encryptedOf, EncryptionField, type Encryption } from './encryption'
 
 export function CreateVolume({ project, onClose }: { project: string; onClose: () => void }) {
   const pools = useList('pool', project).data?.items ?? []
@@ -14,13 +15,22 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
   const [pool, setPool] = useState('default')
   const [format, setFormat] = useState<'qcow2' | 'raw'>('qcow2')
   const [image, setImage] = useState('')
-  const rawOnly = pools.some((item) => item.meta.name === pool && item.spec.kind !== 'dir')
+  const [encryption, setEncryption] = useState<Encryption>('')
+  const kind = pools.find((item) => item.meta.name === pool)?.spec.kind ?? 'dir'
+  const requiredFormat =
+    kind === 'dir' ? undefined : ['lvm', 'rbd'].includes(kind) ? 'raw' : 'qcow2'
 
   const submit = async () => {
     const count = quantityField('spec.size', size, 'storage')
     await createVolume(project, {
       meta: { name },
-      spec: { size: count, pool, format, image: image || undefined },
+      spec: {
+        size: count,
+        pool,
+        format,
+        image: image || undefined,
+        encrypted: encryptedOf(encryption),
+      },
     })
   }
   return (
@@ -56,8 +66,8 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
             />
             <SelectField
               label="Format"
-              value={rawOnly ? 'raw' : format}
-              disabled={rawOnly}
+              value={requiredFormat ?? format}
+              disabled={Boolean(requiredFormat)}
               onChange={(e) => setFormat(e.target.value === 'raw' ? 'raw' : 'qcow2')}
               options={[
                 { value: 'qcow2', label: 'qcow2 (grows, snapshots)' },
@@ -65,6 +75,11 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
               ]}
             />
           </div>
+          <EncryptionField
+            value={encryption}
+            onChange={setEncryption}
+            error={errorAt(problem, 'spec.encrypted')}
+          />
           <SelectField
             label="Source"
             value={image}

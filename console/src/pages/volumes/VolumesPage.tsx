@@ -22,6 +22,7 @@ import { AttachDialog } from './AttachDialog'
 import { ChangeDialog } from './ChangeVolume'
 import { CloneDialog } from './CloneVolume'
 import { CreateVolume } from './CreateVolume'
+import { RotateKeyDialog } from './encryption'
 import { MoveDialog } from './MoveVolume'
 import { describeReplica, replicaActions, Replicas, replicasOf } from './replicas'
 import { snapshotCounts } from './snapshots'
@@ -35,7 +36,19 @@ const REPLICAS: Column<Volume> = {
   cell: (volume) => <Replicas volume={volume} />,
 }
 
-const columns = (snapshots: (volume: string) => number, hasReplicas: boolean): Column<Volume>[] => [
+const ENCRYPTED: Column<Volume> = {
+  id: 'encrypted',
+  title: 'Encrypted',
+  width: '6rem',
+  choice: 'shown',
+  sort: (volume) => Number(Boolean(volume.spec.encrypted)),
+  cell: (volume) => (volume.spec.encrypted ? 'yes' : <Dash />),
+}
+
+const columns = (
+  snapshots: (volume: string) => number,
+  optional: Column<Volume>[],
+): Column<Volume>[] => [
   {
     id: 'state',
     title: 'State',
@@ -53,7 +66,7 @@ const columns = (snapshots: (volume: string) => number, hasReplicas: boolean): C
     sort: (volume) => volume.spec.pool,
     cell: (volume) => <PoolName volume={volume} />,
   },
-  ...(hasReplicas ? [REPLICAS] : []),
+  ...optional,
   {
     id: 'size',
     title: 'Size',
@@ -178,7 +191,16 @@ function Actions({ volume }: { volume: Volume }) {
           dialog: (close) => <MoveDialog volume={volume} onClose={close} />,
         },
         ...replicaActions(volume, hasSystemRole),
-        { label: 'Export', dialog: (close) => <ExportVolume volume={volume} onClose={close} /> },
+        volume.spec.encrypted
+          ? {
+              label: 'Rotate the key',
+              disabled: state !== 'ready',
+              dialog: (close) => <RotateKeyDialog volume={volume} onClose={close} />,
+            }
+          : {
+              label: 'Export',
+              dialog: (close) => <ExportVolume volume={volume} onClose={close} />,
+            },
         {
           label: 'Heat and archive',
           dialog: (close) => <TieringDialog volume={volume} onClose={close} />,
@@ -196,6 +218,8 @@ export function VolumesPage() {
   const snapshots = useList('snapshot', project).data?.items ?? []
   const volumes = useList('volume', project)
   const hasReplicas = volumes.data?.items.some((volume) => replicasOf(volume).length > 0) ?? false
+  const hasEncrypted = volumes.data?.items.some((volume) => volume.spec.encrypted) ?? false
+  const optional = [...(hasReplicas ? [REPLICAS] : []), ...(hasEncrypted ? [ENCRYPTED] : [])]
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
       Create a volume
@@ -207,7 +231,7 @@ export function VolumesPage() {
         title="Volumes"
         id="volumes"
         query={volumes}
-        columns={columns(snapshotCounts(snapshots), hasReplicas)}
+        columns={columns(snapshotCounts(snapshots), optional)}
         actions={create}
         texts={(volume) => [
           volume.status.state,

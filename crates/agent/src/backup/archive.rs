@@ -27,6 +27,7 @@ use crate::storage::volume_record::{self, Content};
 /// The field of a manifest's metadata that distinguishes an archive from a VM's backup.
 const MARKER: &str = "archived_volume";
 const FORMAT: &str = "format";
+const ENCRYPTED: &str = "encrypted";
 const DATA: &str = "data";
 
 pub(super) fn is_archive(manifest: &Manifest) -> bool {
@@ -44,6 +45,7 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         format,
         pool: Name::new(pool::DEFAULT).ok()?,
         limits: None,
+        encrypted: manifest.metadata[ENCRYPTED] == true,
         rescan_reason: Some("it is an archive".to_owned()),
     };
     found.name = Name::new(format!("{:.55}-archive", manifest.source_name)).ok()?;
@@ -60,6 +62,7 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         duration_ms: manifest.statistics.duration_ms,
         predecessors: Vec::new(),
         is_archive: true,
+        locked_until: None,
     });
     Some(found)
 }
@@ -148,7 +151,8 @@ pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> 
             repository::open_namespace(node, key, &archive.repository, &archive.key).await?;
         match namespace.delete(&archive.id.to_string()).await {
             // Another cluster has listed the archive as a backup, and keeps it.
-            Err(novacron_backup::Error::Pinned(_)) => Ok(()),
+            // An immutable one stays too, and a scan lists it so that it can be deleted later.
+            Err(novacron_backup::Error::Pinned(_) | novacron_backup::Error::Locked(..)) => Ok(()),
             other => other.map_err(engine_error),
         }
     };
@@ -197,7 +201,10 @@ async fn upload(
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());
         request.disks.push(input.map_err(engine_error)?);
-        request.metadata = serde_json::json!({ MARKER: volume.name(), FORMAT: volume.spec.format });
+        request.metadata = serde_json::json!({
+            MARKER: volume.name(), FORMAT: volume.spec.format,
+            ENCRYPTED: volume.spec.is_encrypted(),
+        });
         store_and_verify(node, volume, &namespace, request).await
     };
     let result = run_while(node, is_wanted, Box::pin(store)).await;

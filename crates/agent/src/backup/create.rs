@@ -111,7 +111,9 @@ async fn describe(
     namespace: &Namespace,
     manifest: &Manifest,
 ) -> Result<(BackupData, VmDefinition)> {
-    Ok((Metadata::of(manifest)?.data, metadata::definition(namespace, &manifest.id).await?))
+    let locked_until = metadata::locked_until(namespace, &manifest.id).await?;
+    let data = BackupData { locked_until, ..Metadata::of(manifest)?.data };
+    Ok((data, metadata::definition(namespace, &manifest.id).await?))
 }
 
 /// Waits until the VM's actor needs none of its disks, locks them, and returns the VM.

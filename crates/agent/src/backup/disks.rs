@@ -61,7 +61,8 @@ pub(crate) async fn layers_of(
     let backing = backing(node, state, key, &volume.spec).await?;
     let source = pool.volumes().source(volume.meta.uid, format).await?;
     let backing = backing.map(|image| (DiskSource::File(image.path), image.format));
-    Ok(DiskLayers { source, format, backing })
+    let key = crate::storage::volume_key::open(node, key, volume).await?;
+    Ok(DiskLayers { source, format, backing, key })
 }
 
 /// Connects to a disk's exports and reads its dirty bitmap.

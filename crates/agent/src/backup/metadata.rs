@@ -2,10 +2,11 @@
 //! restore it.
 
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 use novacron_backup::{Manifest, Namespace};
 use novacron_model::backup::{BackupData, VmDefinition};
-use novacron_model::{Bytes, Error, Name, Result};
+use novacron_model::{Bytes, Error, Name, Result, Time};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -44,6 +45,13 @@ impl Metadata {
 pub(super) async fn definition(namespace: &Namespace, id: &str) -> Result<VmDefinition> {
     let json = namespace.attachment(id, DEFINITION).await.map_err(engine_error)?;
     serde_json::from_slice(&json).map_err(|error| undecodable(id, &error))
+}
+
+/// The end of a backup's lock. The manifest cannot have it, because each copy has its own.
+pub(super) async fn locked_until(namespace: &Namespace, id: &str) -> Result<Option<Time>> {
+    let until = namespace.locked_until(id).await.map_err(engine_error)?;
+    let millis = until.and_then(|until| Some(until.duration_since(UNIX_EPOCH).ok()?.as_millis()));
+    Ok(millis.and_then(|millis| i64::try_from(millis).ok()).map(Time))
 }
 
 fn undecodable(id: &str, error: &serde_json::Error) -> Error {

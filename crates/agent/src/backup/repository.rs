@@ -1,5 +1,7 @@
 //! Initializes and checks repositories, and opens them with their decrypted credentials and keys.
 
+use std::time::Duration;
+
 use novacron_backup::{Location, Repository, S3Location};
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState};
@@ -124,6 +126,7 @@ async fn location(
         prefix: url.prefix,
         virtual_hosted: url.virtual_hosted,
         ca: s3.ca.clone(),
+        immutable: s3.immutable_for.map(|period| Duration::from_secs(period.0)),
         access_key_id: s3.access_key_id.clone(),
         secret_access_key: node.config.secrets.open(owner, secret).await?,
     }))

@@ -23,6 +23,7 @@ use super::{
     transfer, with_progress,
 };
 use crate::node::{Node, project_of};
+use crate::storage::volume_key;
 use crate::storage::volume_record::{self, Content};
 use crate::{assignments, report};
 
@@ -116,7 +117,20 @@ impl Restore<'_> {
         self.report(RestorePhase::Done, None).await
     }
 
+    /// Checks that all volumes of the restore can be written.
+    async fn verify_keys(&self) -> Result<()> {
+        let project = Some(project_of(self.key)?);
+        for volume in object::list::<Volume>(&self.node.store.snapshot(), project) {
+            let restore = volume.status.restoring.as_ref();
+            if restore.is_some_and(|restore| restore.request == self.source.request) {
+                volume_key::verify(self.node, self.key, &volume).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn verify(&self) -> Result<()> {
+        self.verify_keys().await?;
         let (namespace, transfer) = (self.namespace().await?, transfer(None));
         let (id, target) = (self.source.id.to_string(), (self.source.backup_uid, step::VERIFY));
         let measure = || (transfer.progress.done(), transfer.progress.total());

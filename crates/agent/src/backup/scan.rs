@@ -6,7 +6,7 @@ use novacron_backup::{Manifest, Namespace};
 use novacron_model::backup::BackupSpec;
 use novacron_model::backup::job::{FOUND, FoundBackup};
 use novacron_model::task::step;
-use novacron_model::{Code, Name, Result, key};
+use novacron_model::{Code, Error, Name, Result, key};
 use novacron_store::version::BACKUP_INTEGRITY;
 use uuid::Uuid;
 
@@ -58,7 +58,12 @@ impl JobRun<'_> {
         let unreadable = FoundBackup { name, labels, spec, data: None, definition: None };
         let read = match &entry.manifest {
             Some(manifest) if archive::is_archive(manifest) => {
-                return Ok(archive::describe(manifest, unreadable).filter(|_| has_records));
+                let mut found = archive::describe(manifest, unreadable).filter(|_| has_records);
+                if let Some(data) = found.as_mut().and_then(|found| found.data.as_mut()) {
+                    data.locked_until =
+                        metadata::locked_until(entry.namespace, &manifest.id).await?;
+                }
+                return Ok(found);
             }
             Some(manifest) => {
                 self.result.backups += 1;
@@ -121,9 +126,16 @@ async fn read_backup(
 ) -> Result<FoundBackup> {
     let Metadata { name, vm, labels, excluded_disks, mut data, .. } = Metadata::of(manifest)?;
     let mut definition = metadata::definition(namespace, &manifest.id).await?;
+    data.locked_until = metadata::locked_until(namespace, &manifest.id).await?;
     (spec.vm, spec.exclude_disks) = (vm, excluded_disks);
     // Another cluster may have a later version.
     if !has_records {
+        // An older member would drop the flag, and the disk would be restored as plain text.
+        if data.disks.iter().any(|disk| disk.encrypted) {
+            return Err(Error::unsupported(
+                "a backup of encrypted volumes needs cluster version 5",
+            ));
+        }
         (spec.exclude_disks, data.predecessors) = (Vec::new(), Vec::new());
         definition.spec.smbios_uuid = None;
     }

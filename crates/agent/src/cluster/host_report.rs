@@ -16,7 +16,8 @@ use novacron_model::{
     Error, Kind, Member, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key,
 };
 use novacron_store::version::{
-    DATA_NETWORK, HOST_OPERATIONS, HOST_PORT_POLICY, OVERLAY_EXCLUSION, REPORTED_BRIDGES, UPLINKS,
+    DATA_NETWORK, ENCRYPTED_OVERLAY, HOST_OPERATIONS, HOST_PORT_POLICY, OVERLAY_EXCLUSION,
+    REPORTED_BRIDGES, UPLINKS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
@@ -45,6 +46,7 @@ struct HostState {
     bridges: Vec<String>,
     nics: Vec<HostNic>,
     system: Option<HostSystem>,
+    supports_wireguard: bool,
 }
 
 impl HostState {
@@ -66,6 +68,7 @@ impl HostState {
             bridges: network.host_bridges().await,
             nics,
             system,
+            supports_wireguard: network.supports_wireguard().await,
         }
     }
 }
@@ -151,6 +154,7 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
         report.nics.clone_from(&host.nics);
     }
     report.system = host.system.clone().filter(|_| node.has_version(HOST_OPERATIONS));
+    report.supports_wireguard = host.supports_wireguard && node.has_version(ENCRYPTED_OVERLAY);
     *cache = Some(host);
     report_data_address(node, &state, &mut report).await?;
     if own.status.report.as_ref() == Some(&report) {
@@ -207,6 +211,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
         lacks_packet_filter: !node.config.network.can_filter()
             && node.has_version(OVERLAY_EXCLUSION),
+        supports_wireguard: false,
         hypervisors: node.drivers.enabled().into_iter().map(driver_report).collect(),
         remarks: host.remarks.clone(),
         simulated: host.simulated,

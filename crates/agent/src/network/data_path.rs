@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::desired::{self, Resolved};
+use super::encryption;
 use super::replication::{self, ReplicaLink};
 use crate::node::Node;
 
@@ -31,6 +32,12 @@ struct Applied {
     failures: Failures,
     resolved: Resolved,
     peers: BTreeSet<Ipv4Addr>,
+    partners: BTreeSet<Ipv4Addr>,
+}
+
+/// See [`encryption::partners`].
+pub(super) async fn partners(node: &Node) -> BTreeSet<Ipv4Addr> {
+    node.data_path.0.lock().await.partners.clone()
 }
 
 /// The underlay addresses of the other nodes, as they were last applied.
@@ -49,7 +56,9 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     let links = replication::links(&state, &node.config.node);
     resolve_members(&state, &links, &mut applied.resolved, repair).await;
     let mut wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
-    wanted.replication = replication::ports(&links, &applied.resolved);
+    wanted.replication = replication::ports(&state, &node.config.node, &links, &applied.resolved);
+    wanted.encryption = encryption::peers(&state, &node.config.node, &links, &applied.resolved);
+    applied.partners = encryption::partners(&wanted);
     wanted.has_user_mode_guests = wanted.has_managed_networks
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);

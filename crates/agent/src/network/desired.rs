@@ -166,6 +166,7 @@ impl Builder<'_> {
             ports,
             routed_ports: self.port_configs(routed_ports, &members),
             host: HostAddresses::default(),
+            tunnel_payload: None,
         });
         Ok(())
     }

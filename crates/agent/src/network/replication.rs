@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use novacron_model::network::wireguard::PublicKey;
 use novacron_model::storage::replication::{INDEX, PORTS};
 use novacron_model::{Member, Name, Volume};
 use novacron_network::driver::ReplicationPorts;
@@ -12,10 +13,12 @@ use super::desired::Resolved;
 /// The two ends of one volume's connection.
 pub(super) struct ReplicaLink {
     port: u16,
+    pub peer: Name,
+    pub peer_key: Option<PublicKey>,
     /// The peer's cluster address.
     pub peer_address: String,
     /// A connection stays on the network on which it was made, so both addresses may be in use.
-    peer_data_address: Option<Ipv4Addr>,
+    pub peer_data_address: Option<Ipv4Addr>,
     peer_port: u16,
 }
 
@@ -27,6 +30,8 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
         let member = object::get::<Member>(state, None, peer.as_str()).ok()??;
         Some(ReplicaLink {
             port: port(node)?,
+            peer: peer.clone(),
+            peer_key: member.status.wireguard.and_then(|status| status.public_key),
             peer_address: member.spec.address,
             peer_data_address: member.status.data_address,
             peer_port: port(peer)?,
@@ -35,8 +40,16 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
     object::indexed::<Volume>(state, INDEX, node.as_str()).iter().filter_map(link).collect()
 }
 
-pub(super) fn ports(links: &[ReplicaLink], resolved: &Resolved) -> ReplicationPorts {
-    let mut ports = ReplicationPorts::default();
+pub(super) fn ports(
+    state: &Snapshot,
+    node: &Name,
+    links: &[ReplicaLink],
+    resolved: &Resolved,
+) -> ReplicationPorts {
+    let volumes = object::indexed::<Volume>(state, INDEX, node.as_str());
+    let own = volumes.iter().filter_map(|volume| volume.status.replica_report(node)?.port);
+    let own = own.filter(|port| PORTS.contains(port)).collect();
+    let mut ports = ReplicationPorts { own, ..ReplicationPorts::default() };
     for link in links {
         for &peer in resolved.get(&link.peer_address).into_iter().chain(&link.peer_data_address) {
             ports.inbound.insert((peer, link.port));

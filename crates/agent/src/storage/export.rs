@@ -80,6 +80,12 @@ async fn stage(
     snapshot: Option<Uuid>,
     into: DiskFormat,
 ) -> Result<Content> {
+    if volume.spec.is_encrypted() {
+        let name = volume.name();
+        let message = format!("volume \"{name}\" is encrypted, but an export would not be");
+        return Err(Error::conflict(message)
+            .hint(format!("export a copy: `novacron volume clone {name} NEW --encrypted=false`")));
+    }
     let format = volume.spec.format;
     let backing = backing(node, state, key, &volume.spec).await?;
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;

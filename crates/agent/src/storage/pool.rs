@@ -9,6 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_driver::Boot;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::ImageFormat;
 use novacron_model::storage::pool::{PoolSpec, PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
@@ -113,6 +114,8 @@ pub struct PoolVolumeRequest {
     pub format: DiskFormat,
     /// The base image's file, which provides the initial content.
     pub image: Option<BackingImage>,
+    /// Present if the volume is encrypted.
+    pub key: Option<VolumeKey>,
 }
 
 impl PoolVolumeRequest {
@@ -125,8 +128,8 @@ impl PoolVolumeRequest {
 
 impl From<&PoolVolumeRequest> for VolumeRequest {
     fn from(volume: &PoolVolumeRequest) -> Self {
-        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        Self { uid, format, size, base: image }
+        let PoolVolumeRequest { uid, size, format, image, key } = volume.clone();
+        Self { uid, format, size, base: image, key }
     }
 }
 

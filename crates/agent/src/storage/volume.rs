@@ -7,7 +7,7 @@ use novacron_base::Backoff;
 use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec};
+use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec, VolumeState};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume, key};
 use novacron_storage::BackingImage;
@@ -18,12 +18,13 @@ use uuid::Uuid;
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::backup::{archive, restore, served};
-use crate::node::{Node, project_of};
+use crate::node::{Node, object_key_of, project_of};
 use crate::report;
 use crate::storage::image::replicate;
 use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::replica::readiness;
 use crate::storage::volume_clone::{self, Copied};
+use crate::storage::volume_key;
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
@@ -35,11 +36,20 @@ pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
     if status.search_requested_at.is_some() {
         return status.search_result.as_ref().is_some_and(|result| result.error.is_none());
     }
-    if archive::pending(volume).is_some() || status.moving.is_some() {
+    if archive::pending(volume).is_some()
+        || status.moving.is_some()
+        || key_rotation(volume).is_some()
+    {
         return false;
     }
     let is_archived = volume.status.is_archived() && volume.meta.deleting.is_none();
     is_archived || matches_spec(volume) && served::pending(volume).is_none()
+}
+
+/// The task of the key rotation that is due.
+fn key_rotation(volume: &Object<Volume>) -> Option<Uuid> {
+    let is_present = matches_spec(volume) && volume.status.state == VolumeState::Ready;
+    volume.status.pending_key_rotation().filter(|_| is_present && volume.status.restoring.is_none())
 }
 
 fn matches_spec(volume: &Object<Volume>) -> bool {
@@ -122,6 +132,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     if archive::pending(&volume).is_some() && is_due && volume.status.restoring.is_none() {
         archive::run(node, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
+    }
+    if let Some(task) = key_rotation(&volume) {
+        let is_done = volume_key::rotate(node, slot.object_key(), volume.meta.uid, task).await?;
+        return Ok(if is_done { Next::Idle } else { Next::Retry });
     }
     if let Some(source) = restore::pending_in_place(&volume) {
         restore::in_place(node, slot.object_key(), &volume, source).await?;
@@ -254,7 +268,8 @@ async fn ensure(
             None => image_disk(node, state, slot.object_key(), &volume.spec).await?,
             Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
         };
-        let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
+        let key = volume_key::ensure(node, slot.object_key(), volume).await?;
+        let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image, key };
         if volume.spec.source.is_none() {
             restore::announce(node, slot.object_key(), volume).await?;
             node.progress.step(uid, step::MAKE_DISK);
@@ -271,6 +286,7 @@ async fn ensure(
                 Copied::Cancelled => return Ok(Ensured::Later(Next::Idle)),
             }
         }
+        volume_key::verify(node, slot.object_key(), volume).await?;
     }
     let (grown, limited) = resize_and_limit(node, slot, uid).await?;
     let (size, grow_error) = match grown {
@@ -334,13 +350,14 @@ pub(super) async fn grow(
             replicas.wait_for_capacity(uid, size).await?;
         } else if matches!(source, DiskSource::Block(_)) && format == DiskFormat::Raw {
             // The hypervisor cannot enlarge a device; it only announces the new size.
-            size = pool.volumes().grow_volume(uid, format, size).await?;
+            size = pool.volumes().grow_volume(uid, format, size, None).await?;
         }
         if let Some(size) = resize.grow(handle, &source, size).await? {
             return Ok(size);
         }
     }
-    pool.volumes().grow_volume(uid, format, size).await
+    let key = volume_key::open(node, &object_key_of(state, volume)?, volume).await?;
+    pool.volumes().grow_volume(uid, format, size, key.as_ref()).await
 }
 
 /// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.

@@ -34,15 +34,17 @@ pub(crate) async fn clone_volume(
     request: &PoolVolumeRequest,
 ) -> Result<Copied> {
     let (source, copying) = parts(volume)?;
-    let original = CopySource { uid: copying.volume_uid, snapshot: copying.snapshot_uid };
-    let _locks = match original.snapshot {
-        None => node.volume_locks.lock(vec![original.uid]).await,
+    let (uid, snapshot) = (copying.volume_uid, copying.snapshot_uid);
+    let _locks = match snapshot {
+        None => node.volume_locks.lock(vec![uid]).await,
         Some(_) => Vec::new(),
     };
     let source = source_of(node, slot.object_key(), source, copying)?;
-    if original.snapshot.is_none() && is_in_use(node, &source).await? {
+    if snapshot.is_none() && is_in_use(node, &source).await? {
         return Ok(Copied::InUse);
     }
+    let key = super::volume_key::open(node, slot.object_key(), &source).await?;
+    let original = CopySource { uid, snapshot, key };
     inherit(node, slot.object_key(), &source, volume).await?;
     node.progress.set(request.uid, Live::at(step::COPY_DISK, 0, request.size.0));
     let clones = pool.volumes().require_clones()?;

@@ -1,7 +1,7 @@
 //! Self-service account management: password and two-factor authentication.
 
 use novacron_control::identity::user::account::{
-    change_password as admit_password, set_second_factor,
+    change_password as admit_password, check_has_password, set_second_factor,
 };
 use novacron_control::identity::user::sign_in::Account;
 use novacron_model::identity::password;
@@ -35,6 +35,7 @@ fn caller_account(api: &Api, caller: &Caller) -> ApiResult<Account> {
 /// Changes the password and revokes all other sessions.
 pub async fn change_password(api: &Api, caller: &Caller, input: ChangePassword) -> ApiResult<()> {
     let account = caller_account(api, caller)?;
+    check_has_password(&account.user)?;
     password::check("new_password", &input.new_password, account.user.name())?;
     confirm(api, ClientInfo::of(caller), &account, &input.password).await?;
     let new = api.passwords.hash(&input.new_password).await?;

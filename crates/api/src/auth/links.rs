@@ -1,5 +1,6 @@
 //! One-time links: for signing a browser in, and for setting a password.
 
+use novacron_control::identity::provider::directory_of;
 use novacron_control::identity::{token, user};
 use novacron_model::identity::session::{ResetPassword, SignInLink};
 use novacron_model::identity::token::{TokenPurpose, TokenSpec};
@@ -29,6 +30,9 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
     }
     let expires = entropy::now().plus(SIGN_IN_LIFETIME);
     let user = caller.user.as_ref().and_then(|user| user::active(&api.store.snapshot(), user));
+    if user.as_ref().is_some_and(|user| directory_of(&api.store.snapshot(), user).is_some()) {
+        return Ok(SignInLink { url: format!("{}/signin", api.base_url), expires });
+    }
     if let Some(identity) = user.and_then(|user| user.status.identity) {
         // SSO users must go through the provider; chained links would keep a removed user signed
         // in.
@@ -55,7 +59,8 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
     Ok(SignInLink { url: format!("{}/signin#code={code}", api.base_url), expires })
 }
 
-/// Removes a user's password and creates a link for setting a new one.
+/// Removes a user's password and creates a link for setting a new one. For a directory's user, only
+/// the second factor can be removed, and the link is that of the sign-in page.
 pub async fn invite(
     api: &Api,
     caller: &Caller,
@@ -71,12 +76,16 @@ pub async fn invite(
     let code = entropy::random_secret()?;
     let hash = entropy::sha256_hex(&code);
     let audited = AuditedAction::on::<User>("reset-password", target.name);
-    commit::admitted(api, caller, audited, None, |request| {
-        Ok((user::account::invite(request, target.name, reset, &hash)?, ()))
-    })
-    .await?;
+    let committed = commit::admitted(api, caller, audited, None, |request| {
+        let found = object::expect::<User>(request.state, None, target.name)?;
+        if reset.second_factor && directory_of(request.state, &found).is_some() {
+            return Ok((user::account::reset_second_factor(request, target.name)?, String::new()));
+        }
+        let fragment = format!("#invitation={code}&user={}", found.name());
+        Ok((user::account::invite(request, target.name, reset, &hash)?, fragment))
+    });
+    let url = format!("{}/signin{}", api.base_url, committed.await?.0);
     let meta = object::expect::<User>(&api.store.snapshot(), None, target.name)?.meta;
-    let url = format!("{}/signin#invitation={code}&user={}", api.base_url, meta.name);
     let expires = entropy::now().plus(user::account::INVITATION_LIFETIME);
     Ok(RenderedObject { meta, json: to_json(&SignInLink { url, expires })? })
 }

@@ -16,6 +16,7 @@ mod http;
 mod id_token;
 mod oauth;
 mod oidc;
+pub mod test;
 
 use novacron_control::identity::provider::sign_in::{self, Profile};
 use novacron_model::identity::provider::{
@@ -37,10 +38,11 @@ use oauth::Client;
 const LIFETIME: Seconds = Seconds(15 * 60);
 
 /// Lists the public providers. Those of organizations are omitted because they would reveal
-/// tenants.
+/// tenants, and directories because their users sign in with a password.
 pub fn offered(api: &Api) -> SignInProviders {
     let all = object::list::<Provider>(&api.store.snapshot(), None).into_iter();
-    let open = all.filter(|provider| provider.spec.organization.is_none());
+    let open =
+        all.filter(|provider| provider.spec.organization.is_none() && provider.spec.ldap.is_none());
     SignInProviders { providers: open.map(|provider| provider.meta.name).collect() }
 }
 
@@ -112,15 +114,25 @@ async fn identify(
     match provider.spec.kind {
         ProviderKind::Oidc => oidc::profile(&client, &provider.spec, &tokens, nonce).await,
         ProviderKind::Github => github::profile(&provider.spec.issuer, &tokens).await,
+        ProviderKind::Ldap => Err(has_no_redirect(provider)),
     }
 }
 
-async fn open_session(
+fn has_no_redirect(provider: &Object<Provider>) -> Error {
+    let name = provider.name();
+    Error::conflict(format!(
+        "provider \"{name}\" is a directory, whose users sign in with a password"
+    ))
+    .hint(format!("sign in as USER@{name}"))
+}
+
+/// Records and rejects the sign-in of a user whose groups have no role.
+pub(super) async fn require_role(
     api: &Api,
     client_info: ClientInfo,
     provider: &Object<Provider>,
     profile: &Profile,
-) -> ApiResult<String> {
+) -> ApiResult<()> {
     if !sign_in::is_allowed(provider, profile) {
         commit::admitted(
             api,
@@ -135,6 +147,16 @@ async fn open_session(
             .hint("an administrator can see your groups in the `user.refused` event")
             .into());
     }
+    Ok(())
+}
+
+async fn open_session(
+    api: &Api,
+    client_info: ClientInfo,
+    provider: &Object<Provider>,
+    profile: &Profile,
+) -> ApiResult<String> {
+    require_role(api, client_info, provider, profile).await?;
     let name = sign_in::name(&api.store.snapshot(), provider, profile);
     let (caller, audited) = (client_info.named(&name), AuditedAction::on::<User>("sign-in", &name));
     let opened = commit::admitted(api, &caller, audited, None, |request| {
@@ -148,6 +170,7 @@ async fn client(api: &Api, provider: &Object<Provider>, device: bool) -> Result<
     let (server, default_scopes) = match spec.kind {
         ProviderKind::Oidc => (oidc::discover(&spec.issuer).await?, oidc::SCOPES),
         ProviderKind::Github => (github::server(&spec.issuer), github::SCOPES),
+        ProviderKind::Ldap => return Err(has_no_redirect(provider)),
     };
     let registration = spec.device_client.as_ref().filter(|_| device).unwrap_or(&spec.client);
     let secret =

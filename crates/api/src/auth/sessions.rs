@@ -5,7 +5,7 @@ use novacron_control::identity::session::{self, LIFETIME, Renewal};
 use novacron_control::identity::user::credentials::Credentials;
 use novacron_model::identity::session::{Account, Session, SessionTokens};
 use novacron_model::identity::token::TokenPurpose;
-use novacron_model::{Code, Error, Token, User};
+use novacron_model::{Code, Error, Provider, Token, User};
 use novacron_store::object;
 
 use super::{Caller, ClientInfo, Credential, session_tokens};
@@ -43,11 +43,16 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
         let found = object::get::<User>(&state, None, user.name.as_str()).ok()??;
         let factor = Credentials::of(&state, &found).ok()?.second_factor;
         let left = factor.map_or(0, |factor| factor.recovery.len());
+        let provider = found.status.identity.map(|identity| identity.provider);
+        let provider_kind = provider.as_ref().and_then(|name| {
+            Some(object::get::<Provider>(&state, None, name.as_str()).ok()??.spec.kind)
+        });
         Some(Account {
             name: user.name.clone(),
             full_name: found.spec.full_name,
             kind: found.spec.kind,
-            provider: found.status.identity.map(|identity| identity.provider),
+            provider,
+            provider_kind,
             second_factor: found.status.second_factor,
             recovery_codes: u32::try_from(left).unwrap_or(u32::MAX),
         })

@@ -1,6 +1,7 @@
 //! Sign-in by link code, invitation, password or identity provider. A failed sign-in reveals no
-//! reason and takes the same time whether or not the user exists.
+//! reason and, without a directory, takes the same time whether or not the user exists.
 
+use novacron_control::identity::provider::directory_of;
 use novacron_control::identity::session;
 use novacron_control::identity::user::account::{accept, invited};
 use novacron_control::identity::user::backoff::too_early;
@@ -8,12 +9,13 @@ use novacron_control::identity::user::credentials::PresentedFactor;
 use novacron_control::identity::user::sign_in::{Account, complete_sign_in, refuse};
 use novacron_model::identity::password;
 use novacron_model::identity::session::SignIn;
+use novacron_model::identity::user::UserKind;
 use novacron_model::{Code, Error, Name, Time, User};
 
 use super::lockout::Source;
 use super::passwords::DUMMY_HASH;
 use super::sessions::{self, Granted};
-use super::{ClientInfo, providers, totp};
+use super::{ClientInfo, directory, providers, totp};
 use crate::audit::AuditedAction;
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::commit;
@@ -88,6 +90,13 @@ async fn by_password(
         Name::new(user.trim().to_lowercase()).map_or_else(|_| String::new(), |it| it.to_string());
     let now = entropy::now();
     let account = Account::find(&api.store.snapshot(), &name)?;
+    // A local user's password never reaches a directory, and their sign-in does not wait for one.
+    let is_local = account.as_ref().is_some_and(|Account { user, .. }| {
+        user.spec.kind == UserKind::Person && user.status.identity.is_none()
+    });
+    if !is_local && let Some(candidates) = directory::candidates(&api.store.snapshot(), user) {
+        return Box::pin(directory::sign_in(api, client_info, &candidates, given, presented)).await;
+    }
     check_lockout(api, client_info, &name, account.as_ref(), now)?;
     let correct = verify_password(api, client_info, &name, account.as_ref(), given).await?;
     let account = match account {
@@ -125,10 +134,14 @@ async fn verify_password(
 ) -> ApiResult<bool> {
     let hash = account.and_then(Account::password);
     let same = api.passwords.verify(given, hash.unwrap_or(DUMMY_HASH)).await?;
-    // Check the lockout again: concurrent guesses must not reveal which one was correct.
-    let newest = Account::find(&api.store.snapshot(), name)?;
-    check_lockout(api, client_info, name, newest.as_ref(), entropy::now())?;
+    recheck_lockout(api, client_info, name)?;
     Ok(same && hash.is_some())
+}
+
+/// Follows the check of a password: concurrent guesses must not reveal which one was correct.
+fn recheck_lockout(api: &Api, client_info: ClientInfo, name: &str) -> ApiResult<()> {
+    let newest = Account::find(&api.store.snapshot(), name)?;
+    check_lockout(api, client_info, name, newest.as_ref(), entropy::now())
 }
 
 /// Verifies the password of a signed-in user.
@@ -140,7 +153,17 @@ pub async fn confirm(
 ) -> ApiResult<()> {
     let name = account.user.name();
     check_lockout(api, client_info, name, Some(account), entropy::now())?;
-    if verify_password(api, client_info, name, Some(account), given).await? {
+    let is_correct = match directory_of(&api.store.snapshot(), &account.user) {
+        Some((provider, spec)) => {
+            crate::rate_limit::of_sign_in(api, client_info)?;
+            let verified = directory::verify_password(api, &provider, &spec, &account.user, given);
+            let is_correct = Box::pin(verified).await?;
+            recheck_lockout(api, client_info, name)?;
+            is_correct
+        }
+        None => verify_password(api, client_info, name, Some(account), given).await?,
+    };
+    if is_correct {
         return Ok(());
     }
     let wrong = Error::new(Code::Denied, "the password is wrong").at("password");
@@ -160,7 +183,7 @@ pub async fn invalid_credentials(
 }
 
 /// Rejects the attempt if the user, the unknown name or the address is locked out.
-fn check_lockout(
+pub(super) fn check_lockout(
     api: &Api,
     client_info: ClientInfo,
     name: &str,
@@ -176,7 +199,7 @@ fn check_lockout(
 }
 
 /// Counts a wrong password or code and returns the same error in every case.
-async fn record_failure(
+pub(super) async fn record_failure(
     api: &Api,
     client_info: ClientInfo,
     name: &str,

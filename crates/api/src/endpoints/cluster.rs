@@ -1,21 +1,22 @@
-//! The cluster's members, version, settings and data key.
+//! The cluster's members, version, settings, data key and CA.
 
 use axum::http::Method;
 use novacron_control::Request;
 use novacron_control::cluster::member::version;
 use novacron_control::cluster::settings;
 use novacron_model::cluster::ClusterVersion;
+use novacron_model::cluster::ca::CaStatus;
 use novacron_model::cluster::keyring::KeyStatus;
 use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch};
 use novacron_model::{ClusterView, Scope};
 
 use crate::audit::AuditedAction;
 use crate::authz::requirements::Access::System;
-use crate::keys;
 use crate::operation::Operation;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::rest::context::RequestContext;
+use crate::{ca_rotation, keys};
 
 pub(super) fn operations() -> Vec<Operation> {
     let key = "Shows the id of the active data key and when it was activated.";
@@ -59,6 +60,17 @@ pub(super) fn operations() -> Vec<Operation> {
             .problems(&[409])
             .returns(200, "The new key is in use.", rotate_data_key)
             .graphql_mutation("rotateDataKey"),
+        Operation::get("/v1/cluster/ca", System("cluster:read"))
+            .doc("system", "get_cluster_ca", "Shows the cluster CA and its last rotation.")
+            .problems(&[406, 501])
+            .returns(200, "The CA's status.", show_ca)
+            .graphql_query("clusterCa"),
+        Operation::post("/v1/cluster/ca/rotate", System("system:rotate-key"))
+            .doc("system", "rotate_cluster_ca", "Replaces the cluster CA, and then the data key.")
+            .describe("Every member must be reachable. Sessions and join tokens end.")
+            .problems(&[409, 501])
+            .returns(200, "Members trust only the new CA.", rotate_ca)
+            .graphql_mutation("rotateClusterCa"),
     ]
 }
 
@@ -86,6 +98,14 @@ async fn patch_settings(
     let audited =
         AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "update", name: "" };
     Ok(commit::admitted(&call.api, &call.caller, audited, None, admit).await?.0)
+}
+
+async fn show_ca(call: RequestContext) -> ApiResult<CaStatus> {
+    ca_rotation::status(&call.api)
+}
+
+async fn rotate_ca(call: RequestContext) -> ApiResult<CaStatus> {
+    ca_rotation::rotate(call.api, call.caller).await
 }
 
 async fn data_key(call: RequestContext) -> ApiResult<KeyStatus> {

@@ -144,5 +144,5 @@ async fn ca(State(api): State<Arc<Api>>, headers: HeaderMap) -> ApiResult<Respon
     let authority = api.authority.as_ref().ok_or_else(none)?;
     let wants_text = headers.get(header::ACCEPT).is_some_and(|accepted| accepted == TEXT);
     let media = [(header::CONTENT_TYPE, if wants_text { TEXT } else { PEM })];
-    Ok((media, authority.ca_pem.clone()).into_response())
+    Ok((media, authority.borrow().pem().to_owned()).into_response())
 }

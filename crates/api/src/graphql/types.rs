@@ -21,6 +21,10 @@ pub(super) const JSON: &str = "JSON";
 const RELEASED_AS_LONG: [(&str, &str); 2] =
     [("BalancerHealthCheck", "port"), ("BalancerRedirect", "status")];
 
+/// Fields that were released as non-null. Requests may omit them, but every response has them.
+const RELEASED_AS_NON_NULL: [(&str, &str); 2] =
+    [("ProviderSpec", "client"), ("ProviderSpec", "issuer")];
+
 pub(super) type Components = Arc<Map<String, Value>>;
 
 /// The OpenAPI components from which GraphQL types are generated.
@@ -82,6 +86,7 @@ impl Types {
     fn output(&self, name: &str, schema: &Value) -> Object {
         let mut object = Object::new(name);
         for (field, property, required) in properties(schema) {
+            let required = required || RELEASED_AS_NON_NULL.contains(&(name, field));
             object = object.field(self.output_field(field, property, required));
         }
         super::operations::add_urls(name, object)

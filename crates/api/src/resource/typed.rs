@@ -250,7 +250,9 @@ pub(super) fn render<K: Resource>(
     {
         task.status.live = live(api, &task.spec);
     }
-    if let Some(provider) = (&mut object as &mut dyn Any).downcast_mut::<Object<Provider>>() {
+    if let Some(provider) = (&mut object as &mut dyn Any).downcast_mut::<Object<Provider>>()
+        && provider.spec.ldap.is_none()
+    {
         provider.status.redirect_uri = providers::redirect_uri(api, provider.name());
     }
     let json = super::to_json(&object)?;

@@ -12,19 +12,15 @@ use std::sync::Arc;
 use novacron_model::{Error, Result};
 use novacron_pki::Authority as Ca;
 use rustls::ServerConfig;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use self::certificate::{CertificateResolver, CertificateSource};
 use super::names;
 use crate::config::ApiConfig;
 
-/// The public part of the server's own CA.
-#[derive(Debug, Clone)]
-pub struct Authority {
-    pub ca_pem: String,
-    /// SHA-256 of the certificate: `AB:CD:…`.
-    pub fingerprint: String,
-}
+/// The server's own CA, which a rotation replaces.
+pub type Authority = watch::Receiver<Arc<Ca>>;
 
 /// The TLS setup of the listeners.
 #[derive(Clone, Default)]
@@ -42,11 +38,14 @@ pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls>
         let acceptor = acceptor(config, CertificateSource::Files(files.clone()))?;
         return Ok(Tls { acceptor: Some(acceptor), authority: None });
     }
-    let folder = if config.upstream.is_some() { "worker-tls" } else { "tls" };
-    let ca = Ca::load_or_create(&config.data_dir.join(folder))?;
-    let authority = Authority { fingerprint: ca.fingerprint(), ca_pem: ca.pem().to_owned() };
+    let authority = if let Some(cluster_ca) = &config.cluster_ca {
+        cluster_ca.current()
+    } else {
+        let folder = if config.upstream.is_some() { "worker-tls" } else { "tls" };
+        watch::channel(Arc::new(Ca::load_or_create(&config.data_dir.join(folder))?)).1
+    };
     let names = names::for_certificate(config, addresses);
-    let acceptor = acceptor(config, CertificateSource::Issued { ca: Box::new(ca), names })?;
+    let acceptor = acceptor(config, CertificateSource::Issued { ca: authority.clone(), names })?;
     Ok(Tls { acceptor: Some(acceptor), authority: Some(authority) })
 }
 

@@ -1,5 +1,8 @@
 //! Objects in an S3-compatible bucket.
 
+mod immutable;
+mod versions;
+
 use std::fmt;
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -12,12 +15,17 @@ use futures::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::HttpError;
 use object_store::path::Path;
-use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{
+    Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Object, Storage, WHOLE_OBJECT_MAX};
 use crate::error::optional;
 use crate::{Error, Result};
+pub(super) use immutable::ImmutableS3;
+
+const RETRIES_MAX: usize = 5;
 
 /// A prefix in a bucket. Credentials are never taken from the environment or a metadata service.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +45,9 @@ pub struct S3Location {
     pub ca: Option<String>,
     pub access_key_id: String,
     pub secret_access_key: String,
+    /// How long new backups are locked with Object Lock.
+    #[serde(default)]
+    pub immutable: Option<Duration>,
 }
 
 impl fmt::Debug for S3Location {
@@ -72,7 +83,11 @@ impl S3Location {
         Err(Error::Invalid(format!("the S3 {problem}")))
     }
 
-    fn client_builder(&self) -> Result<AmazonS3Builder> {
+    fn region(&self) -> &str {
+        if self.region.is_empty() { "us-east-1" } else { &self.region }
+    }
+
+    fn client_options(&self) -> Result<ClientOptions> {
         let mut client = ClientOptions::new()
             .with_allow_http(self.endpoint.starts_with("http://"))
             .with_connect_timeout(Duration::from_secs(5))
@@ -83,12 +98,16 @@ impl S3Location {
                 .map_err(|_| Error::Invalid("the S3 CA certificate is not valid PEM".into()))?;
             client = certificates.into_iter().fold(client, ClientOptions::with_root_certificate);
         }
+        Ok(client)
+    }
+
+    fn client_builder(&self) -> Result<AmazonS3Builder> {
         Ok(AmazonS3Builder::new()
-            .with_client_options(client)
-            .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() })
+            .with_client_options(self.client_options()?)
+            .with_retry(RetryConfig { max_retries: RETRIES_MAX, ..RetryConfig::default() })
             .with_endpoint(self.endpoint.trim_end_matches('/'))
             .with_virtual_hosted_style_request(self.virtual_hosted)
-            .with_region(if self.region.is_empty() { "us-east-1" } else { &self.region })
+            .with_region(self.region())
             .with_bucket_name(&self.bucket)
             .with_access_key_id(&self.access_key_id)
             .with_secret_access_key(&self.secret_access_key)
@@ -156,6 +175,23 @@ impl S3 {
             return Ok(false);
         }
         self.put(path, data).await.map(|()| true)
+    }
+
+    /// Without a version, reads the latest.
+    async fn get_version(
+        &self,
+        path: &str,
+        range: Option<Range<u64>>,
+        version: Option<String>,
+    ) -> Result<Bytes> {
+        let classify = |error: object_store::Error| self.classify(path, &error);
+        let is_whole = range.is_none();
+        let options = GetOptions { range: range.map(Into::into), version, ..GetOptions::default() };
+        let response = self.store.get_opts(&self.path(path), options).await.map_err(classify)?;
+        if is_whole && response.meta.size > WHOLE_OBJECT_MAX {
+            return Err(Error::Damaged(format!("{path} (too large)")));
+        }
+        response.bytes().await.map_err(classify)
     }
 
     fn path(&self, path: &str) -> Path {
@@ -265,16 +301,7 @@ impl Storage for S3 {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let object = self.path(path);
-        let classify = |error: object_store::Error| self.classify(path, &error);
-        if let Some(range) = range {
-            return self.store.get_range(&object, range).await.map_err(classify);
-        }
-        let response = self.store.get(&object).await.map_err(classify)?;
-        if response.meta.size > WHOLE_OBJECT_MAX {
-            return Err(Error::Damaged(format!("{path} (too large)")));
-        }
-        response.bytes().await.map_err(classify)
+        self.get_version(path, range, None).await
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {

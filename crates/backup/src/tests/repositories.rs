@@ -115,6 +115,7 @@ pub(super) fn s3_location(endpoint: &str) -> S3Location {
     S3Location {
         virtual_hosted: false,
         ca: None,
+        immutable: None,
         endpoint: endpoint.into(),
         region: String::new(),
         bucket: "backups".into(),

@@ -46,7 +46,7 @@ pub async fn before_update(target: &Target<'_>, spec: &mut Value, stored: &Value
                 check_volume(disk, &volume)?;
             }
             // `owned` is decided by the server.
-            for field in ["size", "pool", "image", "owned"] {
+            for field in ["size", "pool", "image", "encrypted", "owned"] {
                 remove(disk, field);
             }
         }
@@ -62,7 +62,7 @@ pub async fn before_update(target: &Target<'_>, spec: &mut Value, stored: &Value
     Ok(())
 }
 
-/// Rejects a disk whose size, pool or image differs from that of its existing volume.
+/// Rejects a disk whose size, pool, image or encryption differs from that of its existing volume.
 fn check_volume(disk: &Value, volume: &Value) -> Result<()> {
     let (name, spec) = (volume["meta"]["name"].as_str().unwrap_or_default(), &volume["spec"]);
     let mebibytes = |size: &Value| {
@@ -78,6 +78,10 @@ fn check_volume(disk: &Value, volume: &Value) -> Result<()> {
         let size = mebibytes(&disk["size"]).unwrap_or_default();
         return Err(Failure::usage(message)
             .hint(format!("run `novacron volume resize {name} {size}MiB`, or correct the file")));
+    }
+    if disk["encrypted"].as_bool().is_some_and(|wanted| wanted != (spec["encrypted"] == true)) {
+        let message = format!("the encryption of disk {} cannot be changed", disk["name"]);
+        return Err(Failure::usage(message).hint(format!("see `novacron volume show {name}`")));
     }
     for field in ["pool", "image"] {
         let Some(given) = disk[field].as_str() else { continue };

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use novacron_model::backup::repository::RepositoryState;
-use novacron_model::{Object, Repository};
+use novacron_model::{Object, Repository, Seconds};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, draft, put};
+use crate::args::{LabelArgs, draft, put, typed};
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
 use crate::resource_kind::ResourceKind;
+use crate::series::resample::format_step;
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
@@ -30,6 +31,10 @@ const NOUN: ResourceKind<Repository> = ResourceKind::new(&[
     }),
     Column::detail("Access key", |repository| {
         text(&repository.spec.s3.as_ref().map(|s3| &s3.access_key_id))
+    }),
+    Column::detail("Immutable for", |repository| {
+        let period = repository.spec.s3.as_ref().and_then(|s3| s3.immutable_for);
+        text(&period.map(format_step))
     }),
     Column::detail("ID", |repository| text(&repository.expected_id())),
     Column::AGE,
@@ -104,6 +109,9 @@ struct S3Args {
     /// The URL's host name starts with the bucket [default: detected for well-known providers]
     #[arg(long, requires = "s3", conflicts_with = "path")]
     virtual_hosted: bool,
+    /// Lock each new backup for this long with S3 Object Lock, which nobody can undo; 0 turns it off
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>, conflicts_with = "path")]
+    immutable: Option<Seconds>,
 }
 
 impl S3Args {
@@ -114,6 +122,8 @@ impl S3Args {
         put(&mut s3, "region", self.region);
         put(&mut s3, "ca", self.ca.as_deref().map(input::read_text).transpose()?);
         put(&mut s3, "virtual_hosted", self.virtual_hosted.then_some(true));
+        let period = self.immutable.map(|period| json!((period.0 > 0).then_some(period.0)));
+        put(&mut s3, "immutable_for", period);
         if let Some(id) = self.access_key_id {
             s3["access_key_id"] = id.into();
             s3["secret_access_key"] =
@@ -148,6 +158,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
 async fn change(session: &Session, args: SetArgs) -> Result<()> {
     let (name, mut patch) = (&args.repository, json!({}));
     let virtual_hosted = args.options.virtual_hosted;
+    let is_locked = args.options.immutable.is_some();
     let is_moved = args.path.is_some() || args.s3.is_some() || args.id.is_some();
     if args.path.is_some() {
         patch = json!({"path": args.path, "s3": null});
@@ -162,6 +173,9 @@ async fn change(session: &Session, args: SetArgs) -> Result<()> {
     if is_moved {
         let hint = "nothing was written there; move its files first, or set the earlier location";
         wait_for_check(session, name, hint.to_owned()).await?;
+    } else if is_locked {
+        let hint = format!("undo the change with `novacron repository set {name} --immutable 0`");
+        wait_for_check(session, name, hint).await?;
     }
     Ok(())
 }

@@ -17,6 +17,9 @@ pub struct SetArgs {
     /// Keep the CPUs and memory of every stopped VM reserved on its node
     #[arg(long, value_name = "true|false")]
     reserve_stopped_vms: Option<bool>,
+    /// Encrypt the traffic of managed networks and replicated pools between nodes, with WireGuard
+    #[arg(long, value_name = "true|false")]
+    encrypt_overlay: Option<bool>,
 }
 
 pub async fn show(session: &Session) -> Result<()> {
@@ -24,15 +27,24 @@ pub async fn show(session: &Session) -> Result<()> {
 }
 
 pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
-    let patch = json!({"reserve_stopped_vms": args.reserve_stopped_vms});
+    let patch = json!({
+        "reserve_stopped_vms": args.reserve_stopped_vms,
+        "encrypt_overlay": args.encrypt_overlay,
+    });
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
 
 fn report(session: &Session, response: &Value) -> Result<()> {
-    let sentence = if decode::<ClusterSettings>(response)?.reserve_stopped_vms {
+    let settings = decode::<ClusterSettings>(response)?;
+    let stopped_vms = if settings.reserve_stopped_vms {
         "stopped VMs keep their CPUs and memory"
     } else {
         "stopped VMs release their CPUs and memory, unless they have --reserve-when-stopped"
     };
-    session.report(sentence, response)
+    let overlay = if settings.encrypt_overlay {
+        "the overlay is encrypted; `novacron cluster members` shows each node's tunnels"
+    } else {
+        "the overlay is not encrypted"
+    };
+    session.report(&format!("{stopped_vms}\n{overlay}"), response)
 }

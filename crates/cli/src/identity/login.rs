@@ -43,7 +43,7 @@ const DETAIL_COLUMNS: &[Column<LoginSession>] = &[
 pub struct LoginArgs {
     #[arg(help = "https://HOST[:7600], or http:// on loopback [default: the current context]")]
     url: Option<String>,
-    /// User name; prompted for if omitted
+    /// User name, or USER@REALM in a directory; prompted for if omitted
     #[arg(long, value_name = "USER")]
     user: Option<String>,
     /// Two-factor authentication (2FA) code; prompted for if required

@@ -1,5 +1,7 @@
 //! `novacron provider …`: identity providers for SSO, and the roles mapped to their groups.
 
+mod ldap;
+
 use clap::{Args, Subcommand};
 use http::header::IF_MATCH;
 use novacron_model::identity::provider::GroupRole;
@@ -16,10 +18,14 @@ use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::{output, prompt};
+use ldap::{LdapArgs, TestArgs};
 
 const NOUN: ResourceKind<Provider> = ResourceKind::new(&[
     Column::NAME,
-    Column::new("Issuer", |provider| text(&provider.spec.issuer)),
+    Column::new("Issuer", |provider| match &provider.spec.ldap {
+        Some(ldap) => text(&ldap.urls),
+        None => text(&provider.spec.issuer),
+    }),
     Column::new("Organization", |provider| text(&provider.spec.organization)),
     Column::number("Users", |provider| text(&provider.status.users)),
     Column::AGE,
@@ -31,6 +37,14 @@ const NOUN: ResourceKind<Provider> = ResourceKind::new(&[
     }),
     Column::detail("Scopes", |provider| text(&provider.spec.scopes)),
     Column::detail("Groups claim", |provider| text(&provider.spec.groups_claim)),
+    Column::detail("Base", |provider| text(&provider.spec.ldap.as_ref().map(|ldap| &ldap.base))),
+    Column::detail("Bind user", |provider| {
+        text(&provider.spec.ldap.as_ref().map(|ldap| &ldap.bind_user))
+    }),
+    Column::detail("User filter", |provider| {
+        text(&provider.spec.ldap.as_ref().map(|ldap| &ldap.user_filter))
+    }),
+    Column::detail("Sync error", |provider| text(&provider.status.sync_error)),
     Column::detail("Roles", |provider| {
         let mappings: Vec<_> = provider.spec.roles.iter().map(format_mapping).collect();
         text(&mappings.join("; "))
@@ -40,20 +54,22 @@ const NOUN: ResourceKind<Provider> = ResourceKind::new(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum ProviderCommand {
-    /// Add an identity provider for SSO; map its groups to roles with `role grant --group`
-    #[command(mut_arg("client_id", |id| id.required(true)))]
+    /// Add an SSO provider or an LDAP directory; map its groups to roles with `role grant --group`
+    #[command(mut_arg("client_id", |id| id.required_unless_present("urls")))]
+    #[command(mut_arg("urls", |urls| urls.required_if_eq("kind", "ldap")))]
+    #[command(mut_arg("base", |base| base.required_if_eq("kind", "ldap")))]
     Create {
-        #[command(flatten)]
-        provider: ProviderArgs,
         /// Issuer URL (without /.well-known/openid-configuration), or the GitHub URL
-        #[arg(long, value_name = "URL")]
-        issuer: String,
+        #[arg(long, value_name = "URL", required_unless_present = "urls")]
+        issuer: Option<String>,
         /// Protocol of the provider
-        #[arg(long, value_parser = ["oidc", "github"], default_value = "oidc")]
+        #[arg(long, value_parser = ["oidc", "github", "ldap"], default_value = "oidc")]
         kind: String,
         /// Organization that its users join; the sign-in page then does not list the provider
         #[arg(long, value_name = "NAME")]
         organization: Option<String>,
+        #[command(flatten)]
+        provider: ProviderArgs,
     },
     /// List identity providers
     List(ListArgs),
@@ -63,8 +79,10 @@ pub enum ProviderCommand {
         #[arg(value_name = "PROVIDER")]
         name: String,
     },
-    /// Change a provider's clients, scopes, groups claim or labels
+    /// Change a provider's settings or labels
     Set(ProviderArgs),
+    /// Try each step of a sign-in, and explain it
+    Test(TestArgs),
     /// Edit a provider in your text editor
     Edit {
         /// Name of the provider
@@ -100,6 +118,8 @@ pub struct ProviderArgs {
     groups_claim: Option<String>,
     #[command(flatten)]
     labels: LabelArgs,
+    #[command(flatten)]
+    ldap: LdapArgs,
 }
 
 impl ProviderArgs {
@@ -124,6 +144,7 @@ impl ProviderArgs {
         }
         put(&mut spec, "scopes", Some(self.scopes.clone()).filter(|scopes| !scopes.is_empty()));
         put(&mut spec, "groups_claim", self.groups_claim.clone());
+        put(&mut spec, "ldap", self.ldap.spec()?);
         Ok(spec)
     }
 }
@@ -132,15 +153,23 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
     match command {
         ProviderCommand::Create { provider, issuer, kind, organization } => {
             let mut spec = provider.spec()?;
-            (spec["issuer"], spec["kind"]) = (issuer.into(), kind.into());
+            spec["kind"] = kind.into();
+            put(&mut spec, "issuer", issuer);
             put(&mut spec, "organization", organization);
             create(session, &provider, &spec).await
         }
         ProviderCommand::List(args) => list::list(session, &NOUN, &args).await,
         ProviderCommand::Show { name } => session.show(&NOUN, &name).await,
         ProviderCommand::Set(args) => {
-            set::set(session, &NOUN, &args.name, &args.labels, args.spec()?).await
+            let spec = args.spec()?;
+            let changes_directory = !spec["ldap"].is_null();
+            set::set(session, &NOUN, &args.name, &args.labels, spec).await?;
+            if changes_directory {
+                ldap::warn_about_failures(session, &args.name).await?;
+            }
+            Ok(())
         }
+        ProviderCommand::Test(args) => ldap::test(session, args).await,
         ProviderCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         ProviderCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
@@ -151,6 +180,10 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
 async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
     let created = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
     let display_name = NOUN.display_name(&args.name);
+    if !spec["ldap"].is_null() {
+        session.report(&format!("{display_name} created"), &created)?;
+        return ldap::warn_about_failures(session, &args.name).await;
+    }
     session.print(&created, |provider: &Object<Provider>| {
         let uri = text(&provider.status.redirect_uri);
         format!("{display_name} created; register this redirect URI there:\n{uri}")

@@ -28,6 +28,9 @@ pub const NOUN: ResourceKind<User> = ResourceKind::new(&[
     Column::detail("Provider", |user| {
         text(&user.status.identity.as_ref().map(|identity| &identity.provider))
     }),
+    Column::detail("Blocked", |user| {
+        text(&user.status.identity.as_ref().map(|identity| &identity.blocked_reason))
+    }),
     Column::detail("E-mail", |user| text(&user.spec.email)),
     Column::LABELS,
     Column::OWNER,
@@ -41,7 +44,8 @@ fn state(user: &Object<User>, now: Time) -> String {
     } else if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > now) {
         format!("locked until {}", lock.until)
     } else if let Some(identity) = &user.status.identity {
-        format!("by {}", identity.provider)
+        let blocked = if identity.blocked_reason.is_some() { "blocked " } else { "" };
+        format!("{blocked}by {}", identity.provider)
     } else if user.spec.kind == UserKind::Person && user.status.password.is_none() {
         "invited".to_owned()
     } else {
@@ -165,7 +169,12 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         UserCommand::ResetPassword { name, second_factor } => {
             let link = invite(session, &name, second_factor).await?;
             if session.is_table() {
-                output::note("set a password with this one-time link within three days:");
+                let has_code = link["url"].as_str().is_some_and(|url| url.contains('#'));
+                output::note(if has_code {
+                    "set a password with this one-time link within three days:"
+                } else {
+                    "the second factor was removed; sign in with the directory's password:"
+                });
             }
             session.print(&link, |link: &SignInLink| link.url.clone())
         }

@@ -38,6 +38,7 @@ impl Resource for Pool {
         Column::detail("Cost", |pool| {
             text(&pool.spec.cost.map(|it| it.per_gib_month().to_string()))
         }),
+        Column::detail("Encrypts volumes", |pool| text(&pool.spec.encrypt_volumes)),
         Column::detail("Monitors", |pool| text(&pool.spec.rbd.as_ref().map(|rbd| &rbd.monitors))),
         Column::detail("Replication", replication),
         Column::detail("LUN", san::lun),
@@ -148,6 +149,9 @@ struct ChangeableFlags {
     /// Price per GiB and month (0.08), or none
     #[arg(long, value_name = "PRICE", value_parser = cost)]
     cost: Option<Value>,
+    /// Encrypt new volumes, unless they have --encrypted=false
+    #[arg(long, value_name = "true|false")]
+    encrypt_volumes: Option<bool>,
 }
 
 impl ChangeableFlags {
@@ -167,6 +171,7 @@ impl ChangeableFlags {
         let tier = |name: &str| if name == "none" { Value::Null } else { json!(name) };
         put(&mut spec, "tier", self.tier.as_deref().map(tier));
         put(&mut spec, "cost", self.cost.clone());
+        put(&mut spec, "encrypt_volumes", self.encrypt_volumes);
         Ok(spec)
     }
 }

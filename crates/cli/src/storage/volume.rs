@@ -18,7 +18,7 @@ use crate::decode::decode_field;
 use crate::failure::{Failure, Result, reported};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, size, text};
+use crate::table::{Column, seconds, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set, standard};
 use crate::{download, task};
 
@@ -36,6 +36,10 @@ pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
     Column::detail("Limits", limits),
     Column::number("Used", |volume| size(volume.status.data.as_ref().map(|data| data.used))),
     Column::new("Format", |volume| text(&volume.spec.format)),
+    Column::detail("Encrypted", |volume| text(&volume.spec.is_encrypted())),
+    Column::detail("Key created", |volume| {
+        seconds(volume.status.encryption.as_ref().map(|encryption| encryption.key_created_at))
+    }),
     Column::new("Pool", |volume| text(&volume.spec.pool)),
     Column::new("VM", |volume| {
         text(&volume.status.attachment.as_ref().map(|attachment| &attachment.vm))
@@ -90,6 +94,14 @@ pub enum VolumeCommand {
     Promote(replica::PromoteArgs),
     /// Compare the two copies of a replicated volume
     Verify(replica::VerifyArgs),
+    /// Replace the key of an encrypted volume, even while its VM runs
+    RotateKey {
+        /// Name of the volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// Export a volume as a disk image file
     Export(ExportArgs),
     /// Show a volume's past and predicted I/O
@@ -184,6 +196,10 @@ pub struct CreateArgs {
     /// Disk format; raw in LVM and RBD pools, qcow2 in replicated and SAN pools [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
+    /// Encrypt the volume with LUKS [default: that of the pool or project]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    encrypted: Option<bool>,
     #[command(flatten)]
     limits: LimitArgs,
     #[command(flatten)]
@@ -206,6 +222,10 @@ pub struct CloneArgs {
     /// Larger size for the copy (40GiB)
     #[arg(long, value_name = "SIZE", value_parser = storage_size)]
     size: Option<Bytes>,
+    /// Encrypt the copy with a key of its own [default: like the original, the pool or the project]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    encrypted: Option<bool>,
     #[command(flatten)]
     labels: LabelArgs,
     #[command(flatten)]
@@ -285,6 +305,10 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::MoveReplica(args) => replica::move_replica(session, &args).await,
         VolumeCommand::Promote(args) => replica::promote(session, &args).await,
         VolumeCommand::Verify(args) => replica::verify(session, &args).await,
+        VolumeCommand::RotateKey { name, wait } => {
+            let verb = ("rotate-key", "given a new key");
+            super::tiering::volume::perform(session, &name, verb, &json!({}), &wait).await
+        }
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         VolumeCommand::Heat(args) => super::tiering::volume::heat(session, args).await,
@@ -308,6 +332,7 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     put(&mut spec, "image", args.image.as_deref());
     put(&mut spec, "pool", args.pool.as_deref());
     put(&mut spec, "format", args.format.map(DiskFormat::api_name));
+    put(&mut spec, "encrypted", args.encrypted);
     args.limits.put(&mut spec);
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }
@@ -318,6 +343,7 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     put(&mut source, "snapshot", args.snapshot.as_deref());
     // A clone inherits the pool and format of its source.
     let mut spec = json!({"source": source, "pool": from.pool, "format": from.format});
+    put(&mut spec, "encrypted", args.encrypted);
     put(&mut spec, "size", args.size.map(|size| size.0));
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }

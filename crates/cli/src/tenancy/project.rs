@@ -21,6 +21,7 @@ impl Resource for Project {
         Column::new("Description", |project| text(&project.spec.description)),
         Column::new("Placement", |project| text(&project.spec.placement)),
         Column::detail("Default network", |project| text(&project.spec.default_network)),
+        Column::detail("Encrypts volumes", |project| text(&project.spec.encrypt_volumes)),
         Column::new("Labels", labels),
         Column::AGE,
         Column::OWNER,
@@ -43,6 +44,9 @@ pub struct Flags {
     /// Scheduling policy: prefer the emptiest node (spread) or the fullest that fits (binpack)
     #[arg(long, value_enum)]
     placement: Option<Policy>,
+    /// Encrypt new volumes, unless they have --encrypted=false
+    #[arg(long, value_name = "true|false")]
+    encrypt_volumes: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum, Serialize)]

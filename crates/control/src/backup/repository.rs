@@ -22,6 +22,7 @@ use crate::storage::storage_placement::{self, LOCATION};
 
 const PATH_BYTES_MAX: usize = 1024;
 const CA_BYTES_MAX: usize = 64 << 10;
+const IMMUTABLE_FOR: std::ops::RangeInclusive<Seconds> = Seconds(10)..=Seconds(3653 * 86_400);
 /// How often work that no node can take is reconsidered.
 const NO_NODE_RETRY: Seconds = Seconds(5);
 
@@ -137,6 +138,7 @@ fn check_spec(
         (None, Some(s3)) => {
             let old_url = old.and_then(|old| old.s3.as_ref()).map(|old| old.url.as_str());
             check_endpoint(request.state, s3, old_url)?;
+            check_immutability(request.state, s3)?;
             let is_token = |text: &str| {
                 (1..=256).contains(&text.len()) && text.chars().all(|c| c.is_ascii_graphic())
             };
@@ -156,6 +158,16 @@ fn check_spec(
         }
         _ => Err(Error::invalid("spec", "a repository needs either a path or an S3 bucket")),
     }
+}
+
+fn check_immutability(state: &Snapshot, s3: &S3Bucket) -> Result<()> {
+    let Some(period) = s3.immutable_for else { return Ok(()) };
+    member::version::require(state, version::IMMUTABLE_BACKUPS, "an immutable repository")?;
+    if IMMUTABLE_FOR.contains(&period) {
+        return Ok(());
+    }
+    let message = "backups can be immutable for 10 seconds to 10 years";
+    Err(Error::invalid("spec.s3.immutable_for", message))
 }
 
 fn check_endpoint(state: &Snapshot, s3: &S3Bucket, old_url: Option<&str>) -> Result<()> {

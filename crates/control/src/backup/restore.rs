@@ -185,18 +185,25 @@ impl RestoreSource<'_> {
             }
             None => Name::new(pool::DEFAULT)?,
         };
+        // Only qcow2 can be backed by another disk.
+        let format = if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 };
+        let found = object::get::<Pool>(request.state, None, pool.as_str())?;
+        let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
         let mut spec = VolumeSpec {
             size: disk.size,
             pool,
-            // Only qcow2 can be backed by another disk.
-            format: if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 },
+            format,
             image: None,
             image_disk: None,
             source: None,
             limits: disk.limits,
+            // A default of the pool or project must not prevent a restore into a raw volume.
+            encrypted: (disk.encrypted || format == DiskFormat::Raw).then_some(disk.encrypted),
         };
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
+        // The user has not opted out of encryption, so later clones follow the default.
+        spec.encrypted = spec.encrypted.filter(|is_encrypted| *is_encrypted);
         if self.mode != RestoreMode::Copy
             && crate::storage::storage_placement::is_block(request.state, &spec.pool)?
         {

@@ -1,10 +1,13 @@
 //! Admission of identity providers (SSO). The submodules handle sign-in and role mapping.
 
+mod ldap;
 mod roles;
 pub mod sign_in;
+pub mod sync;
 
+use novacron_model::identity::ldap::LdapSpec;
 use novacron_model::identity::provider::{
-    ProviderClient, ProviderSpec, ProviderStatus, is_confidential,
+    ProviderClient, ProviderKind, ProviderSpec, ProviderStatus, is_confidential,
 };
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Object, Provider, Result, User};
@@ -44,7 +47,11 @@ impl Resource for Provider {
         request.put_changed(&mut txn, old, &new, Some(rows))?;
         require_unchanged_record(&mut txn, request.state, sign_ins_key(old).as_str());
         for user in users(request.state, old) {
-            roles::revoke_unmapped(request, &mut txn, &new, &user)?;
+            if new.spec.ldap.is_some() {
+                sync::apply_mappings(request, &mut txn, &new, user)?;
+            } else {
+                roles::revoke_unmapped(request, &mut txn, &new, &user)?;
+            }
         }
         Ok(Admitted::done(txn))
     }
@@ -81,7 +88,15 @@ impl Resource for Provider {
     }
 }
 
-fn users(state: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
+/// The LDAP provider that a user signs in through, if any.
+pub fn directory_of(state: &Snapshot, user: &Object<User>) -> Option<(Object<Provider>, LdapSpec)> {
+    let name = &user.status.identity.as_ref()?.provider;
+    let provider = object::get::<Provider>(state, None, name.as_str()).ok()??;
+    let spec = provider.spec.ldap.clone()?;
+    Some((provider, spec))
+}
+
+pub fn users(state: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
     object::indexed(state, index::PROVIDER, &provider.meta.uid.to_string())
 }
 
@@ -103,10 +118,9 @@ fn admit(
     spec: &mut ProviderSpec,
     old: Option<&ProviderSpec>,
 ) -> Result<Vec<index::Row>> {
-    check_line("spec.issuer", &spec.issuer)?;
-    if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
-        return Err(Error::invalid("spec.issuer", "the issuer must be an https:// URL")
-            .hint("use the part of the URL before /.well-known/openid-configuration"));
+    match spec.kind {
+        ProviderKind::Ldap => ldap::admit(request, spec, old)?,
+        ProviderKind::Oidc | ProviderKind::Github => admit_oauth(request, spec, old)?,
     }
     for (field, count) in [("spec.roles", spec.roles.len()), ("spec.scopes", spec.scopes.len())] {
         if count > LISTED_MAX {
@@ -121,6 +135,22 @@ fn admit(
         check_line(&format!("{field}.group"), &role.group)?;
         rows.extend(roles::rows(request.state, txn, spec, role).map_err(|error| error.at(field))?);
     }
+    Ok(rows)
+}
+
+fn admit_oauth(
+    request: &Request<'_>,
+    spec: &mut ProviderSpec,
+    old: Option<&ProviderSpec>,
+) -> Result<()> {
+    if spec.ldap.is_some() {
+        return Err(Error::invalid("spec.ldap", "only a provider of kind ldap has LDAP settings"));
+    }
+    check_line("spec.issuer", &spec.issuer)?;
+    if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
+        return Err(Error::invalid("spec.issuer", "the issuer must be an https:// URL")
+            .hint("use the part of the URL before /.well-known/openid-configuration"));
+    }
     seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
     if let Some(client) = &mut spec.device_client {
         seal(
@@ -130,7 +160,7 @@ fn admit(
             old.and_then(|old| old.device_client.as_ref()),
         )?;
     }
-    Ok(rows)
+    Ok(())
 }
 
 fn seal(

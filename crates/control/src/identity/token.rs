@@ -36,14 +36,15 @@ pub fn find(state: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Tok
 pub fn is_valid(state: &Snapshot, now: Time, token: &Object<Token>) -> bool {
     token.spec.expires.is_none_or(|expires| expires > now)
         && token.spec.user.as_ref().is_none_or(|user| {
-            user::active(state, user).is_some_and(|it| has_recent_sso_sign_in(&it, now))
+            user::active(state, user).is_some_and(|user| is_admitted_by_provider(&user, now))
         })
 }
 
 /// Providers do not report removed users, so an SSO user must have signed in recently.
-fn has_recent_sso_sign_in(user: &Object<User>, now: Time) -> bool {
+fn is_admitted_by_provider(user: &Object<User>, now: Time) -> bool {
+    let Some(identity) = &user.status.identity else { return true };
     let last = user.status.sign_in.as_ref();
-    user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(SSO_VALIDITY))
+    identity.blocked_reason.is_none() && last.is_some_and(|last| now < last.at.plus(SSO_VALIDITY))
 }
 
 /// Removes a token when it expires.

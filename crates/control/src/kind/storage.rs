@@ -69,6 +69,8 @@ impl Controlled for Volume {
                 (novacron_model::backup::restore::LOST, Write::Assigned),
                 (novacron_model::storage::volume_search::RESULT, Write::Assigned),
                 (novacron_model::storage::volume_move::MOVED, Write::Assigned),
+                (novacron_model::storage::encryption::KEYS, Write::Assigned),
+                (novacron_model::storage::encryption::REPORT, Write::Assigned),
                 (replication::SET, Write::Assigned),
                 (replication::REPORTS, Write::OwnReplica),
                 (key::CLEANED, Write::Assigned),

@@ -96,7 +96,8 @@ fn is_excluded(state: &Snapshot, node: &str) -> bool {
 fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNode> {
     let (node, address) = (Name::new(member.name()).ok()?, member.spec.address.clone());
     let is_excluded = is_excluded(state, member.name());
-    Some(UnderlayNode { node, number: member.spec.number, address, is_excluded })
+    let wireguard_key = member.status.wireguard.clone().and_then(|status| status.public_key);
+    Some(UnderlayNode { node, number: member.spec.number, address, is_excluded, wireguard_key })
 }
 
 /// Keeps the gateway while it works, because a move breaks translated connections. A new gateway is

@@ -30,6 +30,8 @@ pub(super) fn source_rows(
 ) -> Result<Vec<Row>> {
     let ImageSource::Vm(copy) = &spec.source else { return Ok(Vec::new()) };
     let source = object::expect::<Vm>(state, Some(project), copy.vm.as_str())?;
+    super::encryption::refuse_plain_copy(state, project, &source, "an image of its VM")
+        .map_err(|error| error.hint("clone the VM instead"))?;
     let mut rows = vec![row(index::COPIES, &source.meta.uid)];
     rows.extend(snapshot_key(project, spec).map(|key| row(index::WAITS_ON, &key)));
     Ok(rows)

@@ -61,6 +61,9 @@ impl Resource for Volume {
         if old.spec.size != new.spec.size {
             new.spec.size = whole_sectors(new.spec.size, "spec")?;
         }
+        if old.spec.is_encrypted() == new.spec.is_encrypted() {
+            new.spec.encrypted = old.spec.encrypted;
+        }
         check_immutable(old, &new)?;
         let mut txn = Txn::new();
         if old.spec != new.spec {
@@ -155,6 +158,7 @@ pub(crate) fn resolve_spec(
     reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
     let pool = object::get::<Pool>(request.state, None, spec.pool.as_str())?;
     spec.format = pool.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(spec.format);
+    super::encryption::resolve(request.state, project, spec, path)?;
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     if let Some(name) = &spec.image {
         let image = reference::ready_or_pending_image(

@@ -11,6 +11,7 @@
 //! | attach | the guest has the volume as a disk, or gets it at its next start |
 //! | detach | the volume is free |
 //! | resize | the node has observed the task's generation |
+//! | rotate key | the node has erased the old key |
 //! | migrate | on its new node; the migration planner ends the task of a live migration |
 //! | delete | gone |
 //! | move | none; the volume controller ends the task |
@@ -93,6 +94,7 @@ pub(crate) fn of_volume(
         match task.spec.action {
             Action::Attach => return attachment::evaluate(state, project, task, volume),
             Action::Resize => return resize_verdict(task, volume),
+            Action::RotateKey => return crate::storage::encryption::evaluate_task(task, volume),
             _ => {}
         }
         let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
@@ -155,6 +157,7 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Move => "move",
         Action::Archive => "archiving",
         Action::Recall => "recall",
+        Action::RotateKey => "key rotation",
         Action::Cutover => "cutover",
         Action::Rollback => "rollback",
         Action::Check => "check",

@@ -23,9 +23,15 @@ use crate::tenancy::{organization as organizations, quota};
 
 const DESCRIPTION_BYTES_MAX: usize = 4096;
 
+fn require_encryption(request: &Request<'_>, spec: &project::ProjectSpec) -> Result<()> {
+    let field = "spec.encrypt_volumes";
+    crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)
+}
+
 impl Resource for Project {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_description(&draft.spec.description)?;
+        require_encryption(request, &draft.spec)?;
         if draft.spec.default_network.is_some() {
             version::require(request.state, MANAGED_NETWORKS, "a default network")?;
         }
@@ -69,6 +75,7 @@ impl Resource for Project {
         new: Object<Self>,
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
+        require_encryption(request, &new.spec)?;
         let mut txn = Txn::new();
         if let Some(name) = &new.spec.default_network
             && new.spec.default_network != old.spec.default_network

@@ -96,6 +96,7 @@ impl World {
             system: None,
             host_ports: None,
             lacks_packet_filter: false,
+            supports_wireguard: false,
             hypervisors: vec![driver],
             remarks: vec![],
             simulated: true,

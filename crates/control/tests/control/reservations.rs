@@ -21,7 +21,7 @@ fn new_cluster(nodes: &[&str]) -> World {
 }
 
 fn reserve_stopped_vms(world: &mut World, reserve: bool) {
-    let patch = ClusterSettingsPatch { reserve_stopped_vms: Some(reserve) };
+    let patch = ClusterSettingsPatch { reserve_stopped_vms: Some(reserve), encrypt_overlay: None };
     world.submit(|request| Ok(settings::update(request, patch)?.0)).unwrap();
     world.run_event_driven();
 }

@@ -30,9 +30,10 @@ pub const PROCESSES_MAX: u32 = 4096;
 pub const CPU_PERIOD: u64 = 100_000;
 
 /// Settings of a container's network namespace: any user may ping and listen on any port.
-pub fn sysctls() -> serde_json::Value {
+pub fn sysctls(launch: &Launch) -> serde_json::Value {
+    let last_group = launch.ids.map_or(i32::MAX.cast_unsigned(), |ids| ids.count - 1);
     serde_json::json!({
-        "net.ipv4.ping_group_range": "0 2147483647",
+        "net.ipv4.ping_group_range": format!("0 {last_group}"),
         "net.ipv4.ip_unprivileged_port_start": "0",
     })
 }
@@ -52,7 +53,13 @@ pub fn explain_start(error: Error, field: &str, program: &str) -> Error {
 pub trait Engine: Send + Sync + 'static {
     fn driver(&self) -> Driver;
 
+    /// Where the engine listens.
+    fn socket(&self) -> &Path;
+
     async fn version(&self) -> Result<String>;
+
+    /// Whether containers that start now get a user namespace.
+    async fn user_namespace(&self) -> Result<UserNamespace>;
 
     /// Whether the image with this name is ready to run.
     async fn has_image(&self, image: &Image) -> Result<bool>;
@@ -105,8 +112,26 @@ pub struct Launch {
     pub shm_size: Bytes,
     /// Files of the host that are mounted read-only, with their paths in the container.
     pub files: Vec<(PathBuf, String)>,
-    /// Links to block devices with ext4, with their mount points. Parents come first.
+    /// Links to block devices with ext4, with their mount points. Parents come first. With `ids`,
+    /// they are directories to bind instead.
     pub volumes: Vec<(PathBuf, String)>,
+    /// Present if the container has a user namespace.
+    pub ids: Option<IdRange>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UserNamespace {
+    Mapped(IdRange),
+    /// A container's root is the host's, for this reason.
+    Absent(&'static str),
+}
+
+/// The IDs on the host that a container's IDs from zero stand for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IdRange {
+    pub uid: u32,
+    pub gid: u32,
+    pub count: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

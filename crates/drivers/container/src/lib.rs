@@ -4,7 +4,8 @@
 //!   ContainerDriver ─┬─ Engine (containerd, Docker): namespaces, cgroups, root file system
 //!                    ├─ image: registry or tar file ─▶ one archive format ─▶ engine
 //!                    ├─ network: veth to a managed network, or slirp4netns
-//!                    └─ volumes: ext4 on loop devices
+//!                    ├─ volumes: ext4 on loop devices
+//!                    └─ idmap: the owners of files in a user namespace
 //! ```
 //!
 //! The engine is never given a user's image name, registry credentials or host path. Containers,
@@ -15,6 +16,7 @@ mod control;
 mod dir;
 pub mod engine;
 mod exec;
+pub mod idmap;
 mod image;
 mod network;
 mod signal;
@@ -97,6 +99,12 @@ impl ContainerDriver {
             watchers: Mutex::default(),
         };
         this.capabilities.optional = novacron_driver::optional_capabilities(&this);
+        for dir in this.dirs() {
+            // An interrupted start leaves them. If the engine is down, the next start removes them.
+            if idmap::unmount_all(this.engine.socket(), &dir).await.is_err() {
+                break;
+            }
+        }
         this
     }
 
@@ -149,6 +157,7 @@ impl ContainerDriver {
     async fn end_run(&self, dir: &ContainerDir) -> Result<()> {
         self.watchers.lock().unwrap_or_else(PoisonError::into_inner).remove(&dir.uid);
         self.engine.kill(dir).await?;
+        idmap::unmount_all(self.engine.socket(), dir).await?;
         network::detach(dir).await?;
         let owned = dir.clone();
         blocking(move || volumes::release_all(&owned)).await?;

@@ -10,8 +10,10 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::dir::{ROOT_FILE, RUN_FILE, RootRecord, RunRecord};
-use crate::engine::{Launch, Limits};
-use crate::{ContainerDir, ContainerDriver, Image, blocking, image, network, signal, volumes};
+use crate::engine::{Launch, Limits, UserNamespace};
+use crate::{
+    ContainerDir, ContainerDriver, Image, blocking, idmap, image, network, signal, volumes,
+};
 
 impl ContainerDriver {
     pub(crate) async fn start_container(&self, machine: &Machine) -> Result<Handle> {
@@ -75,7 +77,7 @@ impl ContainerDriver {
         let (owned, drives, mounts) =
             (dir.clone(), machine.drives.clone(), container.mounts.clone());
         let stop_signal = signal::parse(image.config.stop_signal.as_deref().unwrap_or_default());
-        let launch = Launch {
+        let mut launch = Launch {
             hostname: machine.name.clone(),
             argv: image.config.argv(&container.command)?,
             env: image.config.environment(&machine.name, &container.env),
@@ -85,8 +87,9 @@ impl ContainerDriver {
             files: network::write_files(dir, machine, container)?,
             volumes: blocking(move || volumes::attach_all(&owned, &drives, &mounts, directories))
                 .await?,
+            ids: None,
         };
-        let pid = self.engine.create(dir, &launch).await?;
+        let pid = self.create(dir, &mut launch).await?;
         let exited = || Error::unavailable("the container exited before its program started");
         let start_ticks = signal::open(pid)?.ok_or_else(exited)?.start_ticks;
         let owned = dir.clone();
@@ -105,6 +108,22 @@ impl ContainerDriver {
         }
         self.watch(&run.handle);
         Ok(run.handle)
+    }
+
+    /// Creates the first process, in a user namespace if the engine offers one.
+    async fn create(&self, dir: &ContainerDir, launch: &mut Launch) -> Result<u32> {
+        let UserNamespace::Mapped(ids) = self.engine.user_namespace().await? else {
+            return self.engine.create(dir, launch).await;
+        };
+        launch.ids = Some(ids);
+        let socket = self.engine.socket();
+        for (number, (path, _)) in launch.volumes.iter_mut().enumerate() {
+            let (name, device) =
+                (format!("volume-{number}"), idmap::MountSource::Device(path.clone()));
+            *path = idmap::mount(socket, dir, &name, device, ids).await?;
+        }
+        let pid = self.engine.create(dir, launch).await?;
+        idmap::unmount_all(socket, dir).await.map(|()| pid)
     }
 }
 

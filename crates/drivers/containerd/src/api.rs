@@ -12,7 +12,7 @@ pub struct Named {
     pub name: String,
 }
 
-/// A JSON document of the OCI runtime specification.
+/// A JSON document of the OCI runtime specification, or another message.
 #[derive(Clone, PartialEq, Message)]
 pub struct Any {
     #[prost(string, tag = "1")]
@@ -26,6 +26,20 @@ impl Any {
         let type_url = format!("types.containerd.io/opencontainers/runtime-spec/1/{type_name}");
         Self { type_url, value: value.to_string().into_bytes() }
     }
+
+    /// Gives the container's output pipes to these IDs, so that it can open `/dev/stdout`.
+    pub fn runc_options(user: u32, group: u32) -> Self {
+        let value = RuncOptions { io_uid: user, io_gid: group }.encode_to_vec();
+        Self { type_url: "containerd.runc.v1.Options".to_owned(), value }
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RuncOptions {
+    #[prost(uint32, tag = "4")]
+    io_uid: u32,
+    #[prost(uint32, tag = "5")]
+    io_gid: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -90,6 +104,8 @@ pub struct CreateTask {
     pub stdout: String,
     #[prost(string, tag = "6")]
     pub stderr: String,
+    #[prost(message, optional, tag = "9")]
+    pub options: Option<Any>,
 }
 
 #[derive(Clone, PartialEq, Message)]

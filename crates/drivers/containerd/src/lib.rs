@@ -9,13 +9,16 @@ mod grpc;
 mod log;
 mod spec;
 mod user;
+mod user_namespace;
 
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_base::tool::{self, Kill};
-use novacron_driver_container::engine::{Engine, Execution, Launch, Limits, Status, explain_start};
+use novacron_driver_container::engine::{
+    Engine, Execution, Launch, Limits, Status, UserNamespace, explain_start,
+};
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::guest_access::ExecStart;
@@ -33,12 +36,13 @@ const SIGKILL: u32 = 9;
 pub struct Containerd {
     client: Client,
     ctr: PathBuf,
+    user_namespaces: bool,
 }
 
 impl Containerd {
     /// `ctr` is the path or name of containerd's command line client.
-    pub fn new(socket: PathBuf, ctr: PathBuf) -> Self {
-        Self { client: Client { socket }, ctr }
+    pub fn new(socket: PathBuf, ctr: PathBuf, user_namespaces: bool) -> Self {
+        Self { client: Client { socket }, ctr, user_namespaces }
     }
 
     /// The mounts of the container's root file system, which is created if it does not exist.
@@ -68,6 +72,14 @@ fn first_process(dir: &ContainerDir) -> ProcessId {
 impl Engine for Containerd {
     fn driver(&self) -> Driver {
         Driver::Containerd
+    }
+
+    fn socket(&self) -> &Path {
+        &self.client.socket
+    }
+
+    async fn user_namespace(&self) -> Result<UserNamespace> {
+        Ok(user_namespace::detect(self.user_namespaces))
     }
 
     async fn version(&self) -> Result<String> {
@@ -105,10 +117,13 @@ impl Engine for Containerd {
     }
 
     async fn create(&self, dir: &ContainerDir, launch: &Launch) -> Result<u32> {
-        let rootfs = self.root(dir, &launch.image).await?;
+        let mut rootfs = self.root(dir, &launch.image).await?;
         let user = launch.image.config.user.as_deref().unwrap_or_default();
         let process = spec::process(launch, &user::of_image(user, &rootfs)?);
         dir.write(PROCESS_FILE, &process)?;
+        if let Some(ids) = launch.ids {
+            user_namespace::map_layers(self.socket(), dir, &mut rootfs, ids).await?;
+        }
         let container = api::Container {
             id: dir.name(),
             image: launch.image.name(),
@@ -120,7 +135,8 @@ impl Engine for Containerd {
         let request = api::CreateContainer { container: Some(container) };
         self.client.run("containers.v1.Containers/Create", &request).await?;
         let (stdout, stderr) = (log::uri(dir), log::uri(dir));
-        let request = api::CreateTask { container_id: dir.name(), rootfs, stdout, stderr };
+        let options = launch.ids.map(|ids| Any::runc_options(ids.uid, ids.gid));
+        let request = api::CreateTask { container_id: dir.name(), rootfs, stdout, stderr, options };
         let created = self.client.call::<api::CreatedTask>("tasks.v1.Tasks/Create", &request).await;
         let explain = |error| explain_start(error, "spec.container.command", &launch.argv[0]);
         created.map(|task| task.pid).map_err(explain)

@@ -86,7 +86,9 @@ pub fn container(name: &str, launch: &Launch, process: &Value) -> Value {
     // The runtime adds the standard devices, such as /dev/null.
     resources["devices"] = json!([{"allow": false, "access": "rwm"}]);
     let namespaces = ["pid", "ipc", "uts", "mount", "network", "cgroup"];
-    let namespaces = namespaces.map(|kind| json!({"type": kind}));
+    let namespaces = namespaces.into_iter().chain(launch.ids.map(|_| "user"));
+    let namespaces: Vec<Value> = namespaces.map(|kind| json!({"type": kind})).collect();
+    let mapping = |first, count| json!([{"containerID": 0, "hostID": first, "size": count}]);
     json!({
         "ociVersion": "1.0.2",
         "process": process,
@@ -96,8 +98,10 @@ pub fn container(name: &str, launch: &Launch, process: &Value) -> Value {
         "linux": {
             "cgroupsPath": format!("/novacron-containers/{name}"),
             "namespaces": namespaces,
+            "uidMappings": launch.ids.map(|ids| mapping(ids.uid, ids.count)),
+            "gidMappings": launch.ids.map(|ids| mapping(ids.gid, ids.count)),
             "resources": resources,
-            "sysctl": sysctls(),
+            "sysctl": sysctls(launch),
             "maskedPaths": words(MASKED),
             "readonlyPaths": words(READ_ONLY),
             "seccomp": seccomp(),
@@ -116,8 +120,11 @@ fn mounts(launch: &Launch) -> Vec<Value> {
     }
     let shm_options = format!("nosuid noexec nodev mode=1777 size={}", launch.shm_size.0);
     all.push(mount("/dev/shm", "tmpfs", Path::new("tmpfs"), &shm_options));
-    for (device, target) in &launch.volumes {
-        all.push(mount(target, "ext4", device, "nosuid nodev"));
+    for (source, target) in &launch.volumes {
+        all.push(match launch.ids {
+            Some(_) => mount(target, "bind", source, "bind nosuid nodev"),
+            None => mount(target, "ext4", source, "nosuid nodev"),
+        });
     }
     for (file, target) in &launch.files {
         all.push(mount(target, "bind", file, "rbind ro"));

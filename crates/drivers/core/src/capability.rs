@@ -9,6 +9,7 @@ use novacron_model::compute::vm::GuestAgent;
 use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::snapshot::SavedMemory;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::Bytes;
@@ -174,6 +175,12 @@ pub trait Hotplug: Send + Sync {
 
     /// Sets the I/O limits of a drive. Does nothing if the guest has no such drive.
     async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()>;
+
+    /// Gives the guest the new key of a drive, with which it opens the drive again after a failed
+    /// migration. Does nothing if the guest has no such drive.
+    async fn replace_key(&self, _: &Handle, _: &DiskSource, _: &VolumeKey) -> Result<()> {
+        Ok(())
+    }
 
     /// Changes or ejects the medium in a CD-ROM drive.
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()>;

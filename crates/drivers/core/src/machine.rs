@@ -10,6 +10,7 @@ use novacron_model::compute::vm::{
     Cpu, DiskBus, Firmware, Layout, NicModel, NumaPolicy, Platform, Preset, Protocol,
 };
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
@@ -135,6 +136,8 @@ pub struct Drive {
     pub format: DiskFormat,
     /// The read-only backing image of a qcow2 overlay, with its format.
     pub backing: Option<(DiskSource, DiskFormat)>,
+    /// Present if the disk is encrypted. It must then be qcow2.
+    pub key: Option<VolumeKey>,
     /// The guest cannot write to it.
     pub read_only: bool,
     /// Enforced from the start by drivers with the `hotplug` capability; ignored by others.

@@ -33,7 +33,7 @@ pub fn container(launch: &Launch, gate: &Path) -> Value {
         ("SecurityOpt", json!(["no-new-privileges"])),
         ("PidsLimit", json!(PROCESSES_MAX)),
         ("ShmSize", json!(launch.shm_size.0)),
-        ("Sysctls", sysctls()),
+        ("Sysctls", sysctls(launch)),
         ("Init", json!(false)),
         ("LogConfig", json!({"Type": "json-file", "Config": {"max-size": "8m", "max-file": "2"}})),
         ("Mounts", mounts(launch, gate).into()),
@@ -61,6 +61,10 @@ fn mounts(launch: &Launch, gate: &Path) -> Vec<Value> {
     let mut all = vec![bind(gate, GATE_MOUNT)];
     all.extend(launch.files.iter().map(|(file, target)| bind(file, target)));
     for (device, target) in &launch.volumes {
+        if launch.ids.is_some() {
+            all.push(json!({"Type": "bind", "Source": device.to_string_lossy(), "Target": target}));
+            continue;
+        }
         let options =
             json!({"type": "ext4", "device": device.to_string_lossy(), "o": "nosuid,nodev"});
         let volume = json!({"NoCopy": true, "DriverConfig": {"Name": "local", "Options": options}});

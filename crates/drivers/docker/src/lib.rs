@@ -19,7 +19,8 @@ use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
 use novacron_base::tool::{self, Kill};
 use novacron_driver_container::engine::{
-    Engine, ExecProcess, ExecState, Execution, Launch, Limits, Status, explain_start,
+    Engine, ExecProcess, ExecState, Execution, IdRange, Launch, Limits, Status, UserNamespace,
+    explain_start,
 };
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
@@ -34,6 +35,8 @@ use config::{GATE_OPEN, GATE_PROGRAM};
 /// The static program from `gate.rs`; empty if it could not be linked.
 const GATE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gate"));
 const GATE_DIR: &str = "gate";
+/// The size of a subordinate ID range, as `useradd` assigns it.
+const REMAPPED_IDS: u32 = 65_536;
 const CHUNK_BYTES: usize = 1 << 20;
 const START_POLLS: u32 = 1000;
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -103,6 +106,26 @@ fn number<T: TryFrom<i64> + Default>(value: &Value) -> T {
 impl Engine for Docker {
     fn driver(&self) -> Driver {
         Driver::Docker
+    }
+
+    fn socket(&self) -> &Path {
+        &self.client.socket
+    }
+
+    /// Docker decides this for all its containers.
+    async fn user_namespace(&self) -> Result<UserNamespace> {
+        let info = self.client.get("/info").await?;
+        let mut options = info["SecurityOptions"].as_array().into_iter().flatten();
+        if !options.any(|option| option == "name=userns") {
+            return Ok(UserNamespace::Absent("Docker runs without `userns-remap`"));
+        }
+        // Its directory is named after the IDs of the containers' root.
+        let first_ids = || {
+            let (uid, gid) = info["DockerRootDir"].as_str()?.rsplit('/').next()?.split_once('.')?;
+            Some(IdRange { uid: uid.parse().ok()?, gid: gid.parse().ok()?, count: REMAPPED_IDS })
+        };
+        let unknown = || Error::unavailable("Docker does not show the IDs of its user namespace");
+        first_ids().map(UserNamespace::Mapped).ok_or_else(unknown)
     }
 
     async fn version(&self) -> Result<String> {

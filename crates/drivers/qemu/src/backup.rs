@@ -64,10 +64,10 @@ impl Backups for QemuHypervisor {
         disk: &DiskLayers,
         name: &str,
     ) -> Result<()> {
-        match self.open_node(handle, disk).await? {
-            Some((guest, node)) => guest.remove_bitmap(&node, name).await,
-            None => self.image_tool().remove_bitmap(disk.source.require_path()?, name).await,
+        if let Some((guest, node)) = self.open_node(handle, disk).await? {
+            return guest.remove_bitmap(&node, name).await;
         }
+        self.image_tool().remove_bitmap(disk.source.require_path()?, disk.key.as_ref(), name).await
     }
 
     async fn prepare(&self, capture: &Capture) -> Result<()> {
@@ -79,9 +79,9 @@ impl Backups for QemuHypervisor {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((guest, node)) => guest.prepare_capture(&node, disk, capture, scratch).await?,
                 None if disk.layers.format == DiskFormat::Qcow2 => {
-                    self.image_tool()
-                        .add_bitmap(disk.layers.source.require_path()?, &capture.new_bitmap)
-                        .await?;
+                    let (path, key) =
+                        (disk.layers.source.require_path()?, disk.layers.key.as_ref());
+                    self.image_tool().add_bitmap(path, key, &capture.new_bitmap).await?;
                 }
                 None => {}
             }

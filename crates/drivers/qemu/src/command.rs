@@ -15,7 +15,7 @@ pub(super) mod tuning;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 
 use novacron_model::compute::vm::platform::ETHERNET_MTU;
@@ -76,6 +76,8 @@ pub(super) struct Backends {
     pub no_json_netdev: bool,
     /// The I/O mode of each drive, in order.
     pub disks: Vec<DiskIo>,
+    /// The pipes with the keys of the encrypted drives, by their index.
+    pub key_pipes: BTreeMap<usize, RawFd>,
     pub host_devices: Vec<host_devices::ClaimedDevice>,
 }
 

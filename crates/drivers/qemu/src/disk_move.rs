@@ -118,7 +118,7 @@ impl DiskMoves for QemuHypervisor {
         if devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node) {
             return Ok(false);
         }
-        guest.call("blockdev-del", json!({"node-name": node})).await.map(|_| true)
+        guest.delete_block(&node).await.map(|()| true)
     }
 
     async fn copy_stopped(
@@ -165,6 +165,7 @@ impl Guest {
             source: plan.to.source.clone(),
             format: plan.to.format,
             backing: plan.to.backing.clone(),
+            key: plan.to.key.clone(),
             read_only: false,
             limits: IoLimits::default(),
             // A file keeps the direct I/O that its profile gave it.
@@ -172,10 +173,8 @@ impl Guest {
                 || (matches!(plan.from.source, DiskSource::File(_)) && nodes.iter().any(is_direct)),
         };
         let name = next_name(&node);
-        self.add_block(
-            DiskIo::for_drive(&target, None).apply(command::disk_block(&name, &target)?),
-        )
-        .await?;
+        let block = DiskIo::for_drive(&target, None).apply(command::disk_block(&name, &target)?);
+        self.add_disk_block(block, target.key.as_ref()).await?;
         // With `full`, QEMU first zeroes the whole target, which fills a thin volume.
         let is_flattened = plan.from.backing.is_some() && plan.to.backing.is_none();
         let job = json!({

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::DiskBus;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
@@ -45,6 +46,12 @@ impl Hotplug for QemuHypervisor {
 
     async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()> {
         self.guest(handle)?.limit(disk, limits).await
+    }
+
+    async fn replace_key(&self, handle: &Handle, disk: &DiskSource, key: &VolumeKey) -> Result<()> {
+        let guest = self.guest(handle)?;
+        let Some(node) = guest.node_at(disk).await? else { return Ok(()) };
+        guest.set_key(&node, key).await
     }
 
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {
@@ -115,7 +122,7 @@ impl Guest {
             let disk = command::slots::disk_options(machine, drive)?;
             if self.node_at(&drive.source).await?.is_none() {
                 disk_source::link_sockets(&self.run, drive)?;
-                self.add_block(disk.backend).await?;
+                self.add_disk_block(disk.backend, drive.key.as_ref()).await?;
             }
             // If this fails, the caller's `detach` closes the file.
             self.call("device_add", disk.device).await?;
@@ -161,7 +168,7 @@ impl Guest {
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
                 // Report the first error. A leftover node is found by its path later.
-                let _ = self.call("blockdev-del", json!({"node-name": node})).await;
+                let _ = self.delete_block(&node).await;
                 return Err(error);
             }
         }
@@ -176,7 +183,8 @@ impl Guest {
         let node = format!("plug-{}", drive.serial);
         let io = super::disk_io::DiskIo::for_drive(drive, None);
         disk_source::link_sockets(&self.run, drive)?;
-        self.add_block(io.apply(command::disk_block(&node, drive)?)).await?;
+        let block = io.apply(command::disk_block(&node, drive)?);
+        self.add_disk_block(block, drive.key.as_ref()).await?;
         Ok(node)
     }
 
@@ -212,14 +220,14 @@ impl Guest {
             }
         }
         while let Some(node) = self.node_at(disk).await? {
-            match self.call("blockdev-del", json!({"node-name": node})).await {
+            match self.delete_block(&node).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
                 Err(error)
                     if error.message.contains("in use") && started.elapsed() <= RELEASE_TIMEOUT =>
                 {
                     sleep(POLL_INTERVAL).await;
                 }
-                done => drop(done?),
+                done => done?,
             }
         }
         match disk.path() {

@@ -31,6 +31,7 @@ mod command;
 mod control;
 mod cpu;
 mod disk_io;
+mod disk_keys;
 mod disk_move;
 mod disk_source;
 pub mod doctor;

@@ -3,6 +3,7 @@
 
 use async_trait::async_trait;
 use novacron_base::tool::{self, Kill};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use super::guest::Guest;
 use novacron_driver::{
     Drive, Handle, MemorySnapshots, Snapshots, snapshot_missing, snapshot_of_raw,
 };
-use novacron_storage::{io_error, layers, qcow2};
+use novacron_storage::{io_error, keys, layers, qcow2};
 
 #[async_trait]
 impl Snapshots for QemuHypervisor {
@@ -55,7 +56,8 @@ impl Snapshots for QemuHypervisor {
         }
         // A rollback changes blocks without marking them dirty.
         for drive in drives {
-            self.image_tool().remove_bitmaps(drive.source.require_path()?, |_| true).await?;
+            let path = drive.source.require_path()?;
+            self.image_tool().remove_bitmaps(path, drive.key.as_ref(), |_| true).await?;
         }
         for (restored, drive) in drives.iter().enumerate() {
             let done = self.snapshot_command("-a", drive, tag).await;
@@ -200,29 +202,30 @@ impl QemuHypervisor {
     async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool> {
         let args = ["info", "--output=json", "--image-opts"].map(str::to_owned);
         // `info` leaves backing files closed and refuses options for them.
-        let output = self
-            .qemu_img(
-                &args,
-                drive,
-                layers::own_options((drive.source.require_path()?, DiskFormat::Qcow2)),
-            )
-            .await?;
+        let options = layers::own_options((drive.source.require_path()?, DiskFormat::Qcow2));
+        let output = self.qemu_img(&args, drive, options, None).await?;
         let image: Value = serde_json::from_slice(&output).unwrap_or_default();
         Ok(names(&image).any(|name| name == tag.to_string()))
     }
 
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
         let args = ["snapshot", "--image-opts", verb].map(str::to_owned);
-        self.qemu_img(&[&args[..], &[tag.to_string()]].concat(), drive, image_options(drive)?)
-            .await
-            .map(drop)
+        let args = [&args[..], &[tag.to_string()]].concat();
+        self.qemu_img(&args, drive, image_options(drive)?, drive.key.as_ref()).await.map(drop)
     }
 
-    async fn qemu_img(&self, args: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
+    async fn qemu_img(
+        &self,
+        args: &[String],
+        drive: &Drive,
+        options: String,
+        key: Option<&VolumeKey>,
+    ) -> Result<Vec<u8>> {
         let path = drive.source.require_path()?;
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
-        command.args(args).arg(options);
+        keys::pass(command.args(args), key)?;
+        command.arg(options + &keys::options(key));
         let output = tool::run(command, Kill::OnDropOrParentExit, None).await.map_err(|error| {
             Error::unavailable(format!("qemu-img cannot be run: {error}"))
                 .hint("install qemu-utils")

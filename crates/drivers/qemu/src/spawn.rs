@@ -29,7 +29,7 @@ pub(super) struct Launch<'a> {
     pub locks_memory: bool,
     /// Receives standard output and standard error.
     pub log: File,
-    /// Sockets and taps, kept open under the same numbers.
+    /// Sockets, taps and pipes, kept open under the same numbers.
     pub sockets: Vec<OwnedFd>,
 }
 

@@ -20,7 +20,7 @@ use super::{
 };
 use novacron_driver::{Handle, Machine};
 use novacron_network::Tap;
-use novacron_storage::qcow2;
+use novacron_storage::{keys, qcow2};
 
 impl Shared {
     /// Starts the guest. The VM must have no live process.
@@ -123,13 +123,14 @@ impl Shared {
         let state_dir = self.state_dir(machine);
         let firmware = state_dir.firmware(machine.firmware, machine.uefi_loader.as_deref())?;
         let (tpm, swtpm) = machine.tpm.then(tpm::sockets).transpose()?.unzip();
+        let key_pipes = key_pipes(machine)?;
         let context = command::LaunchContext {
             accelerator: self.accelerator,
             user,
             firmware,
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
-            backends: self.backends(machine, host_devices),
+            backends: self.backends(machine, host_devices, &key_pipes),
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
             qmp,
@@ -159,16 +160,23 @@ impl Shared {
                 .into_iter()
                 .map(OwnedFd::from)
                 .chain(tpm)
+                .chain(key_pipes.into_values())
                 .chain(taps.into_values().flat_map(Tap::into_descriptors))
                 .collect(),
         };
         launch.start().map_err(|error| no_qemu(&self.config.binary, &error))
     }
 
-    fn backends(&self, machine: &Machine, host_devices: Vec<ClaimedDevice>) -> command::Backends {
+    fn backends(
+        &self,
+        machine: &Machine,
+        host_devices: Vec<ClaimedDevice>,
+        key_pipes: &BTreeMap<usize, OwnedFd>,
+    ) -> command::Backends {
+        let key_pipes = key_pipes.iter().map(|(index, pipe)| (*index, pipe.as_raw_fd())).collect();
         let disks = machine.drives.iter().map(|it| DiskIo::for_drive(it, machine.tuning.as_ref()));
         let no_json_netdev = self.features.no_json_netdev;
-        command::Backends { no_json_netdev, host_devices, disks: disks.collect() }
+        command::Backends { no_json_netdev, host_devices, disks: disks.collect(), key_pipes }
     }
 
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
@@ -181,6 +189,13 @@ impl Shared {
         tpm::start_error(&output, &self.config.data_dir)
             .unwrap_or_else(|| failure::start_error(&machine.name, ended.as_deref(), &output))
     }
+}
+
+/// The pipes with the keys of the encrypted drives, by their index.
+fn key_pipes(machine: &Machine) -> Result<BTreeMap<usize, OwnedFd>> {
+    let drives = machine.drives.iter().enumerate();
+    let encrypted = drives.filter_map(|(index, drive)| Some((index, drive.key.as_ref()?)));
+    encrypted.map(|(index, key)| Ok((index, keys::pipe(key)?))).collect()
 }
 
 /// Checks the disks and resets the markers of the run directory.

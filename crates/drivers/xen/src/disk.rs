@@ -172,6 +172,7 @@ mod tests {
                 read_only: false,
                 limits: IoLimits::default(),
                 shared: false,
+                key: None,
             };
             Disk::of_drive(&drive).err().map(|error| error.code)
         };

@@ -59,6 +59,7 @@ impl Fixture for Dom0 {
             read_only: false,
             limits: IoLimits::default(),
             shared: false,
+            key: None,
         };
         Machine {
             uid,

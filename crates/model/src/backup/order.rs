@@ -60,6 +60,7 @@ mod tests {
                 stored: Bytes(0),
                 duration_ms: 0,
                 predecessors: predecessors(all.iter()),
+                locked_until: None,
                 is_archive: false,
             });
         }

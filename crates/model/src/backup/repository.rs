@@ -95,6 +95,10 @@ pub struct S3Bucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 65536)]
     pub ca: Option<String>,
+    /// For this long, nobody can delete or change a new backup or the data that it needs. The bucket
+    /// must have Object Lock. A change does not shorten existing locks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable_for: Option<Seconds>,
 }
 
 impl S3Bucket {

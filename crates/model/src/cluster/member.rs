@@ -115,6 +115,9 @@ pub struct MemberStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Ipv4)]
     pub data_address: Option<Ipv4Addr>,
+    /// Present while the cluster encrypts its overlay. Writer: the member's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wireguard: Option<crate::network::wireguard::WireGuardStatus>,
 }
 
 /// The status section with [`MemberStatus::data_address`].

@@ -401,6 +401,9 @@ pub struct NodeReport {
     /// Absent before cluster version 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_packet_filter: bool,
+    /// The node has the privileges and programs for an encrypted overlay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_wireguard: bool,
     /// The drivers that can run guests on the node, with their versions and capabilities.
     pub hypervisors: Vec<HypervisorReport>,
     /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::identity::ldap::LdapSpec;
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
     Redaction, Reference, Visibility, WriteCheck,
@@ -67,11 +68,17 @@ pub struct ProviderSpec {
     /// The provider's protocol. Defaults to `oidc`, and cannot be changed.
     #[serde(default)]
     pub kind: ProviderKind,
-    /// The provider's exact issuer URL; must be `https` except on loopback. Immutable.
+    /// The provider's exact issuer URL; must be `https` except on loopback. Empty for LDAP.
+    /// Immutable.
+    #[serde(default)]
     #[schema(example = "https://sso.example.org/realms/staff")]
     pub issuer: String,
-    /// NovaCron's client registration at the provider.
+    /// NovaCron's client registration at the provider. Its ID is empty for LDAP.
+    #[serde(default)]
     pub client: ProviderClient,
+    /// The directory's settings, for the kind `ldap`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap: Option<LdapSpec>,
     /// The client for CLI sign-in, if the provider requires a separate registration for the device
     /// flow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,9 +107,11 @@ pub enum ProviderKind {
     Oidc,
     /// GitHub's OAuth 2. Groups are `ORGANIZATION` and `ORGANIZATION/TEAM`.
     Github,
+    /// LDAP or Active Directory. Users sign in with their name and password.
+    Ldap,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderClient {
     /// The OAuth client ID.
     pub id: String,
@@ -114,7 +123,7 @@ pub struct ProviderClient {
 /// Maps a provider group to a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupRole {
-    /// The group name at the provider; `*` matches all its users.
+    /// The group name at the provider, or the DN of an LDAP group; `*` matches all its users.
     pub group: String,
     /// The name of the role that the group's users get.
     pub role: Name,
@@ -136,6 +145,9 @@ pub struct ProviderStatus {
     /// The redirect URI to register at the provider. Derived from `[api] public_url` when read.
     #[serde(default)]
     pub redirect_uri: String,
+    /// Why the accounts of an LDAP provider's users could not be checked. Writer: the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_error: Option<String>,
 }
 
 /// A user's identity at a provider.
@@ -147,6 +159,48 @@ pub struct Identity {
     pub subject: String,
     /// The user's groups that mapped to a role at the last sign-in.
     pub groups: Vec<String>,
+    /// Why the directory no longer admits the user. Their tokens are rejected meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_reason: Option<String>,
+}
+
+/// Body of `POST /v1/providers/{name}/test`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderTestRequest {
+    /// A user to look up in an LDAP directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// That user's password, to check it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+}
+
+/// The result of testing a provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderTest {
+    /// Whether every step passed.
+    pub passed: bool,
+    /// The steps that were taken, in order.
+    pub steps: Vec<ProviderTestStep>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderTestStep {
+    /// What was tried, such as `connect`, `tls`, `bind`, `user`, `password`, `groups` or `roles`.
+    pub name: String,
+    /// Whether it succeeded.
+    pub passed: bool,
+    /// What was found, or what went wrong.
+    pub message: String,
+}
+
+impl ProviderTestStep {
+    /// A step that passed with a description, or failed with an error.
+    pub fn new(name: &str, result: crate::Result<String>) -> Self {
+        let passed = result.is_ok();
+        let message = result.unwrap_or_else(|error| error.with_hint());
+        Self { name: name.to_owned(), passed, message }
+    }
 }
 
 /// The providers listed on the sign-in page.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::identity::provider::ProviderResponse;
+use crate::identity::provider::{ProviderKind, ProviderResponse};
 use crate::identity::user::UserKind;
 use crate::name::Name;
 use crate::units::Time;
@@ -12,7 +12,8 @@ use crate::units::Time;
 /// response.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignIn {
-    /// The user name, for a sign-in with a password.
+    /// The user name, for a sign-in with a password. Users of a directory may also write
+    /// `user@realm` or `DOMAIN\user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The password; with an invitation code, the new password to set.
@@ -72,6 +73,9 @@ pub struct Account {
     /// The identity provider that the user signs in with instead of a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<Name>,
+    /// That provider's protocol.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider_kind: Option<ProviderKind>,
     /// When two-factor authentication was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<Time>,

@@ -96,7 +96,7 @@ pub struct UserStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<SignInLock>,
     /// For a user who signs in through an identity provider and has no password. Writer: signing
-    /// in.
+    /// in, and the leader's check of directory users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
 }

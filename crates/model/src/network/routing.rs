@@ -42,4 +42,7 @@ pub struct UnderlayNode {
     /// Its guests could forge VXLAN packets, so the other nodes accept none from it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_excluded: bool,
+    /// Present while the cluster encrypts its overlay, once the node has published it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wireguard_key: Option<super::wireguard::PublicKey>,
 }

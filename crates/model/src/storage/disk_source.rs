@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::encryption::VolumeKey;
 use super::volume::DiskFormat;
 use crate::error::{Error, Result};
 
@@ -63,4 +64,6 @@ pub struct DiskLayers {
     pub source: DiskSource,
     pub format: DiskFormat,
     pub backing: Option<(DiskSource, DiskFormat)>,
+    /// Present if the disk is encrypted. Its backing image never is.
+    pub key: Option<VolumeKey>,
 }

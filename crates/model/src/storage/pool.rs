@@ -122,6 +122,9 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<f64>, minimum = 0, maximum = 1_000_000)]
     pub cost: Option<PoolCost>,
+    /// New volumes in the pool are encrypted, unless they have `encrypted: false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypt_volumes: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

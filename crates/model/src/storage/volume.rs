@@ -16,6 +16,7 @@ use crate::storage::archive::{
     ARCHIVE_VERB, ArchiveProgress, ArchiveVerification, RECALL_VERB, VolumeArchive,
 };
 use crate::storage::catalogue::ImageName;
+use crate::storage::encryption::{self, VolumeEncryption};
 use crate::storage::replication::{
     self, Replica, ReplicaPlacement, ReplicaReport, ReplicaSet, ReplicaVerification,
 };
@@ -52,6 +53,7 @@ impl Kind for Volume {
             replication::MOVE_VERB,
             replication::PROMOTE_VERB,
             replication::VERIFY_VERB,
+            encryption::ROTATE_VERB,
         ],
         rbac: Rbac {
             extra: &["export"],
@@ -72,6 +74,9 @@ impl Kind for Volume {
             FieldRule::immutable("image").hint(CHANGE_HINT),
             FieldRule::immutable("source").hint(CHANGE_HINT),
             FieldRule::immutable("image_disk").hint(CHANGE_HINT),
+            FieldRule::immutable("encrypted")
+                .server_default()
+                .hint("run `novacron volume clone {name} NEW --encrypted=true`, or with false"),
             FieldRule::mutable("size").server_default(),
         ],
         references: &[
@@ -140,6 +145,10 @@ pub struct VolumeSpec {
     /// I/O limits; unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<IoLimits>,
+    /// Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy
+    /// of an encrypted volume, and if the pool or the project has `encrypt_volumes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
 }
 
 /// I/O limits for reads and writes combined.
@@ -263,6 +272,12 @@ pub struct VolumeStatus {
     /// One section per copy. Writer: the agent of its node; the volume controller removes it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replica_reports: Vec<ReplicaReport>,
+    /// The key of an encrypted volume. Writer: the agent of `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<VolumeEncryption>,
+    /// The task of the latest request to rotate that key. Writer: admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_rotation: Option<Uuid>,
     /// Which node holds it. Writer: the volume controller, once.
     #[serde(default)]
     pub location: Option<Location>,

@@ -56,6 +56,9 @@ pub struct ProjectSpec {
     /// The network of NICs that name none. Defaults to `user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_network: Option<Name>,
+    /// New volumes of the project are encrypted, unless they have `encrypted: false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypt_volumes: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -12,7 +12,7 @@ use std::path::Path;
 use novacron_model::Result;
 
 use super::Openings;
-use crate::linux::{DNS_RELAY, UPLINK_PREFIX, VXLAN_PORT, io_failed, update_file};
+use crate::linux::{DNS_RELAY, UPLINK_PREFIX, io_failed, update_file};
 use crate::namespace::{Namespace, find_program};
 
 const ZONE: &str = "novacron";
@@ -36,10 +36,10 @@ pub(super) fn names_port(port: u16) -> bool {
 }
 
 pub(super) fn apply(openings: Option<&Openings>) -> Result<()> {
-    let Some(Openings { peers }) = openings else { return remove() };
+    let Some(openings) = openings else { return remove() };
     // It reads the files when it starts.
     if !is_active() {
-        return update_file(Path::new(VXLAN_FILE), &vxlan_policy(peers)).map(drop);
+        return update_file(Path::new(VXLAN_FILE), &vxlan_policy(openings)).map(drop);
     }
     // The operator may edit these two, or have the uplinks in a zone of their own. A second zone
     // for the same interfaces would keep firewalld from starting.
@@ -50,13 +50,13 @@ pub(super) fn apply(openings: Option<&Openings>) -> Result<()> {
         create(ZONE_FILE, &zone_definition())?;
         create(OUTBOUND_FILE, &outbound_policy())?;
     }
-    create(VXLAN_FILE, &vxlan_policy(peers))?;
-    update_file(Path::new(VXLAN_FILE), &vxlan_policy(peers))?;
+    create(VXLAN_FILE, &vxlan_policy(openings))?;
+    update_file(Path::new(VXLAN_FILE), &vxlan_policy(openings))?;
     // firewalld logs an error for each query about a policy that it has not loaded.
     let policies = firewall_cmd(&["--get-policies"])?;
     let is_loaded = |policy: &str| policies.split_whitespace().any(|name| name == policy);
     if is_loaded("novacron-vxlan") && (is_loaded("novacron-out") || !has_own_zone) {
-        update_peers(&firewall_cmd(&[VXLAN_POLICY, "--list-rich-rules"])?, peers)
+        update_peers(&firewall_cmd(&[VXLAN_POLICY, "--list-rich-rules"])?, openings)
     } else {
         firewall_cmd(&["--reload"]).map(drop)
     }
@@ -82,15 +82,15 @@ fn create(file: &str, content: &[String]) -> Result<()> {
     update_file(path, content).map(drop)
 }
 
-/// Changes the runtime rules of the VXLAN policy from `listed` to those for `peers`.
-fn update_peers(listed: &str, peers: &BTreeSet<Ipv4Addr>) -> Result<()> {
-    let rule = |peer: &Ipv4Addr| {
+/// Changes the runtime rules of the VXLAN policy from `listed` to those for `openings`.
+fn update_peers(listed: &str, openings: &Openings) -> Result<()> {
+    let rule = |(peer, port): (Ipv4Addr, u16)| {
         format!(
-            "rule family=\"ipv4\" source address=\"{peer}\" port port=\"{VXLAN_PORT}\" \
+            "rule family=\"ipv4\" source address=\"{peer}\" port port=\"{port}\" \
              protocol=\"udp\" accept"
         )
     };
-    let wanted: BTreeSet<String> = peers.iter().map(rule).collect();
+    let wanted: BTreeSet<String> = openings.ports().map(rule).collect();
     let current: BTreeSet<String> =
         listed.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
     for (verb, rules) in [("remove", &current - &wanted), ("add", &wanted - &current)] {
@@ -130,16 +130,16 @@ fn outbound_policy() -> Vec<String> {
     document("<policy target=\"ACCEPT\">", elements, "</policy>")
 }
 
-fn vxlan_policy(peers: &BTreeSet<Ipv4Addr>) -> Vec<String> {
+fn vxlan_policy(openings: &Openings) -> Vec<String> {
     let header = [
         description("VXLAN from the other nodes; changes are overwritten"),
         "<ingress-zone name=\"ANY\"/>".to_owned(),
         "<egress-zone name=\"HOST\"/>".to_owned(),
     ];
-    let rules = peers.iter().map(|peer| {
+    let rules = openings.ports().map(|(peer, port)| {
         format!(
             "<rule family=\"ipv4\"><source address=\"{peer}\"/>\
-             <port port=\"{VXLAN_PORT}\" protocol=\"udp\"/><accept/></rule>"
+             <port port=\"{port}\" protocol=\"udp\"/><accept/></rule>"
         )
     });
     let elements = header.into_iter().chain(rules);

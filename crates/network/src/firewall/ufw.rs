@@ -3,7 +3,7 @@
 use novacron_model::Result;
 
 use super::Openings;
-use crate::linux::{DNS_RELAY, UPLINK_PREFIX, VXLAN_PORT};
+use crate::linux::{DNS_RELAY, UPLINK_PREFIX};
 use crate::namespace::{Namespace, find_program};
 
 pub(super) const FILES: &[&str] = &["/etc/ufw/user.rules"];
@@ -68,9 +68,9 @@ fn changes(listed: &str, openings: Option<&Openings>) -> Vec<String> {
         wanted.extend(
             rules.filter(|rule| !is_restricted || !rule.starts_with("route") || is_own(rule)),
         );
-        let peers = openings.peers.iter();
+        let peers = openings.ports();
         wanted.extend(
-            peers.map(|peer| format!("allow from {peer} to any port {VXLAN_PORT} proto udp")),
+            peers.map(|(peer, port)| format!("allow from {peer} to any port {port} proto udp")),
         );
     }
     let stale = own.iter().filter(|rule| !wanted.iter().any(|wanted| wanted == *rule));
@@ -95,7 +95,15 @@ mod tests {
     const HEADER: &str = "Added user rules (see 'ufw status' for running firewall):\n";
 
     fn with_peers(peers: &[&str]) -> Openings {
-        Openings { peers: peers.iter().map(|peer| peer.parse().unwrap()).collect() }
+        let peers = peers.iter().map(|peer| peer.parse().unwrap()).collect();
+        Openings { peers, is_encrypted: false }
+    }
+
+    #[test]
+    fn an_encrypted_overlay_opens_the_port_of_wireguard_too() {
+        let openings = Openings { is_encrypted: true, ..with_peers(&["192.0.2.8"]) };
+        let rule = "allow from 192.0.2.8 to any port 7602 proto udp".to_owned();
+        assert!(changes(HEADER, Some(&openings)).contains(&rule));
     }
 
     #[test]

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::Protocol;
 use novacron_model::network::addressing::HOST_BLOCK;
+use novacron_model::storage::replication::PORTS;
 
-use super::nftables::{Definition, base_chain, set};
+use super::nftables::{Definition, base_chain, chain, set};
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
-use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, lines, probe};
+use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, lines, probe, wireguard};
 use crate::driver::{NetworkConfig, NodeNetworks, ReplicationPorts, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
@@ -28,6 +29,10 @@ pub(super) fn chains(
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
     let (mut input, mut output) = replication(&desired.replication);
+    let mut chains = Vec::new();
+    if desired.encryption.is_some() && LinuxNetworks::can_filter() {
+        chains.push(drop_plain_text(&ids, &desired.replication.own, &mut input, &mut output));
+    }
     if !ids.is_empty() {
         let trusted: Vec<_> = desired.members.difference(&desired.excluded).collect();
         if !trusted.is_empty() {
@@ -35,24 +40,7 @@ pub(super) fn chains(
         }
         input.push(format!("udp dport {VXLAN_PORT} @th,96,24 {} drop", set(&ids)));
     }
-    for (address, ports) in &desired.held {
-        // The node's services that listen on all addresses.
-        input.push(format!("ip daddr {address} socket wildcard 1 drop"));
-        if !ports.is_empty() {
-            let ports = set(ports.iter().collect::<BTreeSet<_>>());
-            input.push(format!(
-                "ip daddr {address} meta l4proto {{ tcp, udp }} th dport {ports} accept"
-            ));
-        }
-        input.push(format!("ip daddr {address} meta l4proto icmp accept"));
-    }
-    let floating = floating_addresses(desired);
-    if !floating.is_empty() {
-        input.push(format!(
-            "ip daddr {} ct state != {{ established, related }} drop",
-            set(floating)
-        ));
-    }
+    input.extend(floating_input(desired));
     if !confined.is_empty() {
         // QEMU forwards DNS queries to the node's resolver, which may be on a loopback address.
         let new = format!("meta skuid {} ct state new", set(confined));
@@ -68,7 +56,6 @@ pub(super) fn chains(
             "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"
         ));
     }
-    let mut chains = Vec::new();
     if desired.has_managed_networks || !ids.is_empty() {
         input.extend(guest_input());
         // A user-mode network connects from the node, where it would reach every tenant's ports.
@@ -90,20 +77,69 @@ pub(super) fn chains(
     chains
 }
 
+/// The input rules that keep floating IPs from the node's own services.
+fn floating_input(desired: &NodeNetworks) -> Vec<String> {
+    let mut input = Vec::new();
+    for (address, ports) in &desired.held {
+        // The node's services that listen on all addresses.
+        input.push(format!("ip daddr {address} socket wildcard 1 drop"));
+        if !ports.is_empty() {
+            let ports = set(ports.iter().collect::<BTreeSet<_>>());
+            input.push(format!(
+                "ip daddr {address} meta l4proto {{ tcp, udp }} th dport {ports} accept"
+            ));
+        }
+        input.push(format!("ip daddr {address} meta l4proto icmp accept"));
+    }
+    let floating = floating_addresses(desired);
+    if !floating.is_empty() {
+        input.push(format!(
+            "ip daddr {} ct state != {{ established, related }} drop",
+            set(floating)
+        ));
+    }
+    input
+}
+
 /// The input and output rules that keep all but DRBD on a peer from the replication ports. The
 /// kernel's own sockets have no owner, unlike those of user-mode networks.
 fn replication(ports: &ReplicationPorts) -> (Vec<String>, Vec<String>) {
     if ports.inbound.is_empty() {
         return (Vec::new(), Vec::new());
     }
-    let pairs = |pairs: &BTreeSet<(std::net::Ipv4Addr, u16)>| {
-        set(pairs.iter().map(|(address, port)| format!("{address} . {port}")))
-    };
     let own = set(ports.inbound.iter().map(|(_, port)| port));
     let input = format!("tcp dport {own} ip saddr . tcp dport != {} drop", pairs(&ports.inbound));
     let output =
         format!("ip daddr . tcp dport {} meta skuid 0-4294967294 reject", pairs(&ports.outbound));
     (vec![input], vec![output])
+}
+
+fn pairs(pairs: &BTreeSet<(std::net::Ipv4Addr, u16)>) -> String {
+    set(pairs.iter().map(|(address, port)| format!("{address} . {port}")))
+}
+
+/// Adds the input and output rules that drop VXLAN and replication packets outside WireGuard, and
+/// returns the chain that they need. They name no peer, so they also cover a connection to an
+/// address that the store no longer has.
+fn drop_plain_text(
+    ids: &[u32],
+    own_ports: &BTreeSet<u16>,
+    input: &mut Vec<String>,
+    output: &mut Vec<String>,
+) -> Definition {
+    let links = format!("\"{}*\"", wireguard::LINK_PREFIX);
+    if !ids.is_empty() {
+        let vxlan = format!("udp dport {VXLAN_PORT} @th,96,24 {}", set(ids));
+        input.push(format!("iifname != {links} {vxlan} drop"));
+        output.push(format!("oifname != {links} {vxlan} drop"));
+    }
+    if !own_ports.is_empty() {
+        input.push(format!("iifname != {links} tcp dport {} drop", set(own_ports)));
+        output.push(format!("oifname != {links} tcp sport {} drop", set(own_ports)));
+    }
+    let (first, last) = (PORTS.start(), PORTS.end());
+    output.push(format!("tcp dport {first}-{last} oifname != {links} jump drop_unless_owned"));
+    chain("drop_unless_owned", &lines("meta skuid 0-4294967294 return\ndrop"))
 }
 
 /// The floating IPs that this node has.

@@ -71,7 +71,7 @@ impl Inspector {
 }
 
 /// The MTU of the link that the host routes an address through; `None` without a route.
-fn link_mtu_towards(address: IpAddr) -> Option<u32> {
+pub(super) fn link_mtu_towards(address: IpAddr) -> Option<u32> {
     let routes = Namespace::HOST.list("ip", &["route", "get", &address.to_string()]).ok()?;
     let link = routes.first()?["dev"].as_str()?;
     let links = Namespace::HOST.list("ip", &["link", "show", "dev", link]).ok()?;

@@ -67,7 +67,8 @@ impl Outbound {
 
     pub fn apply_firewalls(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
         let is_needed = self.manage_firewall && desired.has_managed_networks;
-        let openings = is_needed.then(|| Openings { peers: desired.peers.clone() });
+        let is_encrypted = desired.encryption.is_some();
+        let openings = is_needed.then(|| Openings { peers: desired.peers.clone(), is_encrypted });
         let results = self.firewalls.iter_mut().map(|rules| rules.apply(openings.as_ref(), repair));
         results.fold(Ok(()), Result::and)
     }

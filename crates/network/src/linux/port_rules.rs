@@ -54,6 +54,8 @@ pub(super) fn tables(network: &NetworkConfig) -> [Table; 2] {
         inet.extend(bridge.clone());
         inet.extend(router_rules::routing(network, overlay));
         bridge.extend(router_rules::anycast(overlay));
+        bridge.extend(network.tunnel_payload.map(|payload| clamp_mss("vx0", payload)));
+        inet.extend(network.tunnel_payload.map(|payload| clamp_mss("rt0", payload)));
     } else {
         inet.push(base_chain("bridged", "filter hook forward priority 0", &lines(MARK_FORWARDED)));
     }
@@ -82,6 +84,19 @@ pub(super) fn tables(network: &NetworkConfig) -> [Table; 2] {
     bridge.extend(dispatch(network));
     [("inet", inet), ("bridge", bridge)]
         .map(|(family, objects)| Table { name: format!("{family} novacron"), objects })
+}
+
+/// Keeps TCP segments that leave through a VXLAN link small enough for WireGuard to send them
+/// without fragments. The kernel never raises the MSS.
+fn clamp_mss(link: &str, payload: u32) -> Definition {
+    let rules = [("ip", 40), ("ip6", 60)].map(|(family, headers)| {
+        let mss = payload.saturating_sub(addressing::VXLAN_OVERHEAD + headers);
+        format!(
+            "tcp flags & (syn | rst) == syn oifname \"{link}\" meta protocol {family} \
+             tcp option maxseg size set {mss}"
+        )
+    });
+    base_chain("clamp_mss", "filter hook postrouting priority 200", &rules)
 }
 
 pub(super) fn tap_name(port: &PortSpec) -> String {

@@ -65,6 +65,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         hostname: name.to_string(),
         host_ports: None,
         lacks_packet_filter: false,
+        supports_wireguard: false,
         boot_id: "1".to_owned(),
         started: SystemClock.now(),
         cpus: size.cpus,

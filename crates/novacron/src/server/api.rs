@@ -50,6 +50,7 @@ fn role_config(node: &Node) -> ApiConfig {
                 }),
                 backup: Arc::new(move || source.stream()),
                 cluster: Arc::new(ReplicaClusterApi { member: member.clone() }),
+                cluster_ca: Some(member.clone()),
                 sources: crate::services::hypervisors::for_api(&node.role),
                 history: Some(history::for_api(node.history.clone(), store)),
                 ..base_config(node, Some(member.clone()))

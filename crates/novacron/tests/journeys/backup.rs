@@ -10,6 +10,7 @@ pub mod fixture;
 mod kill_sweep;
 mod lost_cluster;
 mod minio;
+mod minio_immutable;
 mod random_sequences;
 pub mod recovery;
 mod repositories;

@@ -4,3 +4,4 @@ mod contract;
 pub mod fixture;
 mod lifecycle;
 mod networks;
+mod user_namespaces;

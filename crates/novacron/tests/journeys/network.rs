@@ -4,6 +4,7 @@ mod agreement;
 pub mod balancer;
 pub mod bridges;
 mod defaults;
+pub mod encryption;
 pub mod fixture;
 pub mod flush;
 mod host;

@@ -1,6 +1,7 @@
 //! Replicated pools with real DRBD, on nested test hosts.
 
 mod disks;
+mod encryption;
 mod failover;
 mod links;
 mod maintenance;

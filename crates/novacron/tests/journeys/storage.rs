@@ -4,6 +4,7 @@ pub mod archive;
 pub mod block_pools;
 pub mod ceph;
 pub mod clones;
+pub mod encryption;
 pub mod exports;
 pub mod https;
 pub mod images;

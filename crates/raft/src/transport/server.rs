@@ -12,7 +12,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use novacron_pki::{is_replica_certificate, member_of};
+use novacron_pki::{PeerGuard, Trust, is_replica_certificate, member_of};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::client::FRAME_BYTES;
+use super::guarded::GuardedStream;
 use super::{Body, PIPE, full, rpc};
 use crate::RaftStore;
 
@@ -57,6 +58,11 @@ pub trait Handler: Send + Sync + 'static {
 
     /// The store that handles this member's Raft calls; `None` rejects them.
     fn store(&self, member: u64) -> Option<Arc<RaftStore>>;
+
+    /// The trusted CAs, if they can change while connections are open.
+    fn trust(&self) -> Option<Arc<Trust>> {
+        None
+    }
 }
 
 /// An error response with a plain-text body.
@@ -136,10 +142,18 @@ async fn serve_connection(
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer timed out");
-    let stream = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await.map_err(timed_out)??;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let has_replica = certificate.is_some_and(is_replica_certificate);
-    let caller = match certificate.map(member_of) {
+    let accepted = tls.accept(GuardedStream { socket: stream, guard: None });
+    let mut stream = tokio::time::timeout(HANDSHAKE, accepted).await.map_err(timed_out)??;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
+    let guarded = handler.trust().zip(certificate.clone());
+    let mut guard = guarded.map(|(trust, certificate)| PeerGuard::new(trust, certificate));
+    // A request may have arrived with the end of the handshake.
+    if guard.as_mut().is_some_and(|guard| !guard.is_trusted()) {
+        return Err(io::Error::other("the peer's CA has been retired"));
+    }
+    stream.get_mut().0.guard = guard;
+    let has_replica = certificate.as_ref().is_some_and(is_replica_certificate);
+    let caller = match certificate.as_ref().map(member_of) {
         None => Caller::Anonymous,
         Some(Some(number)) => Caller::Member(number),
         Some(None) => return Err(io::Error::other("the certificate names no member")),

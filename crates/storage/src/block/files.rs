@@ -32,7 +32,7 @@ impl BlockPool {
         });
         created.map_err(io_error::at(&path, "create"))?;
         let from = raw(self.activate(name).await?);
-        let to = DiskLayers { source: DiskSource::File(path), format, backing: None };
+        let to = DiskLayers { source: DiskSource::File(path), format, backing: None, key: None };
         let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
         self.qemu_img.write_disk(copy, &mut |_| ()).await?;
         Ok(work_dir)

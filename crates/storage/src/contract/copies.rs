@@ -51,7 +51,7 @@ pub async fn a_copy_may_be_larger_and_is_never_smaller(fixture: &dyn Fixture) {
         for (requested, expected) in [(1, 8), (8, 8), (20, 20)] {
             let copy = VolumeRequest { size: Bytes::mib(requested), ..empty(format) };
             copied(&pool, &copy, original.uid).await;
-            let size = pool.grow_volume(copy.uid, format, Bytes(0)).await;
+            let size = pool.grow_volume(copy.uid, format, Bytes(0), None).await;
             assert_eq!(size, Ok(Bytes::mib(expected)), "{requested} MiB of {format:?}");
         }
     }
@@ -61,7 +61,7 @@ pub async fn copy_of_missing_volume_fails_cleanly(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let copy = empty(format);
-        let original = CopySource { uid: Uuid::now_v7(), snapshot: None };
+        let original = CopySource { uid: Uuid::now_v7(), snapshot: None, key: None };
         let refused = pool.ensure_copy(&copy, &original, &mut |_| ()).await;
         assert_eq!(refused.expect_err("the volume does not exist").code, Code::Unavailable);
         assert!(pool.volume(copy.uid, format).await.is_err());
@@ -70,6 +70,6 @@ pub async fn copy_of_missing_volume_fails_cleanly(fixture: &dyn Fixture) {
 }
 
 async fn copied(pool: &DirPool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
-    let original = CopySource { uid: of, snapshot: None };
+    let original = CopySource { uid: of, snapshot: None, key: None };
     pool.ensure_copy(copy, &original, &mut |_| ()).await.expect("a copy")
 }

@@ -33,8 +33,10 @@ impl DirPool {
         let from = BackingImage { path: self.volume(original.uid, format).await?, format };
         let original_size = disk_size(&from).await?;
         let size = wanted.size.max(original_size);
-        if original.snapshot.is_none() && reflink(&from, path).await? {
-            return self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await;
+        let keys = [original.key.as_ref(), wanted.key.as_ref()];
+        // A reflink would share the master key, and keep the key of the original.
+        if original.snapshot.is_none() && keys == [None, None] && reflink(&from, path).await? {
+            return self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await;
         }
         // A raw volume already contains its image's content.
         let image = wanted.base.clone().filter(|_| format == DiskFormat::Qcow2);
@@ -47,6 +49,7 @@ impl DirPool {
             image: image.as_ref(),
             snapshot: original.snapshot,
             size,
+            keys,
         };
         self.inner.qemu_img.copy(&copy, progress).await?;
         let path = path.to_owned();
@@ -72,13 +75,14 @@ impl DirPool {
             let path = work_dir.file();
             blocking(move || qcow2::discard_active(&path)).await?;
         }
+        let key = wanted.key.as_ref();
         if let Some(base) = self.backing_of(wanted) {
             // The header still names the base's path on the other host.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
-            self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format)).await?;
+            self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format), key).await?;
         }
         if keep == ReceiveMode::Snapshots {
-            self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted)).await?;
+            self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted), key).await?;
         }
         let path = work_dir.file();
         let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::replication::full_image_size;
-use novacron_model::storage::volume::DiskFormat::{self, Qcow2};
+use novacron_model::storage::volume::DiskFormat::Qcow2;
 use novacron_model::{Bytes, Error, Result};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -70,12 +71,13 @@ impl DrbdPool {
     }
 
     /// Returns the device with a new, empty image; `None` if it has a complete one.
-    async fn begin_image(&self, uid: Uuid, size: Bytes) -> Result<Option<PathBuf>> {
-        let path = self.wait_for_device(uid, size).await?;
+    async fn begin_image(&self, wanted: &VolumeRequest, size: Bytes) -> Result<Option<PathBuf>> {
+        let path = self.wait_for_device(wanted.uid, size).await?;
         if on_device(&path, device::virtual_size).await?.is_some() {
             return Ok(None);
         }
-        on_device(&path, move |path| device::create_incomplete(path, size)).await?;
+        let key = wanted.key.clone();
+        on_device(&path, move |path| device::create_incomplete(path, size, key.as_ref())).await?;
         Ok(Some(path))
     }
 
@@ -85,10 +87,10 @@ impl DrbdPool {
             return Err(Error::unsupported("volumes in a replicated pool are qcow2"));
         }
         let size = volume_size(wanted)?;
-        let Some(path) = self.begin_image(wanted.uid, size).await? else { return Ok(()) };
+        let Some(path) = self.begin_image(wanted, size).await? else { return Ok(()) };
         if let Some(base) = &wanted.base {
-            let from = layers(DiskSource::File(base.path.clone()), base.format);
-            let to = layers(DiskSource::Block(path.clone()), Qcow2);
+            let (from, source) = (base.layers(), DiskSource::Block(path.clone()));
+            let to = DiskLayers { source, format: Qcow2, backing: None, key: wanted.key.clone() };
             let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
             self.qemu_img.write_disk(copy, &mut |_| ()).await?;
         }
@@ -104,9 +106,9 @@ impl DrbdPool {
     ) -> Result<()> {
         let from = self.device(original.uid)?;
         let size = wanted.size.max(device::required_size(&from).await?);
-        let Some(to) = self.begin_image(wanted.uid, size).await? else { return Ok(()) };
-        let snapshot = original.snapshot;
-        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size };
+        let Some(to) = self.begin_image(wanted, size).await? else { return Ok(()) };
+        let (snapshot, keys) = (original.snapshot, [original.key.as_ref(), wanted.key.as_ref()]);
+        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size, keys };
         // Keeps the device open, so that this descriptor sees the errors of the copy's writeback.
         let target = on_device(&to, |path| File::open(path)).await?;
         self.qemu_img.copy(&copy, progress).await?;
@@ -115,13 +117,18 @@ impl DrbdPool {
     }
 
     /// Grows a volume that no guest uses to at least `size`, and returns its size.
-    pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+    pub async fn grow_volume(
+        &self,
+        uid: Uuid,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
         let current = device::required_size(&self.device(uid)?).await?;
         if current >= size {
             return Ok(current);
         }
         let path = self.wait_for_device(uid, size).await?;
-        self.qemu_img.grow(&path, size).await?;
+        self.qemu_img.grow(&path, size, key).await?;
         on_device(&path, |path| File::open(path)?.sync_all()).await.map(|()| size)
     }
 
@@ -154,8 +161,4 @@ impl DrbdPool {
         }
         migration_owner::expect(&self.state_dir, uid, &[], task)
     }
-}
-
-fn layers(source: DiskSource, format: DiskFormat) -> DiskLayers {
-    DiskLayers { source, format, backing: None }
 }

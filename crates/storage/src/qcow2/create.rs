@@ -2,17 +2,18 @@
 //!
 //! ```text
 //!  cluster 0      1               2               3 …
-//!  header         refcount table  refcount block  L1 table
+//!  header         refcount table  refcount block  L1 table, and the LUKS header if it is encrypted
 //! ```
 
 use std::fs::File;
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::FileExt;
 
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 
-use super::{MAGIC, extension};
+use super::{MAGIC, extension, luks};
 
 /// Larger disks would need an L1 table of more than 4 MiB.
 pub const SIZE_MAX: Bytes = Bytes(256 << 40);
@@ -23,6 +24,7 @@ const CLUSTER: u64 = 1 << CLUSTER_BITS;
 const PER_L1_ENTRY: u64 = CLUSTER * (CLUSTER / 8);
 /// Clusters that one refcount block of 16-bit counts covers.
 const PER_REFCOUNT_BLOCK: u64 = CLUSTER / 2;
+const CRYPT_LUKS: u32 = 2;
 const HEADER_LENGTH: u32 = 104;
 /// Limit of the format.
 const BACKING_NAME_MAX: usize = 1023;
@@ -30,6 +32,16 @@ const BACKING_NAME_MAX: usize = 1023;
 /// Writes into an empty file. `size` is a multiple of 512; a relative `backing` name is relative
 /// to the file's own folder.
 pub fn create(file: &File, size: Bytes, backing: Option<(&str, DiskFormat)>) -> Result<()> {
+    create_with_key(file, size, backing, None)
+}
+
+/// Like [`create`]. With a key, the disk is encrypted.
+pub fn create_with_key(
+    file: &File,
+    size: Bytes,
+    backing: Option<(&str, DiskFormat)>,
+    key: Option<&VolumeKey>,
+) -> Result<()> {
     let bad = |message: &str| Error::new(ErrorKind::InvalidInput, message);
     if size > SIZE_MAX || !size.0.is_multiple_of(512) {
         return Err(bad("not a size for a qcow2 disk"));
@@ -38,18 +50,28 @@ pub fn create(file: &File, size: Bytes, backing: Option<(&str, DiskFormat)>) -> 
         return Err(bad("the backing file's path is longer than qcow2 can hold"));
     }
     let l1_entries = size.0.div_ceil(PER_L1_ENTRY);
-    let clusters = 3 + (l1_entries * 8).div_ceil(CLUSTER);
+    let mut clusters = 3 + (l1_entries * 8).div_ceil(CLUSTER);
+    let luks_at = key.map(|_| clusters * CLUSTER);
+    if let Some(key) = key {
+        luks::format(file, clusters * CLUSTER, key)?;
+        clusters += luks::LENGTH.div_ceil(CLUSTER);
+    }
     debug_assert!(clusters <= PER_REFCOUNT_BLOCK);
 
     let counts = 1_u16.to_be_bytes().repeat(usize::try_from(clusters).map_err(Error::other)?);
-    file.write_all_at(&header(size, l1_entries, backing), 0)?;
+    file.write_all_at(&header(size, l1_entries, backing, luks_at), 0)?;
     file.write_all_at(&(2 * CLUSTER).to_be_bytes(), CLUSTER)?;
     file.write_all_at(&counts, 2 * CLUSTER)?;
     file.set_len(clusters * CLUSTER)
 }
 
-fn header(size: Bytes, l1_entries: u64, backing: Option<(&str, DiskFormat)>) -> Vec<u8> {
-    let extensions = extensions(backing.map(|(_, format)| format));
+fn header(
+    size: Bytes,
+    l1_entries: u64,
+    backing: Option<(&str, DiskFormat)>,
+    luks_at: Option<u64>,
+) -> Vec<u8> {
+    let extensions = extensions(backing.map(|(_, format)| format), luks_at);
     let name = backing.map_or("", |(name, _)| name).as_bytes();
     let name_at = if name.is_empty() { 0 } else { HEADER_LENGTH as usize + extensions.len() };
 
@@ -60,7 +82,7 @@ fn header(size: Bytes, l1_entries: u64, backing: Option<(&str, DiskFormat)>) -> 
     out.extend(u32::try_from(name.len()).unwrap_or(0).to_be_bytes());
     out.extend(CLUSTER_BITS.to_be_bytes());
     out.extend(size.0.to_be_bytes());
-    out.extend(0_u32.to_be_bytes()); // no encryption
+    out.extend(luks_at.map_or(0, |_| CRYPT_LUKS).to_be_bytes());
     out.extend(u32::try_from(l1_entries).unwrap_or(0).to_be_bytes());
     out.extend((3 * CLUSTER).to_be_bytes()); // L1 table
     out.extend(CLUSTER.to_be_bytes()); // refcount table
@@ -74,7 +96,7 @@ fn header(size: Bytes, l1_entries: u64, backing: Option<(&str, DiskFormat)>) -> 
     out
 }
 
-fn extensions(backing: Option<DiskFormat>) -> Vec<u8> {
+fn extensions(backing: Option<DiskFormat>, luks_at: Option<u64>) -> Vec<u8> {
     let mut out = Vec::new();
     if let Some(format) = backing {
         let name = format.as_str().as_bytes();
@@ -82,6 +104,12 @@ fn extensions(backing: Option<DiskFormat>) -> Vec<u8> {
         out.extend(u32::try_from(name.len()).unwrap_or(0).to_be_bytes());
         out.extend(name);
         out.resize(out.len().next_multiple_of(8), 0);
+    }
+    if let Some(offset) = luks_at {
+        out.extend(extension::ENCRYPTION.to_be_bytes());
+        out.extend(16_u32.to_be_bytes());
+        out.extend(offset.to_be_bytes());
+        out.extend(luks::LENGTH.to_be_bytes());
     }
     out.extend(extension::END.to_be_bytes());
     out.extend(0_u32.to_be_bytes());

@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 
 use novacron_model::Error;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::units::Bytes;
 use rustix::fs::{Advice, MemfdFlags};
 
@@ -76,9 +77,9 @@ pub fn virtual_size(path: &Path) -> Result<Option<Bytes>> {
 }
 
 /// Writes an empty image, which does not count until [`mark_complete`].
-pub fn create_incomplete(path: &Path, size: Bytes) -> Result<()> {
+pub fn create_incomplete(path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
     let mut staged = File::from(rustix::fs::memfd_create("qcow2", MemfdFlags::CLOEXEC)?);
-    super::create(&staged, size, None)?;
+    super::create_with_key(&staged, size, None, key)?;
     let mut image = Vec::new();
     staged.read_to_end(&mut image)?;
     image[INCOMPLETE_AT] |= INCOMPLETE;
@@ -147,7 +148,7 @@ mod tests {
         let path = device.path();
         device.as_file().set_len(64 << 20).unwrap();
         assert_eq!(virtual_size(path).unwrap(), None);
-        create_incomplete(path, Bytes::mib(16)).unwrap();
+        create_incomplete(path, Bytes::mib(16), None).unwrap();
         run("qemu-io", &["-f", "qcow2", "-c", "write 0 16M"], path);
         // QEMU rewrites the header for this.
         run("qemu-img", &["amend", "-o", "lazy_refcounts=off,compat=v3"], path);

@@ -3,14 +3,15 @@
 use std::path::Path;
 
 use novacron_base::tool::{self, Kill};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::QemuImg;
+use super::{QemuImg, top_layer};
 use crate::qcow2::{Extension, Header, check_names, device};
-use crate::{io_error, layers};
+use crate::{io_error, keys};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBitmap {
@@ -25,7 +26,7 @@ impl QemuImg {
         if !header.extensions.contains(&Extension::Bitmaps) {
             return Ok(Vec::new());
         }
-        let output = self.run_on_top_layer(&["info", "--output=json"], path, None).await?;
+        let output = self.run_on_top_layer(&["info", "--output=json"], path, None, None).await?;
         let info: Value = serde_json::from_slice(&output).unwrap_or_default();
         let bitmap = |entry: &Value| {
             let consistent = entry["flags"] == serde_json::json!(["auto"]);
@@ -35,12 +36,17 @@ impl QemuImg {
         Ok(entries.into_iter().flatten().filter_map(bitmap).collect())
     }
 
-    pub async fn add_bitmap(&self, path: &Path, name: &str) -> Result<()> {
-        self.run_on_top_layer(&["bitmap", "--add"], path, Some(name)).await.map(drop)
+    pub async fn add_bitmap(&self, path: &Path, key: Option<&VolumeKey>, name: &str) -> Result<()> {
+        self.run_on_top_layer(&["bitmap", "--add"], path, key, Some(name)).await.map(drop)
     }
 
-    pub async fn remove_bitmap(&self, path: &Path, name: &str) -> Result<()> {
-        self.run_on_top_layer(&["bitmap", "--remove"], path, Some(name)).await.map(drop)
+    pub async fn remove_bitmap(
+        &self,
+        path: &Path,
+        key: Option<&VolumeKey>,
+        name: &str,
+    ) -> Result<()> {
+        self.run_on_top_layer(&["bitmap", "--remove"], path, key, Some(name)).await.map(drop)
     }
 
     /// Removes the bitmaps that `select` returns true for. QEMU refuses to roll back a disk that
@@ -48,11 +54,12 @@ impl QemuImg {
     pub async fn remove_bitmaps(
         &self,
         path: &Path,
+        key: Option<&VolumeKey>,
         select: fn(&StoredBitmap) -> bool,
     ) -> Result<()> {
         for bitmap in self.bitmaps(path).await? {
             if select(&bitmap) {
-                self.remove_bitmap(path, &bitmap.name).await?;
+                self.remove_bitmap(path, key, &bitmap.name).await?;
             }
         }
         Ok(())
@@ -63,12 +70,13 @@ impl QemuImg {
         &self,
         args: &[&str],
         path: &Path,
+        key: Option<&VolumeKey>,
         name: Option<&str>,
     ) -> Result<Vec<u8>> {
         check_names((path, DiskFormat::Qcow2), true)?;
         let mut command = Command::new(&self.program);
-        command.args(args).args(["--image-opts", "--"]);
-        command.arg(layers::own_options((path, DiskFormat::Qcow2))).args(name);
+        keys::pass(command.args(args), key)?;
+        command.args(["--image-opts", "--"]).arg(top_layer(path, key)).args(name);
         command.env("LC_ALL", "C");
         let output = tool::run(command, Kill::OnDropOrParentExit, None).await;
         let output = output.map_err(|error| self.spawn_error(&error))?;

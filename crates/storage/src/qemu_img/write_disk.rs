@@ -8,7 +8,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 
 use super::{Limits, QemuImg, time_for};
-use crate::{Percent, io_error, layers, qcow2};
+use crate::{Percent, io_error, layers};
 
 /// The parameters of [`QemuImg::write_disk`].
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +27,7 @@ pub struct DiskCopy<'a> {
 impl QemuImg {
     /// Returns once the data is durable. Zeros are not written, so a thin target stays thin.
     pub async fn write_disk(&self, copy: DiskCopy<'_>, progress: Percent<'_>) -> Result<()> {
-        let (from, to) = (image_options(copy.from)?, image_options(copy.to)?);
+        let (from, to) = (layers::checked_options(copy.from)?, layers::checked_options(copy.to)?);
         // The default cache mode never flushes. A block device reports a full thin pool at once
         // only without the page cache.
         let cache =
@@ -45,7 +45,9 @@ impl QemuImg {
         let args: Vec<&OsStr> = args.into_iter().map(OsStr::new).collect();
         let throttled = copy.bandwidth.map_or(0, |limit| copy.size.0 / limit.0.max(1));
         let time = time_for(copy.size.0) + Duration::from_secs(throttled);
-        let result = self.run(&args, Limits { output: u64::MAX, time }, progress).await?;
+        let keys = [copy.from.key.as_ref(), copy.to.key.as_ref()];
+        let result =
+            self.run_with_keys(&args, &keys, Limits { output: u64::MAX, time }, progress).await?;
         if io_error::is_no_space(&result.stderr) {
             let message = format!("the pool of {} is full", copy.to.source);
             return Err(Error::new(Code::StorageFull, message).hint("free space in the pool"));
@@ -58,12 +60,4 @@ impl QemuImg {
         let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
         file.sync_all().await.map_err(io_error::at(path, "write"))
     }
-}
-
-fn image_options(disk: &DiskLayers) -> Result<String> {
-    if let Some(path) = disk.source.path() {
-        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
-    }
-    let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
-    layers::source_options((&disk.source, disk.format), backing)
 }

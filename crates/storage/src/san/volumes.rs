@@ -7,6 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::replication::full_image_size;
 use novacron_model::storage::volume::DiskFormat::Qcow2;
 use novacron_model::{Bytes, Error, Result};
@@ -61,16 +62,15 @@ impl SanPool {
         let of_base = |_| volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() });
         let data = wanted.base.as_ref().map(of_base).transpose()?.map(full_image_size);
         let Some(partial) =
-            self.begin(wanted.uid, size, Content::AtMost(data.unwrap_or_default())).await?
+            self.begin(wanted, size, Content::AtMost(data.unwrap_or_default())).await?
         else {
             return Ok(());
         };
         let filled = async {
             let Some(base) = &wanted.base else { return Ok(()) };
-            let source = DiskSource::File(base.path.clone());
-            let from = DiskLayers { source, format: base.format, backing: None };
+            let from = base.layers();
             let source = DiskSource::Block(partial.mapping.path());
-            let to = DiskLayers { source, format: Qcow2, backing: None };
+            let to = DiskLayers { source, format: Qcow2, backing: None, key: wanted.key.clone() };
             let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
             self.qemu_img.write_disk(copy, &mut |_| ()).await
         };
@@ -91,12 +91,12 @@ impl SanPool {
         let (from, _open) = self.open_device(original.uid).await?;
         let size = wanted.size.max(device::required_size(&from).await?);
         let data = on_device(&from, device::image_end).await?;
-        let Some(partial) = self.begin(wanted.uid, size, Content::About(data)).await? else {
+        let Some(partial) = self.begin(wanted, size, Content::About(data)).await? else {
             return Ok(());
         };
         let to = partial.mapping.path();
-        let snapshot = original.snapshot;
-        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size };
+        let (snapshot, keys) = (original.snapshot, [original.key.as_ref(), wanted.key.as_ref()]);
+        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size, keys };
         let filled = self.qemu_img.copy(&copy, progress).await;
         self.finish(partial, filled).await
     }
@@ -111,10 +111,11 @@ impl SanPool {
     /// Returns a new logical volume with an empty image; `None` if the volume exists.
     async fn begin(
         &self,
-        uid: Uuid,
+        wanted: &VolumeRequest,
         size: Bytes,
         content: Content,
     ) -> Result<Option<PartialVolume>> {
+        let (uid, key) = (wanted.uid, wanted.key.clone());
         let _local = self.lock_volume(uid).await;
         let layout = self.group.read().await?;
         if layout.ready(uid).is_some() {
@@ -150,7 +151,7 @@ impl SanPool {
         let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
         let path = mapping.path();
         let file = on_device(&path, move |path| {
-            device::create_incomplete(path, size)?;
+            device::create_incomplete(path, size, key.as_ref())?;
             device::mark_complete(path)?;
             File::open(path)
         });
@@ -189,13 +190,18 @@ impl SanPool {
     }
 
     /// Grows a volume that no guest uses to at least `size`, and returns its size.
-    pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+    pub async fn grow_volume(
+        &self,
+        uid: Uuid,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
         let (path, file) = self.open_device(uid).await?;
         let current = device::required_size(&path).await?;
         if current >= size {
             return Ok(current);
         }
-        self.qemu_img.grow(&path, size).await?;
+        self.qemu_img.grow(&path, size, key).await?;
         on_device(&path, move |_| file.sync_all()).await.map(|()| size)
     }
 

@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_mins(2);
 const WHILE: Duration = Duration::from_secs(6);
 
 fn request(size: Bytes) -> VolumeRequest {
-    VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size, base: None }
+    VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size, base: None, key: None }
 }
 
 async fn create(cluster: &Cluster, pool: &SanPool, node: &'static str) -> Uuid {
@@ -155,9 +155,11 @@ async fn volumes_are_thin_grow_ahead_of_their_writers_and_show_no_old_data() {
     assert_eq!(too_large.code, Code::StorageFull);
     let clone = request(Bytes::mib(512));
     cluster.assign(clone.uid, &["a"]);
-    pool.ensure_copy(&clone, &CopySource { uid, snapshot: None }, &mut |_| ()).await.unwrap();
+    pool.ensure_copy(&clone, &CopySource { uid, snapshot: None, key: None }, &mut |_| ())
+        .await
+        .unwrap();
     pool.delete_volume(uid).await.unwrap();
-    assert_eq!(pool.grow_volume(clone.uid, Bytes::gib(64)).await, Ok(Bytes::gib(64)));
+    assert_eq!(pool.grow_volume(clone.uid, Bytes::gib(64), None).await, Ok(Bytes::gib(64)));
     let reads = ["read -P 1 139M 1M", "read -P 0 140M 1M", "read -P 0 63G 1M"];
     assert!(io(&pool.device(clone.uid).await.unwrap(), &reads).await);
     pool.delete_volume(clone.uid).await.unwrap();

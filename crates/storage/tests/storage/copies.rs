@@ -17,7 +17,8 @@ const TAG: Uuid = Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0001);
 
 /// An 8 MiB qcow2 volume backed by `base`, with 1 MiB of sevens at 1 MiB, followed by zeros.
 async fn written(fixture: &TestPool, base: Option<BackingImage>) -> VolumeRequest {
-    let wanted = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base };
+    let wanted =
+        VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base, key: None };
     let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
     write(&path, &["write -P 7 1M 1M", "write -z 2M 512k"]);
     wanted
@@ -34,7 +35,7 @@ async fn copy(
     of: &VolumeRequest,
     snapshot: Option<Uuid>,
 ) -> std::path::PathBuf {
-    let original = CopySource { uid: of.uid, snapshot };
+    let original = CopySource { uid: of.uid, snapshot, key: None };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
     fixture.pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap()
 }
@@ -91,10 +92,10 @@ async fn a_snapshot_is_copied_while_a_guest_writes() {
     let mut prompt = [0; 8];
     std::io::Read::read_exact(guest.stdout.as_mut().unwrap(), &mut prompt).unwrap();
     let to = copy(&fixture, &of, Some(TAG)).await;
-    let present = CopySource { uid: of.uid, snapshot: None };
+    let present = CopySource { uid: of.uid, snapshot: None, key: None };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
     let refused = fixture.pool.ensure_copy(&wanted, &present, &mut |_| ()).await;
-    let lost = CopySource { snapshot: Some(Uuid::now_v7()), ..present };
+    let lost = CopySource { snapshot: Some(Uuid::now_v7()), ..present.clone() };
     let unknown = fixture.pool.ensure_copy(&wanted, &lost, &mut |_| ()).await;
     drop(guest.stdin.take());
     guest.wait().unwrap();
@@ -110,7 +111,7 @@ async fn a_snapshot_is_copied_while_a_guest_writes() {
 async fn cancelled_copy_leaves_no_files() {
     let fixture = fixture().await;
     let of = written(&fixture, None).await;
-    let original = CopySource { uid: of.uid, snapshot: None };
+    let original = CopySource { uid: of.uid, snapshot: None, key: None };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of };
     let mut polls = 0;
     // Cancel after 0, 1, 2, … polls, until the copy completes first.
@@ -155,13 +156,19 @@ async fn inner_shared_blocks() {
     let path = mount.join("pool");
     let pool = DirPool::open(&path, QemuImg::new("/none")).await.unwrap();
     for format in [Qcow2, Raw] {
-        let of = VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(64), base: None };
+        let of = VolumeRequest {
+            uid: Uuid::now_v7(),
+            format,
+            size: Bytes::mib(64),
+            base: None,
+            key: None,
+        };
         let from = pool.ensure_volume(&of).await.unwrap();
         let pattern = ["-f", format.as_str(), "-c", "write -P 7 0 32M", from.to_str().unwrap()];
         run("qemu-io", &pattern);
         run("sync", &[]);
         let before = pool.usage().await.unwrap().free;
-        let original = CopySource { uid: of.uid, snapshot: None };
+        let original = CopySource { uid: of.uid, snapshot: None, key: None };
         let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
         let to = pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap();
         run("sync", &[]);
@@ -173,11 +180,17 @@ async fn inner_shared_blocks() {
     }
     // A volume with snapshots is copied cluster by cluster, so that the copy has none.
     let pool = DirPool::open(mount.join("other"), QemuImg::default()).await.unwrap();
-    let of = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base: None };
+    let of = VolumeRequest {
+        uid: Uuid::now_v7(),
+        format: Qcow2,
+        size: Bytes::mib(8),
+        base: None,
+        key: None,
+    };
     let from = pool.ensure_volume(&of).await.unwrap();
     qemu_img(&["snapshot", "-c", &TAG.to_string(), from.to_str().unwrap()]);
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
-    let original = CopySource { uid: of.uid, snapshot: None };
+    let original = CopySource { uid: of.uid, snapshot: None, key: None };
     let to = pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap();
     assert!(info(&to, "qcow2").get("snapshots").is_none());
 }

@@ -89,9 +89,10 @@ async fn inner_busy_pool() {
                 format,
                 size: Bytes::mib(1),
                 base: base.clone(),
+                key: None,
             };
             pool.ensure_volume(&wanted).await.unwrap();
-            let original = CopySource { uid: wanted.uid, snapshot: None };
+            let original = CopySource { uid: wanted.uid, snapshot: None, key: None };
             let copy = VolumeRequest { uid: Uuid::now_v7(), ..wanted };
             pool.ensure_copy(&copy, &original, &mut |_| ()).await.unwrap();
         }

@@ -33,6 +33,7 @@ async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, Export
         format: Qcow2,
         size: Bytes(0),
         base: Some(base.clone()),
+        key: None,
     };
     let path = pool.ensure_volume(&wanted).await.unwrap();
     let (volume, backing) = (wanted.uid, Some(base));
@@ -109,7 +110,7 @@ async fn a_snapshot_is_exported_while_a_guest_writes() {
     run("qemu-io", &["-f", "qcow2", "-c", "write -P 0x61 0 64k", text]);
     qemu_img(&["snapshot", "-c", &tag.to_string(), text]);
     // Grow the disk after the snapshot: the added range is exported as zeros.
-    fixture.pool.grow_volume(wanted.volume, Qcow2, Bytes::mib(6)).await.unwrap();
+    fixture.pool.grow_volume(wanted.volume, Qcow2, Bytes::mib(6), None).await.unwrap();
     let mut guest = Writer::on(&path);
     guest.execute("write -P 0x62 0 64k");
     let of_snapshot = ExportRequest { snapshot: Some(tag), ..wanted.clone() };

@@ -69,7 +69,7 @@ async fn inner_full_pool() {
     // Three quarters are used: a raw copy does not fit, an overlay does.
     let image = import(noise(3 << 20)).await.unwrap();
     let uid = Uuid::now_v7();
-    let copy = VolumeRequest { uid, format: Raw, size: Bytes(0), base: image.disk };
+    let copy = VolumeRequest { uid, format: Raw, size: Bytes(0), base: image.disk, key: None };
     fs::write(path.join("ballast"), noise(3 << 20)).unwrap();
     assert_full(pool.ensure_volume(&copy).await);
     assert!(names(&path.join("volumes")).is_empty() && names(&path.join("incoming")).is_empty());
@@ -81,7 +81,7 @@ async fn inner_full_pool() {
     let written = ["-f", "qcow2", "-c", "write -P 7 0 2M", path_of_overlay.to_str().unwrap()];
     run("qemu-io", &written);
     fs::write(path.join("ballast"), noise(1 << 20)).unwrap();
-    let original = CopySource { uid, snapshot: None };
+    let original = CopySource { uid, snapshot: None, key: None };
     let copy = VolumeRequest { uid: Uuid::now_v7(), ..overlay.clone() };
     assert_full(pool.ensure_copy(&copy, &original, &mut |_| ()).await);
     assert!(names(&path.join("incoming")).is_empty());
@@ -115,7 +115,8 @@ async fn inner_new_pool() {
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     assert_eq!(pool.usage().await.unwrap().free, Bytes(0));
     let base: Option<BackingImage> = None;
-    let wanted = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::gib(1), base };
+    let wanted =
+        VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::gib(1), base, key: None };
     assert_full(pool.ensure_volume(&wanted).await);
 }
 

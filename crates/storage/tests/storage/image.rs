@@ -156,7 +156,13 @@ async fn raw_image_can_back_volumes() {
         importer(&fixture).import(Uuid::now_v7(), upload(&*raw), None, &quiet).await.unwrap();
     for format in [DiskFormat::Qcow2, DiskFormat::Raw] {
         let size = Bytes::mib(2);
-        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base: files.disk.clone() };
+        let wanted = VolumeRequest {
+            uid: Uuid::now_v7(),
+            format,
+            size,
+            base: files.disk.clone(),
+            key: None,
+        };
         let volume = fixture.pool.ensure_volume(&wanted).await.unwrap();
         let out = fixture.dir.path().join("volume");
         let paths = [volume.to_str().unwrap(), out.to_str().unwrap()];

@@ -29,6 +29,7 @@ pub(super) async fn complete(vms: Collection<'_>, vm: &mut Value) -> Result<()> 
         for field in VOLUME_FIELDS {
             disk[field] = volume["spec"][field].clone();
         }
+        disk["encrypted"] = (volume["spec"]["encrypted"] == true).into();
     }
     Ok(())
 }
@@ -89,6 +90,10 @@ fn validate_change(index: usize, old: &Value, new: &Value) -> Result<()> {
         let format = if field == "image" { StringFormat::Image } else { StringFormat::Exact };
         new[field].is_string() && !is_same(&Type::Text(format), &old[field], &new[field])
     };
+    if new["encrypted"].as_bool().is_some_and(|wanted| wanted != (old["encrypted"] == true)) {
+        let message = format!("the encryption of disk {name} cannot be changed");
+        return Err(refusal(index, "encrypted", message, "give the new disk another name"));
+    }
     if old["owned"] != true {
         let Some(field) = VOLUME_FIELDS.into_iter().find(|field| changes(field)) else {
             return Ok(());

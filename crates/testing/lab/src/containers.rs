@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{Error, Result};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
@@ -45,6 +46,8 @@ impl ContainerHost {
     pub fn start(programs: &Path) -> Result<Self> {
         let (netns, dir) = (Netns::create()?, tempfile::tempdir()?);
         let mut host = Self { servers: Vec::new(), netns, programs: programs.to_owned(), dir };
+        // The root of a user namespace must reach its container's files.
+        fs::set_permissions(host.dir.path(), PermissionsExt::from_mode(0o711))?;
         let root = host.dir.path().display().to_string();
         let config = format!(
             "version = 2\nroot = '{root}/containerd'\nstate = '{root}/containerd-state'\n\
@@ -59,8 +62,11 @@ impl ContainerHost {
         Ok(host)
     }
 
-    pub fn start_docker(&mut self) -> Result<()> {
+    /// With `remap`, Docker runs its containers in a user namespace whose root is 200000.
+    pub fn start_docker(&mut self, remap: bool) -> Result<()> {
+        fs::write(self.path("subids"), "daemon:200000:65536\n")?;
         let config = json!({
+            "userns-remap": if remap { "daemon" } else { "" },
             "hosts": [format!("unix://{}", self.socket("docker").display())],
             "containerd": self.socket("containerd"),
             "data-root": self.path("docker"),
@@ -72,7 +78,11 @@ impl ContainerHost {
         fs::write(self.path("docker.json"), config.to_string())?;
         let mut command = self.command("nsenter");
         command.args(["--mount", "--cgroup", "--target", &self.servers[0].id().to_string()]);
-        command.args(["dockerd", "--config-file"]).arg(self.path("docker.json"));
+        let script = r#"mount --bind "$1" /etc/subuid; mount --bind "$1" /etc/subgid
+                        exec dockerd --config-file "$2""#;
+        command
+            .args(["sh", "-ec", script, "sh"])
+            .args([self.path("subids"), self.path("docker.json")]);
         self.serve("docker", command, |host| host.docker(&["version"]))
     }
 

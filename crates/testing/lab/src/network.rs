@@ -77,7 +77,13 @@ impl Network {
     pub fn remove<'a>(&self, nodes: impl Iterator<Item = &'a String>) {
         let namespaces = nodes.map(|node| self.namespace(node)).chain([self.hub()]);
         for namespace in namespaces {
+            // wireguard-go would keep the namespace alive. It exits when its link is deleted.
+            let script =
+                "ip -o link show type tun | grep -o 'ncw[0-9a-f]*' | xargs -rn1 ip link del";
+            let mut tunnels = Command::new("ip");
+            tunnels.args(["netns", "exec", &namespace, "sh", "-c", script]).stderr(Stdio::null());
             // The namespace may never have been created.
+            let _ = tunnels.status();
             let _ = Command::new("ip")
                 .args(["netns", "delete", &namespace])
                 .stderr(Stdio::null())

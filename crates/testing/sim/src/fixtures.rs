@@ -31,6 +31,7 @@ pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()
         source: None,
         limits: None,
         image_disk: None,
+        encrypted: None,
     };
     ensure::<Volume>(&user, "data", volume).await?;
     let vms = [("web", Run::Running, 8080), ("db", Run::Running, 5432), ("build", Run::Stopped, 0)];
@@ -73,6 +74,7 @@ fn vm(run: Run, port: u16) -> Result<VmSpec> {
         image: None,
         owned: true,
         bus: None,
+        encrypted: None,
     };
     Ok(VmSpec {
         run,

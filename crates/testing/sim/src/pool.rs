@@ -17,6 +17,7 @@ use novacron_agent::{Pool, Pools};
 use novacron_driver::Boot;
 use novacron_driver_sim::{SimDisk, SimWorld};
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
 use novacron_model::storage::pool::{PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
@@ -267,7 +268,7 @@ struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     fn start(all: &'a SimPools, original: CopySource) -> Self {
-        all.lock().read.push(original);
+        all.lock().read.push(original.clone());
         Self { all, original }
     }
 }
@@ -371,7 +372,25 @@ impl VolumeStore for SimPool {
         Ok(DiskSource::File(self.path_of(uid, format)))
     }
 
-    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
+    async fn check_key(&self, _: &DiskSource, _: VolumeKey) -> Result<()> {
+        Ok(())
+    }
+
+    async fn add_key(&self, _: &DiskSource, _: VolumeKey, _: VolumeKey) -> Result<()> {
+        Ok(())
+    }
+
+    async fn erase_key(&self, _: &DiskSource, _: VolumeKey, _: VolumeKey) -> Result<()> {
+        Ok(())
+    }
+
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        size: Bytes,
+        _key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
         self.source(uid, format).await?;
         let now = self.all.size(uid);
         if now < size {
@@ -462,7 +481,7 @@ impl VolumeClones for SimPool {
         if self.all.lock().volumes.contains_key(&volume.uid) {
             return Ok(());
         }
-        let _reading = Reading::start(&self.all, *original);
+        let _reading = Reading::start(&self.all, original.clone());
         for step in 0..STEPS {
             self.source(original.uid, volume.format).await?;
             progress(Live::at(steps::COPY_DISK, volume.size.0 / STEPS * step, volume.size.0));

@@ -238,6 +238,7 @@ impl Attempt<'_> {
                 .flat_map(|source| source.predecessors.clone())
                 .collect(),
             is_archive: false,
+            locked_until: None,
         };
         let (name, labels) = (Name::new(backup.name())?, backup.meta.labels.clone());
         let excluded_disks = backup.spec.exclude_disks.clone();
@@ -291,6 +292,7 @@ fn describe(disk: &SourceDisk, base: Base, input: &DiskInput) -> BackupDisk {
         format: spec.format,
         pool: spec.pool.clone(),
         limits: spec.limits,
+        encrypted: spec.is_encrypted(),
         rescan_reason: match base {
             Base::Bitmap(_) => None,
             Base::Rescan(reason) => Some(reason.to_owned()),

@@ -50,6 +50,7 @@ async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
             source: drive.source.clone(),
             format: drive.format,
             backing: drive.backing.clone(),
+            key: drive.key.clone(),
         };
         let disk = Arc::new(Disk(disks.open(machine.uid, &layers, false).await?));
         let found = if disk.size() > 0 { disk.find_loader().await } else { None };

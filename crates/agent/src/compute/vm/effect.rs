@@ -288,7 +288,9 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<()
     // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(state, key, &disks)? {
         let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-        pool.volumes().grow_volume(volume.meta.uid, volume.spec.format, volume.spec.size).await?;
+        let (spec, key) =
+            (&volume.spec, crate::storage::volume_key::open(node, key, &volume).await?);
+        pool.volumes().grow_volume(volume.meta.uid, spec.format, spec.size, key.as_ref()).await?;
     }
     Ok(())
 }

@@ -336,6 +336,7 @@ pub(super) async fn drive(
         source: pool.volumes().source(volume.meta.uid, format).await?,
         format,
         backing,
+        key: crate::storage::volume_key::open(node, key, &volume).await?,
         read_only: volume.status.is_read_only(),
         limits: volume.spec.limits.unwrap_or_default(),
         shared,

@@ -67,7 +67,7 @@ async fn check_same_size(pool: &dyn Pool, request: &PoolVolumeRequest, name: &Na
     if !matches!(pool.volumes().source(uid, format).await?, DiskSource::Block(_)) {
         return Ok(());
     }
-    let rounded = pool.volumes().grow_volume(uid, format, size).await?;
+    let rounded = pool.volumes().grow_volume(uid, format, size, request.key.as_ref()).await?;
     if rounded == size {
         return Ok(());
     }
@@ -184,7 +184,8 @@ async fn volume_request(
     // Use the size that the guest currently sees.
     let current = volume.status.data.as_ref().and_then(|data| data.size);
     let size = current.unwrap_or(volume.spec.size);
-    Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format: volume.spec.format, image }))
+    let key = crate::storage::volume_key::open(node, key, &volume).await?;
+    Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format: volume.spec.format, image, key }))
 }
 
 fn volume(state: &Snapshot, key: &Key, disk: &MigratingDisk) -> Result<Object<Volume>> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
@@ -76,7 +77,13 @@ impl VolumeStore for Block {
         self.pool.exists(uid).await
     }
 
-    async fn grow_volume(&self, uid: Uuid, _format: DiskFormat, size: Bytes) -> Result<Bytes> {
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        _format: DiskFormat,
+        size: Bytes,
+        _key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
         self.pool.grow_volume(uid, size).await
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::{ImageContent, Uploaded};
 use novacron_model::storage::pool::{PoolKind, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
@@ -184,8 +185,14 @@ impl VolumeStore for Dir {
         self.pool.volume(uid, format).await.map(DiskSource::File)
     }
 
-    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
-        self.pool.grow_volume(uid, format, size).await
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
+        self.pool.grow_volume(uid, format, size, key).await
     }
 
     async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
@@ -80,8 +81,14 @@ impl VolumeStore for Replicated {
         self.0.exists(uid).await
     }
 
-    async fn grow_volume(&self, uid: Uuid, _format: DiskFormat, size: Bytes) -> Result<Bytes> {
-        self.0.grow_volume(uid, size).await
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        _format: DiskFormat,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
+        self.0.grow_volume(uid, size, key).await
     }
 
     /// Only the primary can open the device, and a deposed one cannot complete a write.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::pool::{PoolUsage, SanPath, SanSettings, SanTransport};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
@@ -183,8 +184,14 @@ impl VolumeStore for San {
         self.pool.exists(uid).await
     }
 
-    async fn grow_volume(&self, uid: Uuid, _format: DiskFormat, size: Bytes) -> Result<Bytes> {
-        self.pool.grow_volume(uid, size).await
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        _format: DiskFormat,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes> {
+        self.pool.grow_volume(uid, size, key).await
     }
 
     async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {

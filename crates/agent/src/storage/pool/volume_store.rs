@@ -1,10 +1,15 @@
 //! The volumes of a pool, and the capabilities that only some kinds of pool have.
 
+use std::io;
+use std::path::Path;
+
 use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::ReceiveMode;
+use novacron_storage::qcow2::luks;
 use uuid::Uuid;
 
 use super::{
@@ -41,7 +46,32 @@ pub trait VolumeStore: Send + Sync {
 
     /// Grows a block device, or another volume that no guest uses, to at least `size`; returns the
     /// new size.
-    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;
+    async fn grow_volume(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        size: Bytes,
+        key: Option<&VolumeKey>,
+    ) -> Result<Bytes>;
+
+    /// Fails unless the key opens an encrypted disk.
+    async fn check_key(&self, disk: &DiskSource, key: VolumeKey) -> Result<()> {
+        with_luks_header(disk, "decrypt", move |path| luks::check_key(path, &key)).await
+    }
+
+    /// Makes `new` open an encrypted disk too, also while a guest uses it.
+    async fn add_key(&self, disk: &DiskSource, current: VolumeKey, new: VolumeKey) -> Result<()> {
+        with_luks_header(disk, "change the key of", move |path| luks::add_key(path, &current, &new))
+            .await
+    }
+
+    /// Erases the key `old` of an encrypted disk that `current` opens.
+    async fn erase_key(&self, disk: &DiskSource, old: VolumeKey, current: VolumeKey) -> Result<()> {
+        with_luks_header(disk, "change the key of", move |path| {
+            luks::erase_key(path, &old, &current)
+        })
+        .await
+    }
 
     /// Records the VM and epoch that are about to open a volume that other nodes can also open.
     /// Fails if that VM has claimed the volume under a later epoch.
@@ -116,6 +146,17 @@ pub trait VolumeStore: Send + Sync {
     fn require_transfers(&self) -> Result<&dyn VolumeTransfers> {
         self.transfers().ok_or_else(|| Error::unsupported("the pool cannot migrate volumes"))
     }
+}
+
+async fn with_luks_header(
+    disk: &DiskSource,
+    action: &str,
+    work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+) -> Result<()> {
+    let path = disk.require_path()?.to_owned();
+    let result = tokio::task::spawn_blocking(move || work(&path)).await;
+    let result = result.map_err(|error| Error::internal(error.to_string()))?;
+    result.map_err(|error| Error::unavailable(format!("cannot {action} {disk}: {error}")))
 }
 
 /// The storage system's own snapshots of single volumes.

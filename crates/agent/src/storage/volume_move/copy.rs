@@ -27,7 +27,7 @@ use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
 use crate::storage::volume_record::Content;
-use crate::storage::volume_usage;
+use crate::storage::{volume_key, volume_usage};
 
 /// With less than this left, a mirror may be ready before the next regular check.
 const NEARLY_DONE: Bytes = Bytes::mib(256);
@@ -94,6 +94,7 @@ impl Mover<'_> {
         let source = DiskLayers {
             source: from.volumes().source(uid, moving.from_format).await?,
             format: moving.from_format,
+            key: volume_key::open(node, self.key, self.volume).await?,
             backing: image.clone().map(|image| (DiskSource::File(image.path), image.format)),
         };
         let live = match guest {
@@ -101,8 +102,8 @@ impl Mover<'_> {
             _ => None,
         };
         let size = grow(node, &state, self.volume, live, self.volume.spec.size).await?;
-        let image = image.filter(|_| moving.backed);
-        let request = PoolVolumeRequest { uid, size, format: moving.to_format, image };
+        let (image, key) = (image.filter(|_| moving.backed), source.key.clone());
+        let request = PoolVolumeRequest { uid, size, format: moving.to_format, image, key };
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         let is_same_file = matches!(source.source, DiskSource::File(_))
             && !to_spec.kind.is_block()
@@ -127,6 +128,7 @@ impl Mover<'_> {
             source: to.volumes().source(uid, moving.to_format).await?,
             format: moving.to_format,
             backing: source.backing.clone().filter(|_| moving.backed),
+            key: source.key.clone(),
         };
         let (id, shared, bandwidth) = (moving.task, to_spec.shared, moving.bandwidth);
         let plan = DiskMove { id, from: source, to: target, size, shared, bandwidth };
@@ -136,7 +138,8 @@ impl Mover<'_> {
         };
         if !is_adopted {
             if matches!(plan.to.source, DiskSource::Block(_)) {
-                let rounded = to.volumes().grow_volume(uid, moving.to_format, size).await?;
+                let key = plan.to.key.as_ref();
+                let rounded = to.volumes().grow_volume(uid, moving.to_format, size, key).await?;
                 self.match_target_size(handle, rounded).await?;
             }
             self.driver()?.start_mirror(handle, &plan).await?;

@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::config::{ServedCertificate, TlsFiles};
@@ -29,17 +30,27 @@ pub enum CertificateSource {
     /// The operator's files, which another program may renew.
     Files(TlsFiles),
     Issued {
-        ca: Box<Authority>,
+        ca: super::Authority,
         names: Vec<String>,
     },
 }
 
 impl CertificateSource {
+    /// Returns when the CA has been replaced.
+    async fn rotated(&mut self) {
+        if let Self::Issued { ca, .. } = self
+            && ca.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+
     /// Fails unless the key belongs to the certificate.
     fn load(&self) -> Result<CertifiedKey> {
         let (chain, key) = match self {
             Self::Files(files) => read_files(files)?,
-            Self::Issued { ca, names } => issue(ca, names)?,
+            Self::Issued { ca, names } => issue(&ca.borrow(), names)?,
         };
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         CertifiedKey::from_der(chain, key, &provider).map_err(|error| {
@@ -76,6 +87,8 @@ struct Renewer {
     certificate: Weak<CertificateResolver>,
     served: ServedCertificate,
     loaded_at: SystemTime,
+    /// The certificate is from an earlier CA.
+    is_rotated: bool,
     /// The error that was logged last.
     error: Option<String>,
 }
@@ -88,7 +101,8 @@ impl Renewer {
         let loaded_at = SystemTime::now();
         let first = Arc::new(CertificateResolver(RwLock::new(Arc::new(source.load()?))));
         let certificate = Arc::downgrade(&first);
-        let renewer = Self { source, certificate, served, loaded_at, error: None };
+        let renewer =
+            Self { source, certificate, served, loaded_at, is_rotated: false, error: None };
         renewer.publish(&first);
         Ok((first, renewer))
     }
@@ -99,7 +113,7 @@ impl Renewer {
 
     async fn run(mut self) {
         while self.certificate.strong_count() > 0 {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.is_rotated |= timeout(CHECK_INTERVAL, self.source.rotated()).await.is_ok();
             let check = tokio::task::spawn_blocking(move || {
                 self.renew_if_due(SystemTime::now());
                 self
@@ -115,7 +129,9 @@ impl Renewer {
     fn is_due(&self, now: SystemTime) -> bool {
         // After the clock was set back, an issued certificate may not be valid yet.
         let recent = self.loaded_at - CLOCK_STEP_MAX..self.loaded_at + RENEWAL_AGE;
-        matches!(self.source, CertificateSource::Files(_)) || !recent.contains(&now)
+        self.is_rotated
+            || matches!(self.source, CertificateSource::Files(_))
+            || !recent.contains(&now)
     }
 
     /// Keeps the current certificate after an error, such as when only one file has been replaced.
@@ -126,6 +142,7 @@ impl Renewer {
         match self.source.load() {
             Ok(loaded) => {
                 self.loaded_at = now;
+                self.is_rotated = false;
                 self.error = None;
                 if loaded.cert != certificate.current().cert {
                     *certificate.0.write().unwrap_or_else(PoisonError::into_inner) = loaded.into();
@@ -160,7 +177,7 @@ fn issue(ca: &Authority, names: &[String]) -> Result<(Chain, PrivateKeyDer<'stat
     let key = KeyPair::generate().map_err(|error| Error::internal(format!("TLS: {error}")))?;
     let signed = ca.issue(&key, names.to_vec(), Purpose::Server, LIFETIME)?;
     let private = PrivateKeyDer::try_from(key.serialize_der()).map_err(Error::internal)?;
-    Ok((vec![signed], private))
+    Ok(([&[signed], ca.cross_certificates()].concat(), private))
 }
 
 #[cfg(test)]
@@ -170,7 +187,8 @@ mod tests {
     #[test]
     fn an_issued_certificate_is_renewed_when_it_is_old_or_the_clock_goes_back() {
         let dir = tempfile::tempdir().unwrap();
-        let ca = Box::new(Authority::load_or_create(dir.path()).unwrap());
+        let ca =
+            tokio::sync::watch::channel(Arc::new(Authority::load_or_create(dir.path()).unwrap())).1;
         let source = CertificateSource::Issued { ca, names: vec!["localhost".to_owned()] };
         let (certificate, mut renewer) =
             Renewer::new(source, ServedCertificate::default()).unwrap();

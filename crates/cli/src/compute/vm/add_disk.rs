@@ -24,6 +24,10 @@ pub struct AddDiskArgs {
     /// Storage pool of the added disk [default: that of the VM's first disk]
     #[arg(long, requires = "add_disk")]
     pool: Option<String>,
+    /// Encrypt the added disk [default: like the other disks, the pool or the project]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", requires = "add_disk")]
+    encrypted: Option<bool>,
     /// Bus of the added disk; a SATA disk is attached at the next start [default: the preset's bus]
     #[arg(long, requires = "add_disk", value_parser = ["virtio", "sata"])]
     bus: Option<String>,
@@ -40,6 +44,7 @@ impl AddDiskArgs {
         let mut body = json!({"size": size.0});
         put(&mut body, "name", self.disk_name.as_deref());
         put(&mut body, "pool", self.pool.as_deref());
+        put(&mut body, "encrypted", self.encrypted);
         put(&mut body, "bus", self.bus.as_deref());
         let path = NOUN.path(&session.project, vm);
         let response =

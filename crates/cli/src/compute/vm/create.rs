@@ -62,6 +62,10 @@ struct SpecArgs {
     /// Storage pool for the root disk
     #[arg(long)]
     pool: Option<String>,
+    /// Encrypt the new disks with LUKS [default: that of the pool or project]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    encrypted: Option<bool>,
     /// Existing volume to attach; may be repeated
     #[arg(long = "volume", value_name = "VOLUME")]
     volumes: Vec<String>,
@@ -208,6 +212,9 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     let mut settings = args.container.settings()?;
     let (mut all_disks, mounts) = container::disks(&args.mounts, args.pool.as_deref());
     all_disks.extend(disks(args));
+    for new_disk in all_disks.iter_mut().filter(|disk| disk["volume"].is_null()) {
+        put(new_disk, "encrypted", args.encrypted);
+    }
     put(&mut settings, "mounts", (!mounts.is_empty()).then_some(mounts));
     put(&mut spec, "container", (settings != json!({})).then_some(settings));
     put(&mut spec, "disks", (!all_disks.is_empty()).then_some(all_disks));
@@ -224,7 +231,8 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
 /// The disks given by flags. The server adds a root disk itself if the image contains one.
 fn disks(args: &SpecArgs) -> Vec<Value> {
     let mut disks = Vec::new();
-    if args.disk.is_some() || (args.pool.is_some() && !is_container(args.driver)) {
+    let has_settings = args.pool.is_some() || args.encrypted.is_some();
+    if args.disk.is_some() || (has_settings && !is_container(args.driver)) {
         let mut root = json!({"name": "root"});
         put(&mut root, "size", args.disk.map(|size| size.0));
         put(&mut root, "pool", args.pool.as_deref());

@@ -116,7 +116,7 @@ pub async fn recall(session: &Session, args: RecallArgs) -> Result<()> {
     Ok(())
 }
 
-async fn perform(
+pub(crate) async fn perform(
     session: &Session,
     name: &str,
     (verb, done): (&str, &str),

@@ -116,6 +116,9 @@ impl PolicyPass<'_> {
         if pin::is_pinned(backup) {
             return Some("pinned");
         }
+        if backup.status.active_lock(self.controller.now).is_some() {
+            return Some("immutable");
+        }
         if *repository == spec.repository {
             // Its labels are those of its creation, which a user may have changed since.
             return backup.status.source.is_none().then_some("found by a scan");

@@ -120,6 +120,10 @@ fn overwritten_volume(
         let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
         return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
     }
+    if disk.encrypted && !volume.spec.is_encrypted() {
+        let message = format!("disk \"{}\" was encrypted, but volume \"{name}\" is not", disk.name);
+        return Err(Error::conflict(message).hint("restore the VM as a copy"));
+    }
     require_unchanged(txn, Some(project.uid), &volume);
     Ok(volume)
 }

@@ -46,6 +46,7 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
             "the join token is not known: it has expired, was deleted or is of another cluster",
         )
     })?;
+    crate::cluster::ca_rotation::check_not_rotating(request.state)?;
     let is_retry = |used: &&JoinUse| used.key == joining.key && used.member == joining.name;
     if let Some(earlier) = token.status.uses().find(is_retry) {
         return repeat_response(request.state, earlier);

@@ -42,7 +42,7 @@ pub(super) fn skip_ahead(txn: &mut Txn, state: &Snapshot) -> Result<()> {
 }
 
 /// Rewrites the record, to serialize this membership change with others.
-pub(super) fn touch(txn: &mut Txn, state: &Snapshot) -> Result<()> {
+pub(crate) fn touch(txn: &mut Txn, state: &Snapshot) -> Result<()> {
     write(txn, state, &read(state)?)
 }
 

@@ -90,6 +90,7 @@ impl ViewBuilder for NodeViewBuilder {
 impl NodeViewBuilder {
     fn add_global_objects(&self, state: &Snapshot, view: &mut NodeView) {
         view.add_record(state, ACTIVE);
+        view.add_record(state, crate::cluster::settings::KEY);
         let globals = self.policy.global_objects();
         for object_key in &globals.objects {
             self.add_object(state, view, object_key.as_str());

@@ -3,13 +3,13 @@
 //! | section | for |
 //! |---|---|
 //! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
-//! | `node#host_command_result`, `member#data_address`, `uplink#nodes/NODE` | itself |
+//! | `node#host_command_result`, `member#data_address`, `#wireguard`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
 //! | deleting `vm#left/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
 //! | `volume#replica_set`; `volume#replica_reports/NODE` | volumes on it; its own copies |
-//! | `vm#firmware`, `snapshot#firmware` | objects on it |
+//! | `vm#firmware`, `snapshot#firmware`, `volume#keys`, `#encryption` | objects on it |
 //! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
 //! | `task#log` | tasks that wait for objects on it |
 //!
@@ -32,6 +32,7 @@ use super::{Write, rules_of};
 use crate::admission::require_unchanged_record;
 use crate::compute::vm::PLACEMENT;
 use crate::index::{self, row};
+use crate::storage::encryption;
 use crate::storage::san;
 
 /// Returns the preconditions that the node's permission depends on, or the reason for denial.
@@ -63,6 +64,9 @@ pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Preco
         touched.insert(key.object_key().to_owned());
     }
     txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
+    // The rotation of a volume's key must not overlap a migration of its VM.
+    let vms: Vec<_> = touched.iter().filter_map(|key| encryption::vm_key(state, key)).collect();
+    touched.extend(vms);
     match txn.preconditions.iter().find(|it| !refers_to(it, &touched)) {
         Some(precondition) => Err(format!(
             "node \"{node}\" may not use precondition {precondition:?}: it is a worker"

@@ -53,6 +53,7 @@ pub fn translate(
             } else {
                 DiskBus::Sata
             }),
+            encrypted: None,
         });
         let (slot, file) = (disk.slot.clone(), disk.file_name().map(str::to_owned));
         let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);

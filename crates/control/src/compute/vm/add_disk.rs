@@ -14,7 +14,7 @@ use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
 use crate::events::display_ref;
 use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
-use crate::storage::volume;
+use crate::storage::{encryption, volume};
 
 /// The volume is on the VM's node, and is deleted with the VM.
 pub fn add_disk(
@@ -26,12 +26,14 @@ pub fn add_disk(
     check_not_busy(vm)?;
     let state = request.state;
     let project = request.project_ref()?;
+    let is_encrypted = encryption::encrypted_volume(state, project.uid, vm).is_some();
     let mut disk = Disk {
         name: body.name.clone().map_or_else(|| free_name(state, &project, vm), Ok)?,
         volume: None,
         size: Some(body.size),
         pool: body.pool.clone().or(first_pool(state, &project, vm)?),
         image: None,
+        encrypted: body.encrypted.or(is_encrypted.then_some(true)),
         owned: true,
         bus: body.bus,
     };

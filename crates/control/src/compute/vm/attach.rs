@@ -54,6 +54,7 @@ pub fn attach(
         image: None,
         owned: false,
         bus: body.bus,
+        encrypted: None,
     });
     hardware::check(&new.spec).map_err(|error| error.at("disk"))?;
     ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;

@@ -41,6 +41,7 @@ pub(crate) fn attach_backup(
         owned: true,
         // A SATA disk cannot be read-only.
         bus: Some(DiskBus::Virtio),
+        encrypted: None,
     });
     hardware::check(&new.spec)?;
     ha::check(state, &project, &new.spec, &created)?;

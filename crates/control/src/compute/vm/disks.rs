@@ -86,6 +86,7 @@ fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
             image: None,
             owned: true,
             bus: None,
+            encrypted: None,
         };
         spec.disks.insert(0, disk);
     }
@@ -118,6 +119,7 @@ fn check_existing(disk: &Disk, path: &str) -> Result<()> {
         ("size", disk.size.is_some()),
         ("pool", disk.pool.is_some()),
         ("image", disk.image.is_some()),
+        ("encrypted", disk.encrypted.is_some()),
     ];
     match given.iter().find(|(_, given)| *given) {
         None => Ok(()),
@@ -192,6 +194,7 @@ fn new_volume(
         image: None,
         owned: true,
         bus: disk.bus,
+        encrypted: None,
     };
     Ok((Object { meta, spec, status: VolumeStatus::default() }, rows))
 }
@@ -231,5 +234,6 @@ fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec>
         image_disk: image_disk.map(|image_disk| image_disk.name.clone()),
         source: None,
         limits: None,
+        encrypted: disk.encrypted,
     })
 }

@@ -68,11 +68,19 @@ fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     let Value::Array(mut others) = drafted else {
         return machine.disks.iter().map(|disk| disk_of(disk, None)).collect();
     };
+    // A client that does not know the image's disks asks for encryption on the one named `root`.
+    let root = others.iter().find(|disk| disk["name"] == "root");
+    let encrypted = root.map(|root| root["encrypted"].clone()).filter(Value::is_boolean);
     let mut all = Vec::new();
     for disk in &machine.disks {
         let position = others.iter().position(|other| other["name"] == disk.name.as_str());
-        all.push(disk_of(disk, position.map(|position| others.remove(position))));
+        let mut disk = disk_of(disk, position.map(|position| others.remove(position)));
+        if let Some(encrypted) = encrypted.as_ref().filter(|_| disk.get("volume").is_none()) {
+            merge(&mut disk, &json!({"encrypted": encrypted}));
+        }
+        all.push(disk);
     }
+    others.retain(|disk| *disk != json!({"name": "root", "encrypted": encrypted}));
     all.extend(others);
     all
 }
@@ -105,6 +113,15 @@ mod tests {
             "boot": ["cd", "root"], "cloud_init": {"hostname": "web", "ssh_keys": ["old"]},
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn the_encryption_of_the_root_disk_applies_to_all_disks_of_the_image() {
+        let (drafted, mut machine) = (json!([{"name": "root", "encrypted": true}]), machine());
+        let is_encrypted = |disk: &Value| disk["encrypted"] == true;
+        assert!(disks(&machine, drafted.clone()).iter().all(is_encrypted));
+        machine.disks.remove(0);
+        assert_eq!(disks(&machine, drafted), [json!({"name": "data", "encrypted": true})]);
     }
 
     fn filled(spec: &Value) -> Value {

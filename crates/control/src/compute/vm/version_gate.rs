@@ -3,7 +3,7 @@
 use novacron_model::Result;
 use novacron_model::compute::vm::{ContainerSpec, VmSpec};
 use novacron_store::Snapshot;
-use novacron_store::version::{BULK_IMPORTS, VM_ADMINISTRATION};
+use novacron_store::version::{BULK_IMPORTS, ENCRYPTED_VOLUMES, VM_ADMINISTRATION};
 
 use crate::cluster::member::version;
 
@@ -21,7 +21,9 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.import_source", spec.import_source.is_some()),
         ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.pci_slot.is_some())),
     ];
-    require(state, BULK_IMPORTS, &settings)
+    require(state, BULK_IMPORTS, &settings)?;
+    let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
+    require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }
 
 /// `settings` has fields, each with whether it is set.

@@ -29,6 +29,9 @@ pub(super) fn check_disks(
         if volume.spec.limits.is_some() {
             return refuse(format!("I/O limits, which volume \"{name}\" has"));
         }
+        if volume.spec.is_encrypted() {
+            return refuse(format!("encryption, which volume \"{name}\" has"));
+        }
         let pool = object::get::<Pool>(state, None, volume.spec.pool.as_str())?;
         if pool.is_some_and(|pool| pool.spec.kind == PoolKind::Rbd) {
             return refuse(format!("RBD pools, which volume \"{name}\" is stored in"));

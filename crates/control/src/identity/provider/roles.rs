@@ -1,8 +1,11 @@
 //! Maps a provider's groups to roles. The results are ordinary grants owned by the provider, which
 //! creates and revokes only its own.
 
+use std::collections::BTreeSet;
+
 use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec};
-use novacron_model::identity::provider::{ALL_USERS, GroupRole, ProviderSpec};
+use novacron_model::identity::ldap::canonical_group;
+use novacron_model::identity::provider::{ALL_USERS, GroupRole, ProviderKind, ProviderSpec};
 use novacron_model::request::DraftMeta;
 use novacron_model::tenancy::project::organization_of;
 use novacron_model::{Error, Grant, Meta, Name, Object, Provider, Result, User};
@@ -53,13 +56,36 @@ pub(super) fn mappings_for<'a>(
     provider: &'a Object<Provider>,
     groups: &'a [String],
 ) -> impl Iterator<Item = &'a GroupRole> {
-    let roles = provider.spec.roles.iter();
-    roles.filter(|mapping| mapping.group == ALL_USERS || groups.contains(&mapping.group))
+    let is_ldap = provider.spec.kind == ProviderKind::Ldap;
+    let canonical =
+        move |group: &String| if is_ldap { canonical_group(group) } else { group.clone() };
+    let groups: BTreeSet<_> = groups.iter().map(canonical).collect();
+    provider.spec.roles.iter().filter(move |mapping| {
+        mapping.group == ALL_USERS || groups.contains(&canonical(&mapping.group))
+    })
 }
 
 /// Revokes the provider's grants that the user's groups no longer map to. A user left with no role
 /// loses all sessions and tokens.
 pub(super) fn revoke_unmapped(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    user: &Object<User>,
+) -> Result<()> {
+    revoke_grants(request, txn, provider, user)?;
+    if mapped_grants(provider, user)?.is_empty() && !is_blocked(user) {
+        session::end_all(txn, request.state, user, |_| true);
+    }
+    Ok(())
+}
+
+/// A blocked user has no role, and keeps the API tokens in case the directory was wrong.
+fn is_blocked(user: &Object<User>) -> bool {
+    user.status.identity.as_ref().is_some_and(|identity| identity.blocked_reason.is_some())
+}
+
+fn revoke_grants(
     request: &mut Request<'_>,
     txn: &mut Txn,
     provider: &Object<Provider>,
@@ -73,9 +99,6 @@ pub(super) fn revoke_unmapped(
             frees: false,
             ..Grant::delete(request, grant, DeleteOptions::default())?.txn
         });
-    }
-    if wanted.is_empty() {
-        session::end_all(txn, request.state, user, |_| true);
     }
     Ok(())
 }
@@ -103,6 +126,9 @@ pub(super) fn grant_mapped(
 }
 
 fn mapped_grants(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantSpec>> {
+    if is_blocked(user) {
+        return Ok(Vec::new());
+    }
     let groups = user.status.identity.as_ref().map_or(&[][..], |identity| &identity.groups);
     let spec = |GroupRole { role, organization, project, .. }| {
         Ok(GrantSpec { role, user: session::reference(user)?, organization, project })

@@ -4,7 +4,8 @@
 
 use std::net::IpAddr;
 
-use novacron_model::identity::provider::Identity;
+use novacron_model::identity::ldap::DirectoryUser;
+use novacron_model::identity::provider::{GroupRole, Identity};
 use novacron_model::identity::user::{UserSpec, UserStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::{Code, Error, Level, Meta, Name, Object, Provider, Result, User, key};
@@ -13,6 +14,8 @@ use novacron_store::{Precondition, Snapshot, Txn, object};
 use super::{check_line, note_sign_in, roles};
 use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
 use crate::events::{self, EventDraft};
+use crate::identity::user::credentials::{Credentials, PresentedFactor};
+use crate::identity::user::sign_in::Account;
 use crate::identity::{session, user};
 use crate::index::{self, row};
 use crate::tenancy::organization;
@@ -33,6 +36,45 @@ pub struct Profile {
     pub full_name: String,
     pub email: String,
     pub groups: Vec<String>,
+}
+
+impl Profile {
+    pub fn from_directory(user: DirectoryUser, groups: Vec<String>) -> Self {
+        let DirectoryUser { subject, login, full_name, email, .. } = user;
+        Self { subject, login, full_name, email, groups }
+    }
+}
+
+/// The account of a provider's user who has signed in before.
+pub fn find_account(
+    state: &Snapshot,
+    provider: &Object<Provider>,
+    subject: &str,
+) -> Result<Option<Account>> {
+    let profile = Profile { subject: subject.to_owned(), ..Profile::default() };
+    let Some(user) = find_user(state, provider, &profile) else { return Ok(None) };
+    Ok(Some(Account { credentials: Credentials::of(state, &user)?, user }))
+}
+
+/// The role mappings that apply to members of these groups.
+pub fn mapped_roles(provider: &Object<Provider>, groups: &[String]) -> Vec<GroupRole> {
+    roles::mappings_for(provider, groups).cloned().collect()
+}
+
+/// Like [`complete_sign_in`], after a directory has accepted the password. Consumes the second
+/// factor, and fails if the account is locked out.
+pub fn complete_directory_sign_in(
+    request: &mut Request<'_>,
+    provider: &Object<Provider>,
+    profile: &Profile,
+    presented: &PresentedFactor,
+    address: Option<IpAddr>,
+) -> Result<(Admitted, String)> {
+    let (mut admitted, session) = complete_sign_in(request, provider, profile, address)?;
+    if let Some(account) = find_account(request.state, provider, &profile.subject)? {
+        account.accept_factor(request, &mut admitted.txn, presented)?;
+    }
+    Ok((admitted, session))
 }
 
 /// The name of the matching user, or the name that a new user would get.
@@ -77,7 +119,11 @@ pub fn deny_sign_in(
 ) -> Result<Admitted> {
     let (mut txn, mut user) = (Txn::new(), find_user(request.state, provider, profile));
     if let Some(user) = &mut user {
-        sync_groups(request, &mut txn, provider, profile, user)?;
+        if provider.spec.ldap.is_some() {
+            super::sync::block_without_role(request, &mut txn, provider, user)?;
+        } else {
+            sync_groups(request, &mut txn, provider, profile, user)?;
+        }
     }
     let (by, Profile { login, groups, .. }) = (provider.name(), profile);
     let text = format!(
@@ -95,8 +141,8 @@ pub fn deny_sign_in(
     Ok(Admitted::done(txn))
 }
 
-fn subject(provider: &Object<Provider>, profile: &Profile) -> String {
-    format!("{}/{}", provider.meta.uid, profile.subject)
+fn subject(provider: &Object<Provider>, subject: &str) -> String {
+    format!("{}/{subject}", provider.meta.uid)
 }
 
 fn find_user(
@@ -104,7 +150,7 @@ fn find_user(
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> Option<Object<User>> {
-    object::indexed(state, index::SUBJECT, &subject(provider, profile)).pop()
+    object::indexed(state, index::SUBJECT, &subject(provider, &profile.subject)).pop()
 }
 
 /// Stores the user's current groups and revokes the roles from former groups.
@@ -115,25 +161,54 @@ fn sync_groups(
     profile: &Profile,
     user: &mut Object<User>,
 ) -> Result<()> {
-    let user_key = key::object::<User>(None, user.name());
-    if object::expect::<Provider>(request.state, None, provider.name())?.meta != provider.meta {
-        return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
-    }
-    require_unchanged(txn, None, provider);
-    require_unchanged_record(txn, request.state, &key::section(&user_key, IDENTITY));
-    note_sign_in(request, txn, provider)?;
-    let mut groups: Vec<_> =
-        roles::mappings_for(provider, &profile.groups).map(|it| it.group.clone()).collect();
-    groups.sort();
-    groups.dedup();
+    let groups = mapped_groups(provider, &profile.groups);
     let identity = Identity {
         provider: Name::new(provider.name())?,
         subject: profile.subject.clone(),
         groups,
+        blocked_reason: None,
     };
+    put_identity(request, txn, provider, identity, user)
+}
+
+/// Those of the groups that have a role, as the mappings spell them.
+pub(super) fn mapped_groups(provider: &Object<Provider>, groups: &[String]) -> Vec<String> {
+    let mappings = roles::mappings_for(provider, groups);
+    let mut mapped: Vec<_> = mappings.map(|mapping| mapping.group.clone()).collect();
+    mapped.sort();
+    mapped.dedup();
+    mapped
+}
+
+/// Stores the identity, and revokes the roles that it no longer maps to.
+pub(super) fn put_identity(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    identity: Identity,
+    user: &mut Object<User>,
+) -> Result<()> {
+    if object::expect::<Provider>(request.state, None, provider.name())?.meta != provider.meta {
+        return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
+    }
+    require_unchanged(txn, None, provider);
+    note_sign_in(request, txn, provider)?;
+    write_identity(request, txn, provider, identity, user)
+}
+
+/// Like [`put_identity`], in a transaction that itself changes the provider.
+pub(super) fn write_identity(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    identity: Identity,
+    user: &mut Object<User>,
+) -> Result<()> {
+    let user_key = key::object::<User>(None, user.name());
+    require_unchanged_record(txn, request.state, &key::section(&user_key, IDENTITY));
     let rows = vec![
         row(index::PROVIDER, &provider.meta.uid),
-        row(index::SUBJECT, &subject(provider, profile)),
+        row(index::SUBJECT, &subject(provider, &identity.subject)),
     ];
     object::put_section(txn, request.state, &user_key, IDENTITY, &identity, rows)?;
     user.status.identity = Some(identity);
@@ -147,8 +222,10 @@ fn create_user(
     profile: &Profile,
 ) -> Result<Object<User>> {
     check_line("sub", &profile.subject)?;
-    txn.preconditions
-        .push(Precondition::NoIndex(index::SUBJECT.to_owned(), subject(provider, profile)));
+    txn.preconditions.push(Precondition::NoIndex(
+        index::SUBJECT.to_owned(),
+        subject(provider, &profile.subject),
+    ));
     let minimal =
         UserSpec { organization: provider.spec.organization.clone(), ..UserSpec::default() };
     let full = UserSpec {

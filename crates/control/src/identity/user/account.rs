@@ -61,7 +61,22 @@ pub fn invite(
     Ok(Admitted::done(txn))
 }
 
-fn check_has_password(user: &Object<User>) -> Result<()> {
+/// Removes the second factor of a directory's user, and ends their sessions and tokens.
+pub fn reset_second_factor(request: &mut Request<'_>, name: &str) -> Result<Admitted> {
+    let user = object::expect::<User>(request.state, None, name)?;
+    let mut txn = Txn::new();
+    let credentials = Credentials { second_factor: None, ..Credentials::of(request.state, &user)? };
+    credentials.put(&mut txn, request.state, &user)?;
+    txn.deletes.push(section(name, SECOND_FACTOR));
+    clear_failures(&mut txn, request.state, &user);
+    session::end_all(&mut txn, request.state, &user, |_| true);
+    let text = format!("the second factor of user \"{name}\" was reset");
+    request.record_event(&mut txn, "user.second_factor", &user.reference(), text)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Fails for service accounts and for the users of identity providers.
+pub fn check_has_password(user: &Object<User>) -> Result<()> {
     let name = user.name();
     if user.spec.kind == UserKind::Service {
         return Err(Error::conflict(format!("service account \"{name}\" cannot sign in"))
@@ -115,6 +130,7 @@ pub fn change_password(
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
     let Account { user, credentials } = account.reload(request, &mut txn)?;
+    check_has_password(&user)?;
     session::end_all(&mut txn, request.state, &user, |token| {
         token.spec.purpose != TokenPurpose::Api && Some(token.name()) != kept
     });

@@ -66,6 +66,24 @@ impl Account {
         require_unchanged_record(txn, request.state, &credentials::key(same.user.meta.uid));
         Ok(same)
     }
+
+    /// Consumes the second factor of a sign-in, and clears the failed ones. Returns the current user.
+    pub(crate) fn accept_factor(
+        &self,
+        request: &Request<'_>,
+        txn: &mut Txn,
+        presented: &PresentedFactor,
+    ) -> Result<Object<User>> {
+        let Self { user, mut credentials } = self.reload(request, txn)?;
+        if !credentials.consume(presented) {
+            return Err(code_already_used());
+        }
+        if *presented != PresentedFactor::Nothing {
+            credentials.put(txn, request.state, &user)?;
+        }
+        clear_failures(txn, request.state, &user);
+        Ok(user)
+    }
 }
 
 /// Records a failed sign-in. `account` is `None` for an unknown user; the typed name is then not
@@ -111,14 +129,7 @@ pub fn complete_sign_in(
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let Account { user, mut credentials } = account.reload(request, &mut txn)?;
-    if !credentials.consume(presented) {
-        return Err(code_already_used());
-    }
-    if *presented != PresentedFactor::Nothing {
-        credentials.put(&mut txn, request.state, &user)?;
-    }
-    clear_failures(&mut txn, request.state, &user);
+    let user = account.accept_factor(request, &mut txn, presented)?;
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
     Ok((Admitted::done(txn), session))
 }

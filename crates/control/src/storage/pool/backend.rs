@@ -32,6 +32,12 @@ pub(super) fn resolve(
     if spec.kind.is_block() || spec.tier.is_some() || spec.cost.is_some() {
         version::require(request.state, POOL_BACKENDS, "a pool with LVM, RBD, a tier or a cost")?;
     }
+    let field = "spec.encrypt_volumes";
+    crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)?;
+    if spec.encrypt_volumes && matches!(spec.kind, PoolKind::Lvm | PoolKind::Rbd) {
+        return Err(Error::invalid(field, "volumes in LVM and RBD pools cannot be encrypted")
+            .hint("encrypt the disks below the pool with dm-crypt"));
+    }
     if spec.kind == PoolKind::Drbd {
         version::require(request.state, REPLICATED_POOLS, "a replicated pool")?;
         check_replication(spec.replication.get_or_insert_default())?;

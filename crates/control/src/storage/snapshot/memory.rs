@@ -37,6 +37,8 @@ pub(super) fn create_volume(
         .map_err(|error| error.at(FIELD))?;
     let (node, memory) = running_guest(vm)?;
     let project = request.project_ref()?;
+    crate::storage::encryption::refuse_plain_copy(state, project.uid, vm, "the saved memory")
+        .map_err(|error| error.at(FIELD).hint("take the snapshot without memory"))?;
     let size = memory.0 + memory.0 / HEADER_DIVISOR + DEVICE_STATE.0;
     let mut spec = VolumeSpec {
         size: Bytes(size.next_multiple_of(Bytes::mib(1).0)),
@@ -46,6 +48,7 @@ pub(super) fn create_volume(
         image_disk: None,
         source: None,
         limits: None,
+        encrypted: Some(false),
     };
     let rows = volume::resolve_spec(request, txn, &project, &mut spec, FIELD)?;
     let draft = DraftMeta {

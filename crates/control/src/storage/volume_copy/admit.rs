@@ -73,6 +73,7 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
             .at(format!("{path}.source.volume"))
             .hint("wait until it is ready"));
     }
+    spec.encrypted = spec.encrypted.or(original.encrypted);
     spec.image.clone_from(&original.image);
     spec.image_disk.clone_from(&original.image_disk);
     if spec.size == Bytes(0) {

@@ -91,6 +91,14 @@ pub(super) fn resolve(
     })
 }
 
+fn check_stays_encrypted(volume: &Object<Volume>, format: DiskFormat) -> Result<()> {
+    if !volume.spec.is_encrypted() || format == DiskFormat::Qcow2 {
+        return Ok(());
+    }
+    let message = format!("volume \"{}\" is encrypted, so it cannot become raw", volume.name());
+    Err(Error::invalid("pool", message).hint("use qcow2 in a directory, replicated or SAN pool"))
+}
+
 /// Checks that the volume is ready and otherwise idle, and returns its node.
 fn check_volume<'a>(
     state: &StateSnapshot,
@@ -187,15 +195,16 @@ fn target_format(
     volume: &Object<Volume>,
     wanted: &MoveRequest,
 ) -> Result<DiskFormat> {
-    match (wanted.format, to.spec.kind.required_format()) {
+    let format = match (wanted.format, to.spec.kind.required_format()) {
         (Some(format), Some(required)) if format != required => {
             let message = format!("volumes in pool \"{}\" are {}", to.name(), required.as_str());
-            Err(Error::invalid("format", message))
+            return Err(Error::invalid("format", message));
         }
-        (Some(format), _) | (None, Some(format)) => Ok(format),
-        (None, None) if from.spec.kind.is_block() => Ok(DiskFormat::Qcow2),
-        (None, None) => Ok(volume.spec.format),
-    }
+        (Some(format), _) | (None, Some(format)) => format,
+        (None, None) if from.spec.kind.is_block() => DiskFormat::Qcow2,
+        (None, None) => volume.spec.format,
+    };
+    check_stays_encrypted(volume, format).map(|()| format)
 }
 
 fn check_space(pool: &Object<Pool>, node: &Name, needed: Bytes) -> Result<()> {

@@ -19,13 +19,15 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use novacron_driver::backup::{Capture, CaptureDisk, DirtyBitmap, DiskExport, NbdExport};
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
-use novacron_storage::qcow2;
+use novacron_storage::{keys, qcow2};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::scratch;
+use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 
@@ -92,7 +94,9 @@ impl Guest {
         let persistent = disk.layers.format == DiskFormat::Qcow2;
         let bitmap = json!({"node": node, "name": capture.new_bitmap, "persistent": persistent});
         self.call("block-dirty-bitmap-add", bitmap).await?;
-        self.add_scratch(node, scratch_limit).await?;
+        // The scratch file of an encrypted disk has a key that only QEMU keeps.
+        let key = disk.layers.key.as_ref().map(|_| keys::generate()).transpose()?;
+        self.add_scratch(node, scratch_limit, key.as_ref()).await?;
         self.call("blockdev-add", switch_options(node, node)).await?;
         self.redirect_device(node, &helper("switch", node)).await?;
         let filter = json!({
@@ -103,7 +107,7 @@ impl Guest {
         self.call("blockdev-add", filter).await.map(drop)
     }
 
-    async fn add_scratch(&self, node: &str, limit: u64) -> Result<()> {
+    async fn add_scratch(&self, node: &str, limit: u64, key: Option<&VolumeKey>) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let info = nodes.iter().find(|info| info["node-name"] == node);
         let size = info.and_then(|info| info["image"]["virtual-size"].as_u64());
@@ -115,7 +119,7 @@ impl Guest {
             // A daemon that died here left a file that QEMU may have open.
             let _ = fs::remove_file(&path);
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-            qcow2::create(&file, Bytes(size), None)?;
+            qcow2::create_with_key(&file, Bytes(size), None, key)?;
             file.set_len(limit)
         };
         create().map_err(|error| io_failed("create", &path, &error))?;
@@ -126,10 +130,13 @@ impl Guest {
         let added = self.add_block(options).await;
         fs::remove_file(&path).map_err(|error| io_failed("remove", &path, &error))?;
         added?;
-        let scratch = json!({
-            "driver": "qcow2", "node-name": helper("scratch", node), "file": window,
-            "backing": null,
-        });
+        let name = helper("scratch", node);
+        let mut scratch =
+            json!({"driver": "qcow2", "node-name": name, "file": window, "backing": null});
+        if let Some(key) = key {
+            self.set_key(&name, key).await?;
+            scratch["encrypt"] = encrypt_option(&name);
+        }
         self.call("blockdev-add", scratch).await.map(drop)
     }
 
@@ -224,7 +231,7 @@ impl Guest {
                     self.call("blockdev-reopen", json!({"options": options})).await?;
                     self.redirect_device(&name, node).await?;
                 }
-                self.call("blockdev-del", json!({"node-name": name})).await?;
+                self.delete_block(&name).await?;
             }
         }
         for (node, bitmap) in self.dirty_bitmaps().await? {

@@ -11,7 +11,7 @@ use novacron_base::process::die_with_parent;
 use novacron_driver::backup::{CaptureDisk, DiskExport, DiskLayers, DiskWriter, NbdExport};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Result};
-use novacron_storage::{io_error, layers, qcow2};
+use novacron_storage::{io_error, keys, layers};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
@@ -52,7 +52,8 @@ pub(crate) async fn start_server(
     let mut command = Command::new(qemu_img.with_file_name("qemu-nbd"));
     // The directory's own path may be too long for a socket.
     command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{socket}"));
-    command.args(options).arg("--image-opts").arg(image_options(disk)?);
+    keys::pass(&mut command, &disk.key)?;
+    command.args(options).arg("--image-opts").arg(layers::checked_options(disk)?);
     let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
     let deadline = Instant::now() + START_TIMEOUT;
     let stream = loop {
@@ -81,7 +82,8 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     let cache = if disk.source.path().is_some() { "writeback" } else { "none" };
     command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
     command.args(is_empty.then_some("--target-is-zero"));
-    command.arg("driver=nbd,server.type=fd,server.str=0").arg(image_options(disk)?);
+    keys::pass(&mut command, &disk.key)?;
+    command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
     let (child, source) = (spawn(command.stdin(remote), "qemu-img")?, disk.source.clone());
     let done = async move { finish_writing(child, &source).await };
     Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
@@ -93,7 +95,8 @@ pub(super) async fn fill(qemu_img: &Path, disk: &DiskLayers) -> Result<()> {
     if let Some((DiskSource::Nbd(socket), _)) = &disk.backing {
         command.current_dir(socket.parent().unwrap_or(socket));
     }
-    command.args(["rebase", "-t", "writeback", "-b", "", "--image-opts"]).arg(image_options(disk)?);
+    keys::pass(command.args(["rebase", "-t", "writeback", "-b", ""]), &disk.key)?;
+    command.arg("--image-opts").arg(layers::checked_options(disk)?);
     finish_writing(spawn(command.stdin(Stdio::null()), "qemu-img")?, &disk.source).await
 }
 
@@ -103,14 +106,6 @@ async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
     let Some(path) = disk.path() else { return Ok(()) };
     let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
     file.sync_all().await.map_err(io_error::at(path, "write"))
-}
-
-fn image_options(disk: &DiskLayers) -> Result<String> {
-    if let Some(path) = disk.source.path() {
-        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
-    }
-    let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
-    layers::source_options((&disk.source, disk.format), backing)
 }
 
 fn spawn(command: &mut Command, program: &str) -> Result<Child> {

@@ -10,6 +10,7 @@ use novacron_storage::layers::protocol_node;
 use serde_json::{Value, json};
 
 use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
+use crate::disk_keys::{encrypt_option, secret_id};
 use novacron_driver::{CdromDrive, Drive};
 
 /// Disks beyond this share one SCSI controller: each virtio-blk disk takes a PCI slot.
@@ -23,7 +24,16 @@ impl Args {
     pub(super) fn drive(&mut self, index: usize, drive: &Drive) -> Result<()> {
         let node = format!("disk{index}");
         let io = self.backends.disks.get(index).copied().unwrap_or_default();
-        self.json("-blockdev", io.apply(disk_block(&node, drive)?));
+        let mut block = io.apply(disk_block(&node, drive)?);
+        if let Some(pipe) = self.backends.key_pipes.get(&index) {
+            let (id, file) = (secret_id(&node), format!("/proc/self/fd/{pipe}"));
+            self.json("-object", json!({"qom-type": "secret", "id": id, "file": file}));
+            // The overlay of a test has the key of the volume below it.
+            if self.is_isolated {
+                block["backing"]["encrypt"] = encrypt_option(&node);
+            }
+        }
+        self.json("-blockdev", block);
         self.disk_device(index, &node, drive);
         Ok(())
     }
@@ -136,6 +146,9 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     });
     block["file"]["node-name"] = json!(format!("{node}-file"));
     block["file"]["discard"] = json!("unmap");
+    if drive.key.is_some() {
+        block["encrypt"] = encrypt_option(node);
+    }
     if drive.read_only {
         block["read-only"] = json!(true);
         block["file"]["read-only"] = json!(true);

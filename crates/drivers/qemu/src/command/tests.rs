@@ -52,6 +52,7 @@ fn drive(path: &str, backing: Option<(&str, DiskFormat)>) -> Drive {
         read_only: false,
         limits: IoLimits::default(),
         shared: false,
+        key: None,
     }
 }
 

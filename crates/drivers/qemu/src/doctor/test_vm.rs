@@ -85,6 +85,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         read_only: false,
         limits: IoLimits::default(),
         shared: false,
+        key: None,
     };
     let mac = [0x52, 0, 0, 0, 0, 1];
     Machine {

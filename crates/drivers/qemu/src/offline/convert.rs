@@ -79,6 +79,10 @@ fn failure(stderr: &str) -> Option<String> {
 fn domain(disks: &[DiskLayers], firmware: Firmware) -> Result<String> {
     let mut devices = String::new();
     for (number, disk) in (0..=u8::MAX).zip(disks) {
+        if disk.key.is_some() {
+            return Err(Error::unsupported("virt-v2v cannot convert an encrypted volume")
+                .hint("turn off `encrypt_volumes` of the pool and the project for the import"));
+        }
         let (kind, attribute, path) = match &disk.source {
             DiskSource::File(path) => ("file", "file", path),
             DiskSource::Block(path) => ("block", "dev", path),

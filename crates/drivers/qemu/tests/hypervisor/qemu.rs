@@ -107,6 +107,7 @@ pub fn boot_disk(path: &Path) -> Drive {
         read_only: false,
         limits: IoLimits::default(),
         shared: false,
+        key: None,
     }
 }
 

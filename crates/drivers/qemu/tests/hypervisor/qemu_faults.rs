@@ -431,6 +431,7 @@ async fn many_disks_of_all_kinds_start() {
             read_only: false,
             limits,
             shared: false,
+            key: None,
         });
     }
     machine.cidata = Some(image);

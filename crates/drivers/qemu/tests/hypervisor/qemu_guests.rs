@@ -153,6 +153,7 @@ async fn a_debian_disk_boots_by_the_firmware() {
             read_only: false,
             limits: IoLimits::default(),
             shared: false,
+            key: None,
         }],
         nics: vec![NicPort {
             mac: [2, 0, 0, 0, 0, 1],

@@ -56,6 +56,7 @@ impl Fixture for Sim {
                 read_only: false,
                 limits: IoLimits::default(),
                 shared: false,
+                key: None,
             }],
             cdroms: Vec::new(),
             cidata: None,

@@ -32,6 +32,10 @@ pub struct Disk {
     /// Image of a volume that is created with the VM; the first disk uses the VM's image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageName>,
+    /// Whether a volume that is created with the VM is encrypted. Defaults to `encrypt_volumes` of
+    /// its pool or project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
     /// The volume was created with the VM and is deleted with it.
     #[serde(default)]
     pub owned: bool,

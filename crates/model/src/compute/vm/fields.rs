@@ -23,6 +23,7 @@ pub(super) const RULES: &[FieldRule] = &[
     FieldRule::mutable("disks.size").server_default(),
     FieldRule::mutable("disks.pool").server_default(),
     FieldRule::mutable("disks.image").server_default(),
+    FieldRule::mutable("disks.encrypted").server_default(),
     FieldRule::mutable("disks.owned").read_only(),
     FieldRule::mutable("nics").server_default(),
     FieldRule::mutable("nics.network").server_default(),

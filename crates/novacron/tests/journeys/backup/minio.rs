@@ -18,12 +18,16 @@ const SECRET: &str = "test-secret";
 pub struct Minio {
     process: Child,
     url: String,
+    /// Empty without an authority.
+    pub ca_file: String,
 }
 
 impl Minio {
     /// With an authority, it serves HTTPS.
     pub fn start(directory: &Path, authority: Option<&Authority>) -> Self {
         fs::create_dir_all(directory.join("data/backups")).unwrap();
+        let ca_file = directory.join("ca.pem").to_str().unwrap().to_owned();
+        fs::write(&ca_file, authority.map(Authority::pem).unwrap_or_default()).unwrap();
         if let Some(authority) = authority {
             let (certificate, key) = authority.issue("127.0.0.1");
             fs::create_dir(directory.join("certs")).unwrap();
@@ -39,34 +43,43 @@ impl Minio {
             .stdout(Stdio::null())
             .spawn();
         let url = format!("{}://{address}", if authority.is_some() { "https" } else { "http" });
-        let minio = Self { process: process.expect("minio is on PATH"), url };
+        let minio = Self { process: process.expect("minio is on PATH"), url, ca_file };
         eventually("MinIO's port", || TcpStream::connect(&address).is_ok());
         minio
     }
 
     /// Creates the repository `vault` in a bucket.
     pub fn connect(&self, daemon: &Daemon, bucket: &str, more: &[&str]) -> Output {
+        self.connect_as(daemon, "vault", bucket, more)
+    }
+
+    pub fn connect_as(&self, daemon: &Daemon, name: &str, bucket: &str, more: &[&str]) -> Output {
         let url = format!("{}/{bucket}/site", self.url);
         let mut command = daemon.command();
-        command.args(["repository", "create", "vault", "--s3", &url, "--access-key-id", USER]);
+        command.args(["repository", "create", name, "--s3", &url, "--access-key-id", USER]);
         let child =
             command.args(more).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         writeln!(child.stdin.as_ref().unwrap(), "{SECRET}").unwrap();
         child.wait_with_output().unwrap()
     }
 
+    /// Sends a request with the repository's credentials, and returns the body of any response.
+    pub fn request(&self, method: &str, target: &str, more: &[&str]) -> String {
+        let url = format!("{}/{target}", self.url);
+        let credentials = format!("{USER}:{SECRET}");
+        let signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &credentials];
+        let request = ["-sS", "--retry", "5", "--cacert", &self.ca_file, "-X", method, &url];
+        let payload = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"];
+        run_on_host("curl", &[&request[..], &signing, &payload, more].concat())
+    }
+
     /// Creates a bucket that retains every object for a day.
-    fn create_locked_bucket(&self, ca_file: &str, bucket: &str) {
+    pub fn create_locked_bucket(&self, bucket: &str) {
         let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
                     <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention>\
                     </Rule></ObjectLockConfiguration>";
-        let credentials = format!("{USER}:{SECRET}");
         let put = |target: &str, more: &[&str]| {
-            let url = format!("{}/{target}", self.url);
-            let signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &credentials];
-            let request = ["-fsS", "--retry", "5", "--cacert", ca_file, "-X", "PUT", &url];
-            let payload = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"];
-            run_on_host("curl", &[&request[..], &signing, &payload, more].concat());
+            self.request("PUT", target, &[&["-f"][..], more].concat());
         };
         put(bucket, &["-H", "x-amz-bucket-object-lock-enabled: true"]);
         put(&format!("{bucket}?object-lock="), &["--data-binary", rule]);
@@ -86,15 +99,13 @@ fn a_bucket_with_object_lock_behind_a_private_ca_holds_backups() {
     let (daemon, outside) = (Daemon::start(), tempfile::tempdir().unwrap());
     let authority = Authority::new("company");
     let minio = Minio::start(outside.path(), Some(&authority));
-    let ca_file = outside.path().join("ca.pem").to_str().unwrap().to_owned();
-    fs::write(&ca_file, authority.pem()).unwrap();
-    minio.create_locked_bucket(&ca_file, "locked");
+    minio.create_locked_bucket("locked");
 
     let untrusted = minio.connect(&daemon, "locked", &[]);
     let message = String::from_utf8_lossy(&untrusted.stderr);
     assert!(!untrusted.status.success() && message.contains("--ca"), "{message}");
     let _absent = daemon.cli(&["repository", "delete", "vault", "--yes"]);
-    let trusted = minio.connect(&daemon, "locked", &["--ca", &ca_file]);
+    let trusted = minio.connect(&daemon, "locked", &["--ca", &minio.ca_file]);
     assert!(trusted.status.success(), "{}", String::from_utf8_lossy(&trusted.stderr));
 
     let content = create_vm(&daemon, outside.path(), &[]);
@@ -105,4 +116,10 @@ fn a_bucket_with_object_lock_behind_a_private_ca_holds_backups() {
     daemon.run(&["backup", "prune", "--grace", "0"]);
     daemon.run(&["backup", "restore", "two", "--as", "copy"]);
     assert_same(&volume_content(&daemon, "copy-root"), &content, "from a locked bucket");
+
+    // The bucket's own retention also holds the leases, and is longer than the repository's.
+    daemon.run(&["repository", "set", "vault", "--immutable", "1h"]);
+    assert!(back_up(&daemon, "three")["locked_until"].is_string());
+    daemon.run(&["backup", "prune", "--grace", "0"]);
+    daemon.run(&["backup", "verify"]);
 }

@@ -31,7 +31,7 @@ impl Host {
         let engine: Arc<dyn Engine> = if driver == "docker" {
             Arc::new(Docker::new(lab.socket(driver)))
         } else {
-            Arc::new(Containerd::new(lab.socket(driver), lab.ctr_program()))
+            Arc::new(Containerd::new(lab.socket(driver), lab.ctr_program(), true))
         };
         Self { image: lab.build_image("web", &web_server()).unwrap(), lab, engine }
     }

@@ -11,10 +11,14 @@ use crate::support::debs;
 
 /// Starts the engine of `driver`.
 pub fn start_host(driver: &str) -> ContainerHost {
+    start_engine(driver, false)
+}
+
+fn start_engine(driver: &str, remap_docker: bool) -> ContainerHost {
     let programs = debs::unpacked("containers", &ContainerHost::PACKAGES);
     let mut host = ContainerHost::start(&programs).unwrap();
     if driver == "docker" {
-        host.start_docker().unwrap();
+        host.start_docker(remap_docker).unwrap();
     }
     host
 }
@@ -34,7 +38,15 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn start(driver: &'static str) -> Self {
-        let host = start_host(driver);
+        Self::on(start_host(driver), driver)
+    }
+
+    /// As [`Self::start`], but Docker too runs its containers in a user namespace.
+    pub fn with_user_namespaces(driver: &'static str) -> Self {
+        Self::on(start_engine(driver, true), driver)
+    }
+
+    fn on(host: ContainerHost, driver: &'static str) -> Self {
         let settings = format!("[qemu]\nenabled = false\n{}", host.settings(driver));
         std::fs::write(host.path("novacron.toml"), settings).unwrap();
         Self { daemon: start_daemon(&host), host, driver }

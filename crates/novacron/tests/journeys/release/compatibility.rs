@@ -95,7 +95,11 @@ impl Node {
 fn the_released_interfaces_still_work() {
     let binary = PathBuf::from(novacron().get_program());
     let current = interface::of(&binary);
-    let works = |item: &&str| current.contains(*item) || interface::is_accepted(&binary, item);
+    let works = |item: &&str| {
+        current.contains(*item)
+            || interface::as_optional_input(item).is_some_and(|item| current.contains(item))
+            || interface::is_accepted(&binary, item)
+    };
     for release in RELEASES {
         let released = fs::read_to_string(release.fixture("interface.txt")).unwrap();
         let missing: Vec<&str> = released.lines().filter(|item| !works(item)).collect();

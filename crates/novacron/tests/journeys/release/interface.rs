@@ -42,6 +42,12 @@ pub fn of(binary: &Path) -> Interface {
     items
 }
 
+/// The optional form of a required GraphQL input field, which accepts the same requests.
+pub fn as_optional_input(item: &str) -> Option<&str> {
+    let (owner, _) = item.strip_prefix("graphql ")?.split_once('.')?;
+    item.strip_suffix('!').filter(|_| owner.ends_with("Input"))
+}
+
 /// Whether a command or flag works although the help does not list it, as with a hidden alias.
 pub fn is_accepted(binary: &Path, item: &str) -> bool {
     let Some(line) = item.strip_prefix("cli ") else { return false };

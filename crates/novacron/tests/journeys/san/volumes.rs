@@ -3,7 +3,9 @@
 use novacron_lab::site::{POOL, VM, VOLUME, other};
 
 use super::{wait_until_empty, with_lun};
-use crate::support::site::{assert_payload, backup_is_incremental, launch_writer, migrate};
+use crate::support::site::{
+    assert_keeps_writes, assert_payload, backup_is_incremental, launch_writer, migrate,
+};
 
 #[test]
 fn a_volume_is_moved_cloned_resized_backed_up_and_restored() {
@@ -44,5 +46,22 @@ fn a_volume_is_moved_cloned_resized_backed_up_and_restored() {
         site.run(&["delete", VM, "--yes", "--force"])?;
         wait_until_empty(site)?;
         site.run(&["pool", "delete", POOL, "--yes"]).map(drop)
+    });
+}
+
+#[test]
+fn an_encrypted_volume_keeps_its_writes_through_key_rotations_and_migrations() {
+    with_lun(2, |site| {
+        let (first, _) = launch_writer(site, &["--encrypted"])?;
+        site.run(&["snapshot", "create", VM, "early"])?;
+        for host in [other(first), first] {
+            site.run(&["volume", "rotate-key", VOLUME])?;
+            migrate(site, host)?;
+        }
+        site.run(&["volume", "clone", VOLUME, "copy", "--snapshot", "early"])?;
+        site.run(&["volume", "rotate-key", "copy"])?;
+        site.run(&["volume", "clone", "copy", "plain", "--encrypted=false"])?;
+        assert_payload(site, "plain")?;
+        assert_keeps_writes(site, site.follow_writes()?)
     });
 }

@@ -80,7 +80,13 @@ impl Subject {
     }
 
     fn request(&self) -> PoolVolumeRequest {
-        PoolVolumeRequest { uid: Uuid::now_v7(), size: SIZE, format: self.format, image: None }
+        PoolVolumeRequest {
+            uid: Uuid::now_v7(),
+            size: SIZE,
+            format: self.format,
+            image: None,
+            key: None,
+        }
     }
 
     async fn options(&self, uid: Uuid) -> String {
@@ -112,7 +118,7 @@ impl Subject {
 
     async fn a_volume_grows_and_never_shrinks(&self, uid: Uuid) {
         for size in [Bytes::mib(12), SIZE] {
-            let grown = self.store().grow_volume(uid, self.format, size).await.unwrap();
+            let grown = self.store().grow_volume(uid, self.format, size, None).await.unwrap();
             assert_eq!(grown, Bytes::mib(12));
         }
         self.io(uid, &["read -P 1 0 2M", "read -P 0 2M 10M"]).await;
@@ -165,7 +171,7 @@ impl Subject {
         let (clones, progress): (_, Progress) =
             (self.store().require_clones().unwrap(), Arc::new(drop));
         for (request, snapshot) in [(&old, Some(tag)), (&new, None), (&new, Some(tag))] {
-            let original = CopySource { uid, snapshot };
+            let original = CopySource { uid, snapshot, key: None };
             clones.ensure_copy(request, &original, progress.clone()).await.unwrap();
         }
         if let Some(snapshots) = self.store().snapshots() {

@@ -57,6 +57,7 @@ async fn on_shared_pool(cluster: &TestCluster) {
         image: None,
         owned: true,
         bus: None,
+        encrypted: None,
     };
     let (disks, nics) = (vec![root], Some(Vec::new()));
     let spec = VmSpec { cpus: 1, memory: Bytes::gib(1), disks, nics, ..VmSpec::default() };

@@ -198,6 +198,7 @@ pub fn spec() -> VmSpec {
         image: None,
         owned: true,
         bus: None,
+        encrypted: None,
     };
     VmSpec {
         run: Run::Running,

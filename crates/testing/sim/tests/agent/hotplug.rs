@@ -32,6 +32,7 @@ async fn fixture() -> (Fixture, Uuid) {
         image_disk: None,
         source: None,
         limits: None,
+        encrypted: None,
     };
     fixture.user.create::<Volume>("data", spec).await.unwrap();
     fixture

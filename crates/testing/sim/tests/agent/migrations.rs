@@ -537,7 +537,7 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
     target_pool
         .volumes()
-        .ensure_volume(&PoolVolumeRequest { uid, size, format, image: None })
+        .ensure_volume(&PoolVolumeRequest { uid, size, format, image: None, key: None })
         .await
         .unwrap();
     let task = fixture.migrate("n2").await;

@@ -325,7 +325,13 @@ impl Checker<'_> {
                 .hint("install the packages virt-v2v and nbdkit there, and restart NovaCron"));
         }
         for name in draft.disks.iter().filter_map(|disk| disk.pool.as_ref()) {
-            if object::expect::<Pool>(self.state, None, name.as_str())?.spec.rbd.is_some() {
+            let pool = object::expect::<Pool>(self.state, None, name.as_str())?.spec;
+            if pool.encrypt_volumes || self.project.spec.encrypt_volumes {
+                return Err(Error::unsupported("virt-v2v cannot convert encrypted volumes").hint(
+                    "turn off `encrypt_volumes` of the pool and the project for the import",
+                ));
+            }
+            if pool.rbd.is_some() {
                 let message = format!("virt-v2v cannot convert disks in the RBD pool \"{name}\"");
                 return Err(Error::unsupported(message)
                     .hint("import into another pool, and move the volumes afterwards"));

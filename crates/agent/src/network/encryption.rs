@@ -1,0 +1,101 @@
+//! This node's WireGuard peers, and the report with its public key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::settings::{self, ClusterSettings};
+use novacron_model::network::wireguard::{SECTION, WireGuardStatus};
+use novacron_model::{Error, Member, Name, Result, key};
+use novacron_network::driver::{NodeNetworks, TunnelPeer, Tunnels};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::desired::{self, Resolved};
+use super::replication::ReplicaLink;
+use super::{data_path, object_keys};
+use crate::node::Node;
+use crate::report;
+
+/// The error names no more peers than this.
+const NAMED_PEERS_MAX: usize = 3;
+
+/// Settings that cannot be read must not lead to plain text. A witness has no guests or volumes.
+fn is_encrypted(state: &Snapshot, node: &Name) -> bool {
+    let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let stored = state.read::<ClusterSettings>(settings::KEY);
+    stored.map_or(true, |stored| stored.is_some_and(|stored| stored.encrypt_overlay))
+        && member.is_none_or(|member| member.spec.role != MemberRole::Witness)
+}
+
+/// See [`NodeNetworks::encryption`].
+pub(super) fn peers(
+    state: &Snapshot,
+    node: &Name,
+    links: &[ReplicaLink],
+    resolved: &Resolved,
+) -> Option<Vec<TunnelPeer>> {
+    if !is_encrypted(state, node) {
+        return None;
+    }
+    let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
+    let mut peers = BTreeMap::new();
+    let mut add = |name: &Name, advertised: &String, key, data_address| {
+        let address = resolved.get(advertised).filter(|address| !address.is_loopback());
+        if let Some(&address) = address.filter(|_| name != node) {
+            peers.insert(name.clone(), TunnelPeer { key, address, data_address });
+        }
+    };
+    // Every managed network lists all members.
+    let mut lists = object_keys(state).into_iter().map(|key| desired::underlay(state, &key));
+    for member in lists.find(|members| !members.is_empty()).unwrap_or_default() {
+        add(&member.node, &member.address, member.wireguard_key, None);
+    }
+    for link in links {
+        let data_address = link.peer_data_address.filter(|_| has_data_address);
+        add(&link.peer, &link.peer_address, link.peer_key.clone(), data_address);
+    }
+    Some(peers.into_values().collect())
+}
+
+/// The peers that share a network or a volume with this node. A worker knows no other nodes, and so
+/// does not answer their handshakes.
+pub(super) fn partners(desired: &NodeNetworks) -> BTreeSet<Ipv4Addr> {
+    let overlays = desired.networks.iter().filter(|network| network.overlay().is_some());
+    let hosts = overlays.flat_map(|network| &network.ports).flat_map(|port| &port.remote);
+    hosts.chain(desired.replication.outbound.iter().map(|(peer, _)| peer)).copied().collect()
+}
+
+/// Publishes the node's key and what is wrong with its tunnels, or withdraws both.
+pub(super) async fn report(node: &Node, applied: &Snapshot, failure: Option<&Error>) -> Result<()> {
+    let state = node.store.snapshot();
+    let Some(member) = object::get::<Member>(&state, None, node.name())? else { return Ok(()) };
+    let mut status = None;
+    if is_encrypted(applied, &node.config.node) && !node.config.host.simulated {
+        let tunnels = node.config.network.tunnels().await;
+        let partners = data_path::partners(node).await;
+        let error = failure.map(Error::with_hint).or_else(|| handshake_error(&tunnels, &partners));
+        status = Some(WireGuardStatus { public_key: tunnels.public_key, error });
+    }
+    if member.status.wireguard == status {
+        return Ok(());
+    }
+    let key = Key::from(key::object::<Member>(None, node.name()));
+    let txn = match &status {
+        Some(status) => report::section(&state, &key, SECTION, status)?,
+        None => Txn::new().delete(key::section(key.as_str(), SECTION)),
+    };
+    node.commit(txn).await.map(drop).map_err(|error| Error::unavailable(error.to_string()))
+}
+
+fn handshake_error(tunnels: &Tunnels, partners: &BTreeSet<Ipv4Addr>) -> Option<String> {
+    let failed =
+        tunnels.without_handshake.iter().filter(|endpoint| partners.contains(endpoint.ip()));
+    let endpoints: Vec<String> = failed.take(NAMED_PEERS_MAX).map(ToString::to_string).collect();
+    (!endpoints.is_empty()).then(|| {
+        let endpoints = endpoints.join(", ");
+        format!(
+            "no handshake with {endpoints}; that node is down, or a firewall drops the UDP port"
+        )
+    })
+}

@@ -1,0 +1,262 @@
+//! A repository in a bucket with Object Lock.
+//!
+//! A lock protects a version, but anyone with the credentials can hide it under a newer one or a
+//! delete marker. Backups, packs and the repository's identity are written only once, so their
+//! oldest version is the true one. This storage always reads that, and such an attack has no effect.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::S3Location;
+use super::versions::{Retention, Version, VersionedBucket};
+use crate::error::optional;
+use crate::repository::{CONFIG, MARKS, SESSIONS, is_written_once, namespace_directory};
+use crate::storage::{Object, ObjectLock, Storage};
+use crate::{Error, Result};
+
+/// The oldest version of an object.
+#[derive(Clone)]
+struct Original {
+    version: String,
+    /// It is known to be locked in compliance mode until then.
+    locked_until: Option<SystemTime>,
+}
+
+pub(in crate::storage) struct ImmutableS3 {
+    bucket: VersionedBucket,
+    period: Duration,
+    /// By path. A lock is extended on the very version that was read.
+    originals: Mutex<HashMap<String, Original>>,
+}
+
+impl ImmutableS3 {
+    pub fn new(location: &S3Location, period: Duration) -> Result<Self> {
+        Ok(Self { bucket: VersionedBucket::new(location)?, period, originals: Mutex::default() })
+    }
+
+    fn originals(&self) -> MutexGuard<'_, HashMap<String, Original>> {
+        self.originals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remember(&self, oldest: &Version) -> Original {
+        let new = Original { version: oldest.id.clone(), locked_until: None };
+        let mut originals = self.originals();
+        let known = originals.entry(oldest.path.clone()).or_insert_with(|| new.clone());
+        if known.version != new.version {
+            *known = new;
+        }
+        known.clone()
+    }
+
+    /// Newest first.
+    async fn versions(&self, path: &str) -> Result<Vec<Version>> {
+        let mut versions = self.bucket.list(path).await?;
+        versions.retain(|version| version.path == path);
+        Ok(versions)
+    }
+
+    async fn original(&self, path: &str) -> Result<Original> {
+        let known = self.originals().get(path).cloned();
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let versions = self.versions(path).await?;
+        let oldest = versions.iter().rfind(|version| !version.is_delete_marker);
+        oldest.map(|oldest| self.remember(oldest)).ok_or_else(|| Error::NotFound(path.to_owned()))
+    }
+
+    async fn get_original(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let version = self.original(path).await?.version;
+        let result = self.bucket.plain.get_version(path, range, Some(version)).await;
+        if matches!(result, Err(Error::NotFound(_))) {
+            self.originals().remove(path);
+        }
+        result
+    }
+
+    async fn exists(&self, path: &str) -> Result<bool> {
+        self.originals().remove(path);
+        Ok(optional(self.original(path).await)?.is_some())
+    }
+
+    /// Whether the oldest version has this content. False if another writer was first.
+    async fn holds(&self, path: &str, data: &Bytes) -> Result<bool> {
+        if data.is_empty() {
+            return Ok(true);
+        }
+        Ok(self.get(path, Some(0..data.len() as u64 + 1)).await? == *data)
+    }
+
+    async fn delete_version(&self, version: &Version) -> Result<()> {
+        let Err(error) = self.bucket.delete(&version.path, &version.id).await else {
+            return Ok(());
+        };
+        // Servers report a lock in different ways.
+        let retention = self.bucket.retention(&version.path, &version.id).await.ok().flatten();
+        let until =
+            retention.map(|retention| retention.until).filter(|until| *until > SystemTime::now());
+        match until.and_then(|until| until.try_into().ok()) {
+            Some(until) => Err(Error::Locked(version.path.clone(), until)),
+            None => Err(error),
+        }
+    }
+
+    /// Deletes versions, oldest first, until a deletion fails. The latest version does not change.
+    async fn discard(&self, newest_first: &[Version]) {
+        for version in newest_first.iter().rev() {
+            if self.bucket.delete(&version.path, &version.id).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    match error {
+        Error::Denied(_) => true,
+        Error::Storage(detail) => detail.contains(" 400 "),
+        _ => false,
+    }
+}
+
+#[async_trait]
+impl Storage for ImmutableS3 {
+    fn describe(&self) -> String {
+        self.bucket.plain.describe()
+    }
+
+    fn object_lock(&self) -> Option<&dyn ObjectLock> {
+        Some(self)
+    }
+
+    /// A damaged object that was read before is replaced only if its lock has ended.
+    async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        let is_replaced = self.originals().remove(path).is_some();
+        let older = if is_replaced { self.versions(path).await? } else { Vec::new() };
+        self.bucket.plain.put(path, data).await?;
+        self.discard(&older).await;
+        Ok(())
+    }
+
+    async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
+        if !is_written_once(path) {
+            return self.bucket.plain.put_new(path, data).await;
+        }
+        if self.exists(path).await? {
+            return Ok(false);
+        }
+        self.bucket.plain.put(path, data.clone()).await?;
+        self.holds(path, &data).await
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        if !is_written_once(path) {
+            return self.bucket.plain.get(path, range).await;
+        }
+        match self.get_original(path, range).await {
+            // Anyone with the credentials can add and lock an object that the server refuses to
+            // return, such as one under their own SSE-C key. It must not stop every restore.
+            Err(error) if is_refusal(&error) && self.get_original(CONFIG, None).await.is_ok() => {
+                Err(Error::Damaged(format!("{path} (the server refuses to return it)")))
+            }
+            result => result,
+        }
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<Object>> {
+        let prefix = format!("{directory}/");
+        let mut shown = BTreeMap::new();
+        for version in self.bucket.list(&prefix).await? {
+            // An older version comes later, and replaces the newer one.
+            if !version.is_delete_marker && (version.is_latest || is_written_once(&version.path)) {
+                shown.insert(version.path.clone(), version);
+            }
+        }
+        let objects = shown.into_values().filter_map(|version| {
+            if is_written_once(&version.path) {
+                self.remember(&version);
+            }
+            let name = version.path.strip_prefix(&prefix)?.to_owned();
+            Some(Object { name, size: version.size, modified: version.modified })
+        });
+        Ok(objects.collect())
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        if is_written_once(path) {
+            // The true version goes last, so that a failure does not put another in its place.
+            for version in self.versions(path).await? {
+                self.delete_version(&version).await?;
+            }
+            self.originals().remove(path);
+            return Ok(());
+        }
+        self.bucket.plain.delete(path).await?;
+        // These names are not used again, and their versions would pile up.
+        if matches!(namespace_directory(path), Some(SESSIONS | MARKS)) {
+            self.discard(&self.versions(path).await.unwrap_or_default()).await;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl ObjectLock for ImmutableS3 {
+    fn period(&self) -> Duration {
+        self.period
+    }
+
+    async fn check_supported(&self) -> Result<()> {
+        if self.bucket.has_object_lock().await? {
+            return Ok(());
+        }
+        let message = "the bucket has no Object Lock; create it with Object Lock enabled";
+        Err(Error::Invalid(message.into()))
+    }
+
+    async fn extend(&self, path: &str, until: SystemTime) -> Result<()> {
+        let Original { version, locked_until } = self.original(path).await?;
+        if locked_until >= Some(until) {
+            return Ok(());
+        }
+        let is_enough = |retention: Option<Retention>| {
+            retention.is_some_and(|retention| retention.is_compliance && retention.until >= until)
+        };
+        let old = self.bucket.retention(path, &version).await?;
+        // Another writer may set a later time first, which cannot be shortened.
+        if !is_enough(old)
+            && let Err(error) = self.bucket.retain(path, &version, until, old).await
+            && !is_enough(self.bucket.retention(path, &version).await?)
+        {
+            return Err(error);
+        }
+        self.originals().insert(path.to_owned(), Original { version, locked_until: Some(until) });
+        Ok(())
+    }
+
+    async fn locked_until(&self, path: &str) -> Result<Option<SystemTime>> {
+        let version = self.original(path).await?.version;
+        Ok(self.bucket.retention(path, &version).await?.map(|retention| retention.until))
+    }
+
+    async fn put_locked(&self, path: &str, data: Bytes, until: SystemTime) -> Result<bool> {
+        if self.exists(path).await? {
+            return Ok(false);
+        }
+        self.bucket.put_retained(path, data.clone(), until).await?;
+        if !self.holds(path, &data).await? {
+            return Ok(false);
+        }
+        // A server that ignores the lock must not be taken for one that has set it.
+        let retention = self.bucket.retention(path, &self.original(path).await?.version).await?;
+        if retention.is_some_and(|retention| retention.is_compliance && retention.until >= until) {
+            return Ok(true);
+        }
+        Err(Error::Storage("the server has not locked the backup".into()))
+    }
+}

@@ -1,0 +1,309 @@
+//! The LUKS header inside an encrypted qcow2 disk, as defined in the LUKS1 On-Disk Format
+//! Specification 1.2.3. QEMU encrypts the data, with the master key that this header holds.
+//!
+//! `qemu-img` spends seconds on timing PBKDF2 for each key, which a random key does not need. And
+//! it cannot change the keys of a disk that a guest has open, although QEMU only reads the header.
+
+use std::fs::File;
+use std::io::{Error, ErrorKind, Result};
+use std::num::NonZeroU32;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use aes::Aes256;
+use aes::cipher::KeyInit;
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use novacron_model::storage::encryption::VolumeKey;
+use xts_mode::{Xts128, get_tweak_default};
+
+use super::snapshot_size::{u32_at, u64_at};
+use super::{MAGIC as QCOW2_MAGIC, device, extension};
+use crate::keys::random;
+
+const MAGIC: &[u8] = b"LUKS\xba\xbe\0\x01";
+const SECTOR: usize = 512;
+/// Two AES-256 keys, for XTS.
+const KEY_BYTES: usize = 64;
+const STRIPES: usize = 4000;
+const SLOTS: usize = 8;
+/// The smallest number that the format allows.
+const ITERATIONS: u32 = 1000;
+/// A guest that has compromised its QEMU can write any number.
+const ITERATIONS_MAX: u32 = 10_000_000;
+const ENABLED: u32 = 0x00AC_71F3;
+const DISABLED: u32 = 0x0000_DEAD;
+
+/// Offsets in the header.
+const DIGEST: usize = 112;
+const DIGEST_SALT: usize = 132;
+const DIGEST_ITERATIONS: usize = 164;
+const FIRST_SLOT: usize = 208;
+const SLOT_BYTES: usize = 48;
+const HEADER_BYTES: usize = FIRST_SLOT + SLOTS * SLOT_BYTES;
+
+/// The size of the header with the key material of all slots.
+pub(super) const LENGTH: u64 = material_offset(SLOTS) as u64;
+
+type MasterKey = [u8; KEY_BYTES];
+
+/// Each part is aligned to 4 KiB, as in QEMU's own headers.
+const fn material_offset(slot: usize) -> usize {
+    4096 + slot * (KEY_BYTES * STRIPES).next_multiple_of(4096)
+}
+
+/// Writes a header with a new master key at `offset`, where the file must read as zeros.
+pub(super) fn format(file: &File, offset: u64, key: &VolumeKey) -> Result<()> {
+    let (master, salt): (MasterKey, [u8; 32]) = (random()?, random()?);
+    let padded = |text: &str, length: usize| text.bytes().chain([0; 40]).take(length).collect();
+    let uuid = uuid::Builder::from_random_bytes(random()?).into_uuid().to_string();
+    let fields: [Vec<u8>; 10] = [
+        MAGIC.into(),
+        padded("aes", 32),
+        padded("xts-plain64", 32),
+        padded("sha256", 32),
+        number(material_offset(SLOTS) / SECTOR).into(),
+        number(KEY_BYTES).into(),
+        derive::<20>(&master, &salt, ITERATIONS)?.into(),
+        salt.into(),
+        ITERATIONS.to_be_bytes().into(),
+        padded(&uuid, 40),
+    ];
+    let slots = (0..SLOTS).map(|slot| slot_entry(slot, None));
+    let bytes: Vec<u8> = fields.into_iter().chain(slots).flatten().collect();
+    file.write_all_at(&bytes, offset)?;
+    let header = Header { file, offset, bytes };
+    header.write_entry(0, Some(header.write_material(0, &master, key)?))
+}
+
+/// Fails with [`ErrorKind::InvalidData`] unless the key opens the disk.
+pub fn check_key(path: &Path, key: &VolumeKey) -> Result<()> {
+    Header::read(&device::open(path)?)?.unlock(key).map(drop)
+}
+
+/// Makes `new` open the disk too, durably. `current` keeps working whenever this is interrupted.
+pub fn add_key(path: &Path, current: &VolumeKey, new: &VolumeKey) -> Result<()> {
+    let file = open(path)?;
+    let header = Header::read(&file)?;
+    if header.unlock(new).is_ok() {
+        return file.sync_all();
+    }
+    let (used, master) = header.unlock(current)?;
+    // Two slots take turns. Their entries are in the first sector, which is written atomically.
+    let slot = usize::from(used == 0);
+    let salt = header.write_material(slot, &master, new)?;
+    file.sync_all()?;
+    header.write_entry(slot, Some(salt))?;
+    file.sync_all()?;
+    Header::read(&open(path)?)?.unlock(new).map(drop)
+}
+
+/// Erases the key `old`, durably. It changes nothing unless `current` opens the disk.
+pub fn erase_key(path: &Path, old: &VolumeKey, current: &VolumeKey) -> Result<()> {
+    let file = open(path)?;
+    let header = Header::read(&file)?;
+    let (kept, _) = header.unlock(current)?;
+    match header.unlock(old) {
+        Ok((slot, _)) if slot != kept => {
+            file.write_all_at(&vec![0; KEY_BYTES * STRIPES], header.material(slot))?;
+            file.sync_all()?;
+            header.write_entry(slot, None)?;
+        }
+        Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+        _ => {}
+    }
+    file.sync_all()
+}
+
+fn open(path: &Path) -> Result<File> {
+    device::open(path)?;
+    File::options().read(true).write(true).open(path)
+}
+
+struct Header<'a> {
+    file: &'a File,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl<'a> Header<'a> {
+    fn read(file: &'a File) -> Result<Self> {
+        let (offset, mut bytes) = (find(file)?, vec![0; HEADER_BYTES]);
+        file.read_exact_at(&mut bytes, offset)?;
+        if !bytes.starts_with(MAGIC) {
+            return Err(invalid("its LUKS header is damaged"));
+        }
+        Ok(Self { file, offset, bytes })
+    }
+
+    fn entry(&self, slot: usize) -> &[u8] {
+        &self.bytes[FIRST_SLOT + slot * SLOT_BYTES..][..SLOT_BYTES]
+    }
+
+    fn enabled_slots(&self) -> impl Iterator<Item = usize> {
+        (0..SLOTS).filter(|slot| u32_at(self.entry(*slot), 0) == ENABLED)
+    }
+
+    fn material(&self, slot: usize) -> u64 {
+        self.offset + material_offset(slot) as u64
+    }
+
+    /// The first slot that the key opens, and the master key.
+    fn unlock(&self, key: &VolumeKey) -> Result<(usize, MasterKey)> {
+        let digest_salt = &self.bytes[DIGEST_SALT..DIGEST_ITERATIONS];
+        for slot in self.enabled_slots() {
+            let (entry, mut stripes) = (self.entry(slot), vec![0; KEY_BYTES * STRIPES]);
+            self.file.read_exact_at(&mut stripes, self.material(slot))?;
+            let cipher = cipher(key, &entry[8..40], u32_at(entry, 4))?;
+            cipher.decrypt_area(&mut stripes, SECTOR, 0, get_tweak_default);
+            let (others, last) = stripes.split_at(KEY_BYTES * (STRIPES - 1));
+            let master = xor(mask(others), last);
+            let found: [u8; 20] =
+                derive(&master, digest_salt, u32_at(&self.bytes, DIGEST_ITERATIONS))?;
+            if found[..] == self.bytes[DIGEST..DIGEST_SALT] {
+                return Ok((slot, master));
+            }
+        }
+        Err(invalid("the stored key does not open it"))
+    }
+
+    /// Returns the slot's salt. It and the stripes are derived from both keys, so two nodes that
+    /// repeat the same step on shared storage write the same bytes.
+    fn write_material(&self, slot: usize, master: &MasterKey, key: &VolumeKey) -> Result<[u8; 32]> {
+        let mut stream = vec![0; 32 + KEY_BYTES * (STRIPES - 1)];
+        let info = key.expose().as_bytes();
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, NonZeroU32::MIN, info, master, &mut stream);
+        let mut stripes = stream.split_off(32);
+        let salt: [u8; 32] = std::array::from_fn(|index| stream[index]);
+        stripes.extend(xor(mask(&stripes), master));
+        cipher(key, &salt, ITERATIONS)?.encrypt_area(&mut stripes, SECTOR, 0, get_tweak_default);
+        self.file.write_all_at(&stripes, self.material(slot)).map(|()| salt)
+    }
+
+    fn write_entry(&self, slot: usize, salt: Option<[u8; 32]>) -> Result<()> {
+        let offset = self.offset + (FIRST_SLOT + slot * SLOT_BYTES) as u64;
+        self.file.write_all_at(&slot_entry(slot, salt), offset)
+    }
+}
+
+/// The offset of the LUKS header, from the qcow2 header's extensions.
+fn find(file: &File) -> Result<u64> {
+    let mut start = [0; 4096];
+    file.read_exact_at(&mut start, 0)?;
+    let mut rest = start.get(u32_at(&start, 100) as usize..).unwrap_or_default();
+    while start.starts_with(&QCOW2_MAGIC) && rest.len() >= 24 && u32_at(rest, 0) != extension::END {
+        if u32_at(rest, 0) == extension::ENCRYPTION {
+            let (offset, end) = (u64_at(rest, 8), u64_at(rest, 8).saturating_add(LENGTH));
+            if u64_at(rest, 16) == LENGTH && end <= device::length(file)? {
+                return Ok(offset);
+            }
+        }
+        rest = rest.get(8 + (u32_at(rest, 4) as usize).next_multiple_of(8)..).unwrap_or_default();
+    }
+    Err(invalid("it has no LUKS header"))
+}
+
+/// A slot without a salt is disabled.
+fn slot_entry(slot: usize, salt: Option<[u8; 32]>) -> Vec<u8> {
+    let (state, iterations) = if salt.is_some() { (ENABLED, ITERATIONS) } else { (DISABLED, 0) };
+    let (sector, stripes) = (number(material_offset(slot) / SECTOR), number(STRIPES));
+    let salt = salt.unwrap_or_default();
+    [&state.to_be_bytes()[..], &iterations.to_be_bytes(), &salt, &sector, &stripes].concat()
+}
+
+fn number(value: usize) -> [u8; 4] {
+    u32::try_from(value).unwrap_or(u32::MAX).to_be_bytes()
+}
+
+fn derive<const BYTES: usize>(secret: &[u8], salt: &[u8], iterations: u32) -> Result<[u8; BYTES]> {
+    let iterations = NonZeroU32::new(iterations).filter(|count| count.get() <= ITERATIONS_MAX);
+    let iterations = iterations.ok_or_else(|| invalid("its LUKS header is damaged"))?;
+    let mut derived = [0; BYTES];
+    pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt, secret, &mut derived);
+    Ok(derived)
+}
+
+/// The cipher of a slot's key material.
+fn cipher(key: &VolumeKey, salt: &[u8], iterations: u32) -> Result<Xts128<Aes256>> {
+    let derived: [u8; KEY_BYTES] = derive(key.expose().as_bytes(), salt, iterations)?;
+    let aes = |half: &[u8]| Aes256::new_from_slice(half).map_err(|_| invalid("no AES key"));
+    Ok(Xts128::new(aes(&derived[..32])?, aes(&derived[32..])?))
+}
+
+/// The anti-forensic splitter: the master key is this value XOR the last stripe.
+fn mask(stripes: &[u8]) -> MasterKey {
+    stripes.chunks(KEY_BYTES).fold([0; KEY_BYTES], |mask, stripe| {
+        let mut mixed = xor(mask, stripe);
+        for (index, block) in (0_u32..).zip(mixed.chunks_mut(32)) {
+            let hash = digest(&SHA256, &[&index.to_be_bytes()[..], block].concat());
+            block.copy_from_slice(hash.as_ref());
+        }
+        mixed
+    })
+}
+
+fn xor(left: MasterKey, right: &[u8]) -> MasterKey {
+    std::array::from_fn(|index| left[index] ^ right[index])
+}
+
+fn invalid(reason: &str) -> Error {
+    Error::new(ErrorKind::InvalidData, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use novacron_model::Bytes;
+
+    use super::*;
+    use crate::keys::generate;
+
+    fn qemu_io(path: &Path, key: &VolumeKey, command: &str) -> bool {
+        let secret = format!("secret,id=key,data={}", key.expose());
+        let disk = format!("driver=qcow2,file.filename={},encrypt.key-secret=key", path.display());
+        let arguments = ["--object", &secret, "--image-opts", &disk, "-c", command];
+        Command::new("qemu-io").args(arguments).output().unwrap().status.success()
+    }
+
+    #[test]
+    fn qemu_opens_the_disk_with_exactly_the_keys_in_its_header() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        let (path, mut current) = (disk.path(), generate().unwrap());
+        super::super::create_with_key(disk.as_file(), Bytes::mib(8), None, Some(&current)).unwrap();
+        assert!(qemu_io(path, &current, "write -P 0x5a 0 1M"));
+        assert!(!std::fs::read(path).unwrap().windows(16).any(|bytes| bytes == [0x5a; 16]));
+        let opens = |key: &VolumeKey| qemu_io(path, key, "read -P 0x5a 0 1M");
+        for _ in 0..3 {
+            let new = generate().unwrap();
+            assert!(!opens(&new) && erase_key(path, &current, &new).is_err());
+            add_key(path, &current, &new).unwrap();
+            assert!(opens(&current) && opens(&new));
+            // Each step can be repeated.
+            for _ in 0..2 {
+                add_key(path, &current, &new).unwrap();
+                erase_key(path, &current, &new).unwrap();
+            }
+            assert!(!opens(&current) && opens(&new));
+            assert!(add_key(path, &current, &generate().unwrap()).is_err());
+            current = new;
+        }
+    }
+
+    #[test]
+    fn a_damaged_header_is_an_error() {
+        let (disk, key) = (tempfile::NamedTempFile::new().unwrap(), generate().unwrap());
+        let file = disk.as_file();
+        super::super::create_with_key(file, Bytes::mib(8), None, Some(&key)).unwrap();
+        let start = find(file).unwrap();
+        let fields = [0, DIGEST_ITERATIONS, FIRST_SLOT + 4].map(|field| start + field as u64);
+        for offset in [100, 104, 112, 116, 124].into_iter().chain(fields) {
+            let mut saved = [0; 4];
+            file.read_exact_at(&mut saved, offset).unwrap();
+            file.write_all_at(&[0xff; 4], offset).unwrap();
+            assert!(erase_key(disk.path(), &key, &key).is_err(), "{offset}");
+            file.write_all_at(&saved, offset).unwrap();
+        }
+        erase_key(disk.path(), &key, &key).unwrap();
+    }
+}
