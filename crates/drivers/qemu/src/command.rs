@@ -76,8 +76,8 @@ pub(super) struct Backends {
     pub no_json_netdev: bool,
     /// The I/O mode of each drive, in order.
     pub disks: Vec<DiskIo>,
-    /// The pipes with the keys of the encrypted drives, by their index.
-    pub key_pipes: BTreeMap<usize, RawFd>,
+    /// The pipes with the keys of the encrypted drives, by their source.
+    pub key_pipes: BTreeMap<String, RawFd>,
     pub host_devices: Vec<host_devices::ClaimedDevice>,
 }
 

@@ -171,9 +171,10 @@ impl Shared {
         &self,
         machine: &Machine,
         host_devices: Vec<ClaimedDevice>,
-        key_pipes: &BTreeMap<usize, OwnedFd>,
+        key_pipes: &BTreeMap<String, OwnedFd>,
     ) -> command::Backends {
-        let key_pipes = key_pipes.iter().map(|(index, pipe)| (*index, pipe.as_raw_fd())).collect();
+        let key_pipes =
+            key_pipes.iter().map(|(source, pipe)| (source.clone(), pipe.as_raw_fd())).collect();
         let disks = machine.drives.iter().map(|it| DiskIo::for_drive(it, machine.tuning.as_ref()));
         let no_json_netdev = self.features.no_json_netdev;
         command::Backends { no_json_netdev, host_devices, disks: disks.collect(), key_pipes }
@@ -191,11 +192,10 @@ impl Shared {
     }
 }
 
-/// The pipes with the keys of the encrypted drives, by their index.
-fn key_pipes(machine: &Machine) -> Result<BTreeMap<usize, OwnedFd>> {
-    let drives = machine.drives.iter().enumerate();
-    let encrypted = drives.filter_map(|(index, drive)| Some((index, drive.key.as_ref()?)));
-    encrypted.map(|(index, key)| Ok((index, keys::pipe(key)?))).collect()
+/// The pipes with the keys of the encrypted drives, by their source.
+fn key_pipes(machine: &Machine) -> Result<BTreeMap<String, OwnedFd>> {
+    let encrypted = machine.drives.iter().filter_map(|drive| Some((drive, drive.key.as_ref()?)));
+    encrypted.map(|(drive, key)| Ok((drive.source.to_string(), keys::pipe(key)?))).collect()
 }
 
 /// Checks the disks and resets the markers of the run directory.

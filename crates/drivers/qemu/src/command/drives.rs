@@ -25,7 +25,7 @@ impl Args {
         let node = format!("disk{index}");
         let io = self.backends.disks.get(index).copied().unwrap_or_default();
         let mut block = io.apply(disk_block(&node, drive)?);
-        if let Some(pipe) = self.backends.key_pipes.get(&index) {
+        if let Some(pipe) = self.backends.key_pipes.get(&drive.source.to_string()) {
             let (id, file) = (secret_id(&node), format!("/proc/self/fd/{pipe}"));
             self.json("-object", json!({"qom-type": "secret", "id": id, "file": file}));
             // The overlay of a test has the key of the volume below it.

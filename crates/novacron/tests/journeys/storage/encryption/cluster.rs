@@ -45,13 +45,14 @@ fn a_hot_plugged_volume_in_a_shared_pool_migrates_after_each_rotation() {
     std::fs::create_dir(&shared).unwrap();
     create_pool(&a, "nfs", &["--shared", "--path", shared.to_str().unwrap()]);
     a.import_micro();
+    run(&a, "volume create data --size 32MiB --pool nfs --encrypted");
     run(&a, "launch micro web --cpus 1 --memory 192MiB --node a");
     a.sh("web", "true");
-    run(&a, "volume create data --size 32MiB --pool nfs --encrypted");
     run(&a, "volume attach data web");
-    assert_eq!(device(&a, "data"), "vda");
+    // The shadow disk and its check use this name.
+    a.sh("web", &format!("ln -sf {} /dev/vda", device(&a, "data")));
     let mut disk = ShadowDisk(vec![0; 32 * MIB]);
-    for (block, command) in [(0, "migrate web --to b"), (64, "node drain b")] {
+    for (block, command) in [(0, "migrate web --to b --mode post-copy"), (64, "node drain b")] {
         disk.write(&a, block, 64, Some(MARKER));
         run(&a, "volume rotate-key data");
         run(&a, command);
