@@ -471,6 +471,9 @@ impl State {
                 if applied.is_none() {
                     overlay::ensure_links(holder, network.uid, config)?;
                 }
+                if applied.is_none_or(|applied| applied.tunnel_payload != network.tunnel_payload) {
+                    wireguard::gro::set_flush_timeout(namespace, network.tunnel_payload.is_some());
+                }
                 let entries = overlay::Entries::of(network, config);
                 let before = applied.and_then(|it| Some(overlay::Entries::of(it, it.overlay()?)));
                 if before.as_ref() != Some(&entries) {

@@ -7,9 +7,11 @@
 //! Plain text is blocked twice: each peer has an `unreachable` route behind that of its link, and
 //! the node's table drops this traffic on every other link.
 //!
+//! * `gro`: merges received segments behind `wireguard-go`.
 //! * `link`: one WireGuard link and its peers.
 //! * `routes`: the routing rules and their table.
 
+pub(super) mod gro;
 mod link;
 mod routes;
 
@@ -51,7 +53,7 @@ pub fn check_requirements() -> Result<()> {
             return Err(Error::unsupported(message).hint(format!("sudo apt install {package}")));
         }
     }
-    if Path::new("/sys/module/wireguard").exists()
+    if is_module_loaded()
         || find_program(link::USER_SPACE).is_some()
         || Namespace::HOST.run("modprobe", &["--dry-run", "wireguard"], "").is_ok()
     {
@@ -59,6 +61,10 @@ pub fn check_requirements() -> Result<()> {
     }
     Err(Error::unsupported("an encrypted overlay needs WireGuard, which this kernel lacks")
         .hint("sudo apt install wireguard-go"))
+}
+
+fn is_module_loaded() -> bool {
+    Path::new("/sys/module/wireguard").exists()
 }
 
 pub(super) struct WireGuard {

@@ -110,6 +110,13 @@ fn tunnel(lab: &Lab, node: &str) -> String {
     link.trim().to_owned()
 }
 
+/// That of the only network's VXLAN link on node `a`.
+fn gro_flush_timeout(lab: &Lab) -> String {
+    let script = r#"nsenter --net="$(echo "$NOVACRON_DATA_DIR"/networks/*/ns)" unshare --mount \
+        sh -c 'mount -t sysfs none /sys && cat /sys/class/net/vx0/gro_flush_timeout'"#;
+    lab.shell("a", script).unwrap().trim().to_owned()
+}
+
 #[test]
 fn encryption_is_turned_on_and_off_under_open_connections_and_full_packets_pass() {
     let (mut site, [first, second]) = site_with_guests();
@@ -134,6 +141,9 @@ fn encryption_is_turned_on_and_off_under_open_connections_and_full_packets_pass(
     assert!(sockets.contains(" mss:1338 "), "new connections need fragments: {sockets}");
     assert_eq!(site.json("network show app")["status"]["mtu"].as_u64().unwrap_or(1450), 1450);
 
+    let has_module = std::path::Path::new("/sys/module/wireguard").exists();
+    assert_eq!(gro_flush_timeout(site.lab()) == "0", has_module);
+
     site.lab().kill("b").unwrap();
     assert!(passes(&first, &second), "the tunnel depends on the daemon");
     site.lab().start("b").unwrap();
@@ -141,6 +151,7 @@ fn encryption_is_turned_on_and_off_under_open_connections_and_full_packets_pass(
     site.run("cluster set --encrypt-overlay false");
     wait_for_members(&site, "the keys to be withdrawn", Value::is_null);
     transfer(&mut connection);
+    assert_eq!(gro_flush_timeout(site.lab()), "0");
     let state = site.lab().shell("a", "ip link; ip rule; ip route show table all").unwrap();
     assert!(!state.contains("ncw") && !state.contains("7602"), "{state}");
     assert!(!site.lab().data("a").join("networks/wireguard.key").exists());
