@@ -38,8 +38,12 @@ export function timeLeft(live: Live, now: number): number | undefined {
   return elapsed < TRUSTED_AFTER ? undefined : (elapsed * (live.total - live.done)) / live.done
 }
 
-const actionVerb = ({ spec }: Task): string =>
-  spec.action === 'shutdown' ? 'shut down' : spec.action
+const ACTION_VERBS: Partial<Record<Task['spec']['action'], string>> = {
+  shutdown: 'shut down',
+  rotate_key: 'rotate the key of',
+}
+
+const actionVerb = ({ spec }: Task): string => ACTION_VERBS[spec.action] ?? spec.action
 
 /** The action and the target's name: `stop web`. */
 export const taskTitle = (task: Task): string => `${actionVerb(task)} ${task.spec.target.name}`

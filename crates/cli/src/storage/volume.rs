@@ -20,7 +20,7 @@ use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set, standard};
-use crate::{download, task};
+use crate::{download, output, task};
 
 /// Polling interval while waiting for a resize.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -307,7 +307,11 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Verify(args) => replica::verify(session, &args).await,
         VolumeCommand::RotateKey { name, wait } => {
             let verb = ("rotate-key", "given a new key");
-            super::tiering::volume::perform(session, &name, verb, &json!({}), &wait).await
+            super::tiering::volume::perform(session, &name, verb, &json!({}), &wait).await?;
+            if session.is_table() {
+                output::note("earlier state backups lack the new key; run `novacron state backup`");
+            }
+            Ok(())
         }
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
