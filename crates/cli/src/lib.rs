@@ -18,6 +18,7 @@ mod apply;
 mod args;
 mod autoscaling;
 mod backup;
+mod certificate_file;
 mod cluster;
 mod completion;
 mod compute;

@@ -16,7 +16,7 @@ use crate::series::resample::format_step;
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
-use crate::{input, prompt};
+use crate::{certificate_file, prompt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_MAX: u32 = 1800;
@@ -103,7 +103,7 @@ struct S3Args {
     /// S3 region [default: the one in the host name, or us-east-1]
     #[arg(long, conflicts_with = "path")]
     region: Option<String>,
-    /// PEM file of the CA that signed the S3 server's certificate
+    /// PEM or DER file of the CA that signed the S3 server's certificate
     #[arg(long, value_name = "FILE", conflicts_with = "path")]
     ca: Option<PathBuf>,
     /// The URL's host name starts with the bucket [default: detected for well-known providers]
@@ -120,7 +120,7 @@ impl S3Args {
         let mut s3 = json!({});
         put(&mut s3, "url", url);
         put(&mut s3, "region", self.region);
-        put(&mut s3, "ca", self.ca.as_deref().map(input::read_text).transpose()?);
+        put(&mut s3, "ca", self.ca.as_deref().map(certificate_file::read_ca).transpose()?);
         put(&mut s3, "virtual_hosted", self.virtual_hosted.then_some(true));
         let period = self.immutable.map(|period| json!((period.0 > 0).then_some(period.0)));
         put(&mut s3, "immutable_for", period);

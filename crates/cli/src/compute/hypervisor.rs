@@ -18,7 +18,7 @@ use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
-use crate::{input, output, prompt};
+use crate::{certificate_file, output, prompt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_MAX: u32 = 1800;
@@ -147,7 +147,7 @@ pub struct HypervisorSettings {
     /// Accept only the certificate with this SHA-256 fingerprint
     #[arg(long, value_name = "HEX", conflicts_with = "ca")]
     fingerprint: Option<String>,
-    /// Trust the CA certificates in this PEM file [default: the gateway node's CAs]
+    /// Trust the CA certificates in this PEM or DER file [default: the gateway node's CAs]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Project that may create VMs there; may be repeated [default: default]
@@ -169,7 +169,7 @@ impl HypervisorSettings {
     fn spec(&self, needs_password: bool) -> Result<Value> {
         let mut spec = json!({});
         if let Some(path) = &self.ca {
-            spec = json!({"ca": input::read_text(path)?, "fingerprint": null});
+            spec = json!({"ca": certificate_file::read_ca(path)?, "fingerprint": null});
         }
         if let Some(fingerprint) = &self.fingerprint {
             spec = json!({"ca": null, "fingerprint": fingerprint});

@@ -1,6 +1,5 @@
 //! `novacron lb …`: load balancers.
 
-mod certificate_file;
 mod columns;
 mod flags;
 mod rules;

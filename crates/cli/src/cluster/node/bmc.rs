@@ -13,7 +13,7 @@ use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::session::Session;
 use crate::verbs::set;
-use crate::{input, output, prompt};
+use crate::{certificate_file, output, prompt};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "BMC and power fencing")]
@@ -30,7 +30,7 @@ pub struct BmcArgs {
     /// Redfish: accept only the certificate with this SHA-256 fingerprint
     #[arg(long, value_name = "HEX", conflicts_with = "bmc_ca")]
     bmc_fingerprint: Option<String>,
-    /// Redfish: trust the CA certificates in this PEM file [default: the voters' CAs]
+    /// Redfish: trust the CA certificates in this PEM or DER file [default: the voters' CAs]
     #[arg(long, value_name = "FILE")]
     bmc_ca: Option<PathBuf>,
     /// IPMI: the cipher suite, 3 or 17 [default: the better one that the BMC offers]
@@ -63,7 +63,7 @@ impl BmcArgs {
             spec = json!({"url": self.bmc, "fingerprint": null, "ca": null, "cipher_suite": null});
         }
         if let Some(path) = &self.bmc_ca {
-            spec["ca"] = input::read_text(path)?.into();
+            spec["ca"] = certificate_file::read_ca(path)?.into();
             spec["fingerprint"] = Value::Null;
         }
         if let Some(fingerprint) = &self.bmc_fingerprint {

@@ -14,7 +14,7 @@ use crate::client::text::one_line;
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
-use crate::{input, output, prompt};
+use crate::{certificate_file, output, prompt};
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "LDAP options")]
@@ -31,7 +31,7 @@ pub struct LdapArgs {
     /// Prompt for the bind user's password; without a terminal, read it from stdin
     #[arg(long)]
     password_stdin: bool,
-    /// Trust the CA certificates in this PEM file [default: the voters' CAs]
+    /// Trust the CA certificates in this PEM or DER file [default: the voters' CAs]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Trust only the certificate with this SHA-256 fingerprint
@@ -56,7 +56,7 @@ impl LdapArgs {
     pub fn spec(&self) -> Result<Option<Value>> {
         let mut spec = json!({});
         if let Some(path) = &self.ca {
-            spec = json!({"ca": input::read_text(path)?, "fingerprint": null});
+            spec = json!({"ca": certificate_file::read_ca(path)?, "fingerprint": null});
         }
         if let Some(fingerprint) = &self.fingerprint {
             spec = json!({"ca": null, "fingerprint": fingerprint});

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::certificate_file::{CertificateFile, Password};
 use super::flags::name_or_null;
 use crate::args::put;
+use crate::certificate_file::{CertificateFile, Password};
 use crate::failure::{Failure, Result};
 use crate::input::display_name;
 

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 
 use crate::identity::tenants::{accept, run_with_stdin, split_args};
-use crate::support::daemon::{Daemon, free_port, novacron};
+use crate::support::daemon::{Daemon, free_port, novacron, run_on_host};
 use server::{
     BASE, DirectoryServer, access_token, lists_vms, map_group, request, sign_in, wait_until_blocked,
 };
@@ -287,6 +287,20 @@ fn groups_are_nested_through_names_with_special_characters() {
         daemon.json(&split_args("user show ana"))["status"]["identity"]["groups"],
         json!(["# Group A", "Engineering", "Ops, Berlin", "Sample (1)*", "The \"A\" team"])
     );
+}
+
+#[test]
+fn the_ca_may_be_in_the_binary_formats_that_windows_exports() {
+    let Site { directory, daemon } = start();
+    let pem = directory.path("ca.pem").display().to_string();
+    let exported = directory.path("ca.cer").display().to_string();
+    for conversion in ["x509 -in", "crl2pkcs7 -nocrl -certfile"] {
+        let files = [pem.as_str(), "-outform", "der", "-out", &exported];
+        run_on_host("openssl", &[&split_args(conversion)[..], &files].concat());
+        let set = ["provider", "set", "corp", "--password-stdin", "--ca", &exported];
+        run_with_stdin(daemon.command().args(set), "reader-secret");
+        assert_eq!(failed_steps(&daemon, "corp", &[]), []);
+    }
 }
 
 #[test]

@@ -18,8 +18,14 @@ use crate::prompt;
 const SEQUENCE: u8 = 0x30;
 const PKCS12_VERSION: &[u8] = &[3];
 
+/// The certificates in a CA's file, without any key that it has.
+pub fn read_ca(path: &Path) -> Result<String> {
+    let file = CertificateFile::read(path, &mut Password::new(false)?)?;
+    file.certificates(path).map(str::to_owned)
+}
+
 /// The password of PKCS #12 files. It is empty until a file needs one.
-pub(super) struct Password(String);
+pub struct Password(String);
 
 impl Password {
     pub fn new(from_stdin: bool) -> Result<Self> {
@@ -33,7 +39,7 @@ impl Password {
 
 /// The content of a file, in PEM.
 #[derive(Default)]
-pub(super) struct CertificateFile {
+pub struct CertificateFile {
     certificates: String,
     /// Empty if it has none.
     pub key: String,
