@@ -4,6 +4,7 @@ import schemathesis
 from hypothesis import strategies
 
 HIGH_RATE = 1_000_000
+INEXACT_FLOAT = 9e15
 
 ADDRESSES = strategies.ip_addresses().map(str)
 BLOCKS = strategies.sampled_from(["10.77.0.0/24", "192.0.2.7", "0.0.0.0/0", "fd00:77::/64"])
@@ -22,6 +23,7 @@ schemathesis.openapi.format("novacron-size", SIZES)
 def before_call(context, case, kwargs):
     raise_request_quota(case)
     replace_relative_times(case)
+    replace_inexact_floats(case.body)
 
 
 def raise_request_quota(case):
@@ -39,3 +41,13 @@ def replace_relative_times(case):
         value = (case.query or {}).get(name)
         if str(value).strip().removeprefix("-").isdigit():
             case.query[name] = "not a time"
+
+
+def replace_inexact_floats(value):
+    """The server takes 3.0 for an integer, but not a float that may have been rounded."""
+    if isinstance(value, (dict, list)):
+        for key in value if isinstance(value, dict) else range(len(value)):
+            item = value[key]
+            if type(item) is float and item.is_integer() and abs(item) >= INEXACT_FLOAT:
+                value[key] = int(item)
+            replace_inexact_floats(item)

@@ -89,6 +89,7 @@ pub struct BmcSpec {
     pub ca: Option<String>,
     /// For IPMI: the cipher suite, 3 or 17. By default `ipmitool` chooses the better one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 3, maximum = 17)]
     pub cipher_suite: Option<u8>,
     /// Power the node off and fence it once it has been lost for `fencing_delay`.
     #[serde(default)]
