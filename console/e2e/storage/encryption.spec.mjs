@@ -1,8 +1,8 @@
-// Encrypted volumes, and the encrypted overlay.
+// Encrypted volumes, the encrypted overlay, and immutable repositories.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
 import { auditVariants } from '../support/audit.mjs'
-import { rowAction, saveScreenshot, TestServer } from '../support/server.mjs'
+import { navigate, rowAction, saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server, page
 before(async () => {
@@ -38,4 +38,25 @@ test('the overlay is encrypted after a confirmation', async () => {
   await page.getByRole('dialog').waitFor({ state: 'detached' })
   assert.deepEqual(await auditVariants(page, 'overlay'), [])
   assert.equal((await server.api(page, 'GET', '/v1/cluster/settings')).encrypt_overlay, true)
+})
+
+test('an S3 repository is given a retention period', async () => {
+  await navigate(page, 'Backups', 'Repositories')
+  await page.getByRole('button', { name: 'Create a repository' }).first().click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Kind').selectOption('s3')
+  const fields = {
+    Name: 'vault',
+    URL: `${server.base}/vault`,
+    'Access key ID': 'novacron',
+    'Secret access key': 'secret',
+    'Immutable for': '30d',
+  }
+  for (const [label, value] of Object.entries(fields))
+    await dialog.getByLabel(label, { exact: true }).fill(value)
+  await saveScreenshot(page, 'repository-immutable')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await dialog.waitFor({ state: 'detached' })
+  const { spec } = await server.api(page, 'GET', '/v1/repositories/vault')
+  assert.equal(spec.s3.immutable_for, 30 * 86400)
 })

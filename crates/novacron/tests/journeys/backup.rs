@@ -1,6 +1,6 @@
 //! Backups and restores of real guests, also with crashes, damage and a lost cluster.
 
-mod boot_tests;
+pub mod boot_tests;
 mod clusters;
 mod crashes;
 mod disaster_recovery;

@@ -17,7 +17,7 @@ const SECRET: &str = "test-secret";
 /// A server with the bucket `backups`.
 pub struct Minio {
     process: Child,
-    url: String,
+    pub url: String,
     /// Empty without an authority.
     pub ca_file: String,
 }

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use novacron_model::Time;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::fixture::{assert_same, back_up, volume_content};
 use super::minio::Minio;
 use super::recovery::create_vm;
 use crate::identity::tenants::split_args;
-use crate::support::daemon::Daemon;
+use crate::support::daemon::{Daemon, run_on_host};
 use crate::support::web_server::Authority;
 
 const BUCKET: &str = "locked";
@@ -172,9 +172,17 @@ fn foreign_objects_with_similar_names_or_unreadable_content_stop_no_restore() {
     back_up(&daemon, "first");
     let [pack, _] = versions(&minio, "/packs/").remove(0);
     let body = "x".repeat(4096);
+    // The writes are anonymous, because curl 7 signs the headers of SSE-C in the wrong order.
+    let statement = json!({
+        "Effect": "Allow", "Principal": "*", "Action": "s3:*",
+        "Resource": format!("arn:aws:s3:::{BUCKET}/*"),
+    });
+    let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
+    minio.request("PUT", &format!("{BUCKET}?policy="), &["-f", "--data-binary", &policy]);
     let put = |key: &str, headers: &[&str]| {
-        let flags = [&["-f", "--data-binary", &body], headers].concat();
-        minio.request("PUT", &format!("{BUCKET}/{key}"), &flags);
+        let url = format!("{}/{BUCKET}/{key}", minio.url);
+        let request = ["-sSf", "-XPUT", "--cacert", &minio.ca_file, "--data-binary", &body, &url];
+        run_on_host("curl", &[&request, headers].concat());
     };
     for [key, _] in versions(&minio, "") {
         for suffix in ["%20", "%01", "%26"] {

@@ -1,6 +1,7 @@
 //! Encrypted volumes: their data and their keys are in no file, whatever happens to them.
 
 mod cluster;
+mod other_features;
 mod recovery;
 
 use std::fs;
@@ -44,7 +45,7 @@ fn launch(daemon: &Daemon) -> ShadowDisk {
 }
 
 /// The content of a volume that no guest writes to, through an unencrypted copy.
-fn decrypted(daemon: &Daemon, volume: &str) -> Vec<u8> {
+pub fn decrypted(daemon: &Daemon, volume: &str) -> Vec<u8> {
     run(daemon, &format!("volume clone {volume} plain --encrypted=false"));
     let content = volume_content(daemon, "plain");
     run(daemon, "volume delete plain --yes");

@@ -1,6 +1,8 @@
 //! Plans that succeed.
 
 use super::{DISK, Fixture, MIB, entry_of, noise};
+use crate::backup::boot_tests::bootable_disk;
+use crate::storage::encryption::{MARKER, decrypted, files_with};
 use crate::support::daemon::eventually;
 
 #[test]
@@ -63,6 +65,25 @@ fn ten_vms_arrive_with_their_final_bytes_and_one_is_rolled_back() {
     }
     fixture.run("import-plan delete wave --yes");
     assert_eq!(fixture.daemon.json(&["list"]).as_array().unwrap().len(), 10);
+}
+
+#[test]
+fn a_vm_is_copied_into_encrypted_volumes() {
+    let fixture = Fixture::start(&[]);
+    fixture.run("project set default --encrypt-volumes true");
+    let source = fixture.source("db", "");
+    fixture.simulator.write(&source, "offset=0", &bootable_disk("db")[..512]).unwrap();
+    let marker = MARKER.repeat(512);
+    fixture.simulator.write(&source, &format!("offset={}", 8 * MIB), marker.as_bytes()).unwrap();
+    fixture.set_guest(&source, "busy=true");
+    fixture.create_plan("--vm db");
+    for step in ["start", "test", "cutover"] {
+        fixture.run(&format!("import-plan {step} wave"));
+    }
+    fixture.daemon.wait_for_serial("db", "db login:", 1);
+    fixture.run("stop db --force --timeout 0s");
+    assert_eq!(files_with(MARKER, &[fixture.daemon.data()]), "");
+    assert!(decrypted(&fixture.daemon, "db-root") == std::fs::read(&source.disks[0]).unwrap());
 }
 
 #[test]
