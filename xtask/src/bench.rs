@@ -5,6 +5,7 @@
 
 mod autoscaling;
 mod backup;
+mod ca_rotation;
 mod calibration;
 mod clone;
 mod cluster_size;
@@ -107,6 +108,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("scale", |report, args| scale::measure(report, args.workers)),
     ("cluster-size", |report, _| cluster_size::measure(report)),
     ("failover", |report, _| failover::measure(report)),
+    ("ca-rotation", |report, _| ca_rotation::measure(report)),
     ("network-throughput", |report, _| network::measure_throughput(report)),
     ("network-encryption", |report, _| network::measure_encryption(report)),
     ("network-rules", |report, _| network::measure_rule_changes(report)),

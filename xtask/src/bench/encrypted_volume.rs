@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use novacron_model::storage::encryption::prefix;
 use novacron_model::{Keyring, Secret};
 
@@ -18,24 +19,19 @@ const MIB: u32 = 256;
 const WORKLOADS: [(&str, u32, &[&str]); 3] =
     [("writes of 1 MiB", 1024, &["-w"]), ("reads of 1 MiB", 1024, &[]), ("reads of 4 KiB", 4, &[])];
 
-struct Disk {
-    path: PathBuf,
-    secret: String,
-}
-
 pub fn measure(report: &mut Report) -> Result<()> {
-    let (daemon, size) = (Daemon::start()?, format!("{MIB}M"));
+    let daemon = Daemon::start()?;
     daemon.cli(&["volume", "create", "data", "--size", &format!("{MIB}MiB"), "--encrypted"])?;
     let volume = daemon.client()?.get("/v1/projects/default/volumes/data")?;
     let uid = volume["meta"]["uid"].as_str().context("no uid")?;
     let secret = format!("secret,id=key,data={}", stored_key(daemon.data(), uid)?);
-    let ours =
-        Disk { path: daemon.data().join(format!("pools/default/volumes/{uid}.qcow2")), secret };
-    let peer = Disk { path: daemon.data().join("by-hand.qcow2"), secret: ours.secret.clone() };
-    // The time that the passphrase takes is not that of the disk.
-    let luks = "encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=1";
-    let create = ["create", "-q", "-f", "qcow2", "--object", &peer.secret, "-o", luks];
-    qemu_img(&[&create[..], &[text(&peer.path)?, &size]].concat())?;
+    let own_file = daemon.data().join(format!("pools/default/volumes/{uid}.qcow2"));
+    let peer_file = daemon.data().join("peer.qcow2");
+    let luks = "encrypt.format=luks,encrypt.key-secret=key";
+    let create = ["create", "-q", "-f", "qcow2", "--object", &secret, "-o", luks];
+    qemu_img(&[&create[..], &[text(&peer_file)?, &format!("{MIB}M")]].concat())?;
+    let ours = Export::start(&own_file, &secret, daemon.data().join("ours.sock"))?;
+    let peer = Export::start(&peer_file, &secret, daemon.data().join("peer.sock"))?;
     for disk in [&ours, &peer] {
         disk.rate(1024, &["-w"])?;
     }
@@ -69,15 +65,41 @@ fn stored_key(data: &Path, uid: &str) -> Result<String> {
     sealed.find_map(open).context("the store has no key of the volume")
 }
 
-impl Disk {
+/// A disk that `qemu-nbd` decrypts, because `qemu-img bench` takes no key in QEMU 10.0.
+struct Export {
+    server: Child,
+    socket: PathBuf,
+}
+
+impl Export {
+    fn start(disk: &Path, secret: &str, socket: PathBuf) -> Result<Self> {
+        let options = format!("driver=qcow2,file.filename={},encrypt.key-secret=key", text(disk)?);
+        let mut command = Command::new("qemu-nbd");
+        command.args(["--persistent", "--object", secret, "--image-opts", &options, "--socket"]);
+        let mut export = Self { server: command.arg(&socket).spawn()?, socket };
+        while qemu_img(&["info", "-f", "raw", &export.url()]).is_err() {
+            ensure!(export.server.try_wait()?.is_none(), "qemu-nbd has exited");
+        }
+        Ok(export)
+    }
+
+    fn url(&self) -> String {
+        format!("nbd+unix://?socket={}", self.socket.display())
+    }
+
     /// In MiB/s, over the whole disk.
     fn rate(&self, kib: u32, flags: &[&str]) -> Result<f64> {
-        let disk =
-            format!("driver=qcow2,file.filename={},encrypt.key-secret=key", text(&self.path)?);
-        let (size, count) = (format!("{kib}k"), (MIB * 1024 / kib).to_string());
-        let bench = ["bench", "--object", &self.secret, "-d", "32", "-s", &size, "-c", &count];
+        let size = format!("{kib}k");
+        let count = (MIB * 1024 / kib).to_string();
+        let bench = ["bench", "-f", "raw", "-d", "32", "-s", &size, "-c", &count];
         let started = Instant::now();
-        qemu_img(&[&bench[..], flags, &["--image-opts", &disk]].concat())?;
+        qemu_img(&[&bench[..], flags, &[&self.url()]].concat())?;
         Ok(f64::from(MIB) / started.elapsed().as_secs_f64())
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        let _exited = self.server.kill().and_then(|()| self.server.wait());
     }
 }
