@@ -309,7 +309,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
             let verb = ("rotate-key", "given a new key");
             super::tiering::volume::perform(session, &name, verb, &json!({}), &wait).await?;
             if session.is_table() {
-                output::note("earlier state backups lack the new key; run `novacron state backup`");
+                output::note("earlier state backups lack the new key, so make a new one");
             }
             Ok(())
         }
