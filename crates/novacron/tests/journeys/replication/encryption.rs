@@ -23,9 +23,9 @@ fn the_overlay_is_encrypted_under_a_writing_guest_and_a_rotated_key_reaches_both
         // It counts replication packets before any other table can drop them.
         site.host(secondary)?.run(
             "nft 'add table ip watch
-                  add chain ip watch all { type filter hook prerouting priority -500; }
-                  add rule ip watch all iifname != \"ncw*\" tcp dport 24000-24999 counter
-                  add rule ip watch all iifname != \"ncw*\" tcp sport 24000-24999 counter'
+                  add chain ip watch arriving { type filter hook prerouting priority -500; }
+                  add rule ip watch arriving iifname != \"ncw*\" tcp dport 24000-24999 counter
+                  add rule ip watch arriving iifname != \"ncw*\" tcp sport 24000-24999 counter'
              ip -d link show type wireguard | grep ncw",
         )?;
         let before = site.host(secondary)?.counter_kib("received")?;
