@@ -1,4 +1,4 @@
-//! The rotation of the cluster CA. The data key follows it, because whoever had the old CA's key also
+//! The rotation of the cluster CA. The data key follows it, because a holder of the old CA's key also
 //! had that, and could forge sessions with it.
 
 use std::sync::Arc;

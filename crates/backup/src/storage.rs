@@ -89,7 +89,7 @@ pub trait Storage: Send + Sync {
     async fn delete(&self, path: &str) -> Result<()>;
 }
 
-/// Keeps objects from being deleted or changed until a time, whoever asks for it.
+/// Keeps objects from being deleted or changed until a time, with any credentials.
 #[async_trait]
 pub trait ObjectLock: Send + Sync {
     /// How long a new backup is locked.
