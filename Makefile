@@ -13,7 +13,7 @@ XTASK := $(CARGO_TARGET_DIR)/debug/xtask
 RELEASE_BINARY := $(CARGO_TARGET_DIR)/release/novacron
 
 .PHONY: help demo demo-stop demo-clean bench-models setup console build release terraform-provider clients package install uninstall \
-	build-xtask test nightly data check audit fix docs bench
+	build-xtask test nightly data check audit fix docs bench-programs bench
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -109,8 +109,11 @@ bench-models: setup ## score the models on generated series, and on the public d
 	$(CARGO) run --quiet --locked --release --package novacron-ml --example models
 	$(CARGO) run --quiet --locked --release --package novacron-ml --example storage
 
-bench: setup build release terraform-provider bench-models ## run the benchmarks on the release binary; writes docs/benchmarks.md
-	@setup/install bench
-	@setup/install replication
-	@setup/install san
-	$(CARGO) run --quiet --locked --release --package xtask -- bench
+# One command, so that all of them share their libraries.
+bench-programs: release ## build the optimized programs that the benchmarks need
+	$(CARGO) build --locked --release --features novacron-bench/programs \
+		--package novacron --package novacron-bench --package novacron-terraform --package xtask
+
+bench: setup bench-programs bench-models ## run the benchmarks on the release binary; writes docs/benchmarks.md
+	@setup/install bench replication san
+	$(CARGO_TARGET_DIR)/release/xtask bench

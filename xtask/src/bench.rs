@@ -13,16 +13,17 @@ mod commits;
 mod console;
 mod containers;
 mod create;
-mod daemon;
+pub mod daemon;
 mod encrypted_volume;
-mod example;
 mod failover;
 mod heartbeats;
 mod hotplug;
-mod http;
+pub mod http;
 mod import;
 mod libvirt;
 mod lists;
+mod mass_failover;
+mod mass_start;
 mod memory;
 mod metrics;
 mod migration;
@@ -32,25 +33,26 @@ pub mod pages;
 mod placement;
 mod plain_qemu;
 mod prefetch;
+mod program;
 mod provenance;
 mod proxy;
 mod qmp;
 mod raft;
 mod replication;
-mod report;
+pub mod report;
 mod results;
 mod san;
 mod scale;
 mod snapshot;
 mod start;
-mod stored;
+pub mod stored;
 mod tenants;
 mod terraform;
 mod tsdb;
 mod volume_move;
 mod vsphere;
 mod warm_import;
-mod workers;
+pub mod workers;
 
 use std::fs;
 
@@ -66,7 +68,8 @@ const DEFAULT_WORKERS: usize = 1000;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only the benchmarks whose name contains one of these. The others keep their results.
+    /// Only the benchmarks with these names, or else whose names contain them. The others keep
+    /// their results.
     names: Vec<String>,
     /// How many VMs are stored for the lists. With another number, no result is stored.
     #[arg(long, default_value_t = DEFAULT_VMS)]
@@ -76,7 +79,7 @@ pub struct Args {
     #[arg(long, default_value_t = DEFAULT_WORKERS)]
     workers: usize,
     /// How often each backup benchmark is repeated.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = report::RUNS)]
     backup_rounds: usize,
 }
 
@@ -85,6 +88,7 @@ type Benchmark = (&'static str, fn(&mut Report, &Args) -> Result<()>);
 
 const BENCHMARKS: &[Benchmark] = &[
     ("create", |report, _| create::measure(report)),
+    ("mass-start", |report, _| mass_start::measure(report)),
     ("clone", |report, _| clone::measure(report)),
     ("import", |report, _| import::measure(report)),
     ("import-plans", |report, _| warm_import::measure(report)),
@@ -93,7 +97,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("autoscaling-estimate", |report, _| migration_estimate::measure(report)),
     ("snapshot", |report, _| snapshot::measure(report)),
     ("backup-restic", |report, args| backup::against_restic(report, args.backup_rounds)),
-    ("backup-large", |report, _| backup::memory(report)),
+    ("backup-large", |report, _| report.repeat(backup::memory)),
     ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
     ("prefetch", |report, args| prefetch::measure(report, args.backup_rounds)),
     ("encrypted-volume", |report, _| encrypted_volume::measure(report)),
@@ -103,29 +107,33 @@ const BENCHMARKS: &[Benchmark] = &[
     ("placement", |report, _| placement::rate(report)),
     ("packing", |report, _| placement::quality(report)),
     ("start", |report, _| start::empty(report)),
-    ("stored-vms", |report, args| measure_stored_vms(report, args.vms)),
+    ("stored-vms", |report, args| report.repeat(|report| measure_stored_vms(report, args.vms))),
+    ("memory-growth", |report, _| report.repeat(memory::measure_growth)),
     ("migration", |report, _| migration::measure(report)),
-    ("scale", |report, args| scale::measure(report, args.workers)),
+    ("migration-trusted", |report, _| migration::measure_trusted(report)),
+    ("scale", |report, args| report.repeat(|report| scale::measure(report, args.workers))),
     ("cluster-size", |report, _| cluster_size::measure(report)),
     ("failover", |report, _| failover::measure(report)),
+    ("mass-failover", |report, _| mass_failover::measure(report)),
     ("ca-rotation", |report, _| ca_rotation::measure(report)),
     ("network-throughput", |report, _| network::measure_throughput(report)),
     ("network-encryption", |report, _| network::measure_encryption(report)),
     ("network-rules", |report, _| network::measure_rule_changes(report)),
-    ("network-outage", |report, _| network::measure_outages(report)),
+    ("network-outage", |report, _| report.repeat(network::measure_outages)),
     ("tenants", |report, _| tenants::measure(report)),
     ("terraform", |report, _| terraform::measure(report)),
-    ("metrics", |report, _| metrics::measure(report)),
+    ("metrics", |report, _| report.repeat(metrics::measure)),
     ("containers", |report, _| containers::measure(report)),
-    ("vsphere", |report, _| vsphere::measure(report)),
+    ("vsphere", |report, _| report.repeat(vsphere::measure)),
     ("volume-move", |report, _| volume_move::measure(report)),
     ("replication-power-cuts", |report, _| replication::measure_power_cuts(report)),
     ("replication-leader-cuts", |report, _| replication::measure_leader_cuts(report)),
-    ("replication-writes", |report, _| replication::measure_writes(report)),
-    ("san-growth", |report, _| san::measure_growth(report)),
+    ("replication-writes", |report, _| report.repeat(replication::measure_writes)),
+    ("san-growth", |report, _| report.repeat(san::measure_growth)),
     ("san-creation", |report, _| san::measure_creation(report)),
-    ("tsdb", |report, _| tsdb::measure(report)),
+    ("tsdb", |report, _| report.repeat(tsdb::measure)),
     ("proxy-load", |report, _| proxy::measure_load(report)),
+    ("proxy-threads", |report, _| proxy::measure_threads(report)),
     ("proxy-floods", |report, _| proxy::measure_floods(report)),
     ("console", |report, _| console::measure(report)),
 ];
@@ -140,7 +148,7 @@ pub fn run(args: &Args) -> Result<()> {
         let provenance = Provenance {
             commit: commit.clone(),
             published_in: None,
-            // That of `daemon::binary`, and of the examples that contain the measured code.
+            // That of `daemon::binary`, and of the programs that contain the measured code.
             profile: Profile::Release,
             machine: provenance::machine()?,
         };
@@ -158,15 +166,18 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The benchmarks whose name contains one of `patterns`; all if there is no pattern.
+/// The benchmarks that `patterns` name, wholly or else in part; all if there is no pattern.
 fn select(patterns: &[String]) -> Result<Vec<Benchmark>> {
     let names: Vec<&str> = BENCHMARKS.iter().map(|(name, _)| *name).collect();
     for pattern in patterns {
         let is_known = names.iter().any(|name| name.contains(pattern));
         ensure!(is_known, "no benchmark matches \"{pattern}\"; choose from {}", names.join(", "));
     }
+    let matches = |name: &str, pattern: &str| {
+        if names.contains(&pattern) { name == pattern } else { name.contains(pattern) }
+    };
     let is_selected =
-        |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| name.contains(pattern));
+        |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| matches(name, pattern));
     Ok(BENCHMARKS.iter().copied().filter(|(name, _)| is_selected(name)).collect())
 }
 
@@ -189,7 +200,8 @@ mod tests {
     fn patterns_select_benchmarks_and_a_typo_is_refused() {
         let selected = select(&["proxy".to_owned(), "scale".to_owned()]).unwrap();
         let names: Vec<&str> = selected.iter().map(|(name, _)| *name).collect();
-        assert_eq!(names, ["scale", "proxy-load", "proxy-floods"]);
+        assert_eq!(names, ["scale", "proxy-load", "proxy-threads", "proxy-floods"]);
+        assert_eq!(select(&["failover".to_owned()]).unwrap().len(), 1);
         assert_eq!(select(&[]).unwrap().len(), BENCHMARKS.len());
         assert!(select(&["raft".to_owned(), "rafts".to_owned()]).is_err());
     }

@@ -44,10 +44,10 @@ pub fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
             &details,
         );
     };
-    compare("full backup", 0.7, "s", |it| it.full);
+    compare("full backup", 0.4, "s", |it| it.full);
     compare("backup after 1 % scattered writes", 0.1, "s", |it| it.incremental);
     compare("data stored after 1 % scattered writes", 0.25, "MiB", |it| it.added);
-    compare("restore", 0.7, "s", |it| it.restore);
+    compare("restore", 0.5, "s", |it| it.restore);
     let peak = rounds.iter().map(|it| it.peak_memory).fold(0.0, f64::max);
     report.with_runs(rounds.len()).at_most(
         "memory during backup and restore, 2 GiB",

@@ -9,7 +9,7 @@ use super::daemon::Daemon;
 use super::report::{Report, median};
 use super::{stored, workers};
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const SMALL: usize = 10;
 const LARGE: usize = 200;
 const VMS: u32 = 1000;

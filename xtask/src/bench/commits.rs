@@ -1,13 +1,13 @@
-//! Durable commits per second, measured by an example of the `raft` crate.
+//! Durable commits per second, measured by the program `commit_rate`.
 
 use anyhow::{Context, Result};
 
-use super::example;
+use super::program;
 use super::report::Report;
 
 pub fn measure(report: &mut Report) -> Result<()> {
     // One line for each round; the last has the medians.
-    let medians = example::run("commit_rate", &[])?;
+    let medians = program::run("commit_rate", &[])?;
     let result = |name: &str| medians[name].as_f64().with_context(|| format!("no {name}"));
     let rounds = serde_json::from_value(medians["rounds"].clone()).context("no rounds")?;
     let disk = result("fdatasync_per_second")?;

@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Child;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::create::text;
 use super::daemon::Daemon;
-use super::plain_qemu::{PlainQemu, command_line};
+use super::plain_qemu::{KillOnDrop, PlainQemu, command_line};
 use super::report::{Report, median};
 use crate::guest::{self, Guest};
 
@@ -105,14 +104,6 @@ fn until(mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ended = self.0.kill().and_then(|()| self.0.wait());
-    }
 }
 
 /// A direct client of the guest agent.

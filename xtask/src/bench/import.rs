@@ -69,7 +69,7 @@ fn measure_ova(report: &mut Report, daemon: &Daemon, dir: &Path, raw: &Path) -> 
     report.with_runs(ROUNDS).at_most(
         "OVA import vs. tar and qemu-img convert",
         novacron / baseline,
-        1.0,
+        0.8,
         "×",
         &details,
     );

@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use serde_json::json;
 
 use super::daemon::Daemon;
 use super::report::Report;
+use super::stored;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -53,5 +55,20 @@ pub fn measure(report: &mut Report, daemon: &Daemon, idle: f64, vms: usize) -> R
         "KiB",
         &details,
     );
+    Ok(())
+}
+
+/// The growth from 1,000 to 10,000 stopped VMs on 200 simulated nodes.
+pub fn measure_growth(report: &mut Report) -> Result<()> {
+    const FIRST: u16 = 1000;
+    const ADDED: u16 = 9000;
+    let daemon = Daemon::start_with(&["--sim", "200"])?;
+    stored::fill(&daemon, FIRST.into())?;
+    let before = resident(&daemon)?;
+    stored::add(&daemon, "added", ADDED.into(), &json!({"cpus": 1, "memory": 64 << 20}))?;
+    let after = resident(&daemon)?;
+    let title = "memory per stopped VM, from 1,000 to 10,000 on 200 nodes";
+    let details = format!("from {:.0} to {:.0} MiB", before / 1024.0, after / 1024.0);
+    report.with_runs(1).at_most(title, (after - before) / f64::from(ADDED), 8.0, "KiB", &details);
     Ok(())
 }

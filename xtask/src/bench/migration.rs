@@ -34,7 +34,26 @@ struct Times {
     stalls: Vec<f64>,
 }
 
+/// The settings of nodes that migrate without TLS.
+const TRUSTED: &str = "[cluster]\ndata_network = \"10.89.0.0/24\"\ntrust_data_network = true\n";
+
+/// A kind of migration by plain QEMU, and the goal against it.
+struct Baseline {
+    uses_tls: bool,
+    goal: f64,
+}
+
 pub fn measure(report: &mut Report) -> Result<()> {
+    let baselines =
+        [Baseline { uses_tls: true, goal: 1.15 }, Baseline { uses_tls: false, goal: 1.8 }];
+    compare(report, "", &baselines)
+}
+
+pub fn measure_trusted(report: &mut Report) -> Result<()> {
+    compare(report, TRUSTED, &[Baseline { uses_tls: false, goal: 1.15 }])
+}
+
+fn compare(report: &mut Report, settings: &str, baselines: &[Baseline]) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         println!("migration: skipped, because network namespaces need root");
         return Ok(());
@@ -42,22 +61,28 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let image = guest::path(Guest::Micro, false)?;
     let dir = tempfile::tempdir()?;
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-move", &binary(), false)?;
-    let measured = rounds(&mut lab, &image);
+    let measured =
+        set_up_guest(&mut lab, settings, &image).and_then(|()| rounds(&mut lab, baselines));
     lab.down()?;
-    let [novacron, baseline, encrypted] =
-        measured?.map(|mut times| (median(&mut times.total), median(&mut times.stalls)));
-    for (baseline, how) in [(encrypted, "with TLS"), (baseline, "without TLS")] {
-        let details = format!("{:.0} ms against {:.0} ms", novacron.0, baseline.0);
+    let (mut own, by_hand) = measured?;
+    let own_time = median(&mut own.total);
+    let own_stall = median(&mut own.stalls);
+    for (baseline, mut times) in baselines.iter().zip(by_hand) {
+        let how = if baseline.uses_tls { "with TLS" } else { "without TLS" };
+        let time = median(&mut times.total);
+        let details = format!("{own_time:.0} ms against {time:.0} ms");
         let title = format!("migration time vs. plain QEMU {how}");
-        report.with_runs(2 * ROUNDS).at_most(&title, novacron.0 / baseline.0, 1.15, "×", &details);
-        let details = format!("{:.0} ms against {:.0} ms", novacron.1, baseline.1);
+        report.with_runs(2 * ROUNDS).at_most(&title, own_time / time, baseline.goal, "×", &details);
+        let stall = median(&mut times.stalls);
+        let details = format!("{own_stall:.0} ms against {stall:.0} ms");
         let title = format!("migration downtime minus that of plain QEMU {how}");
-        report.with_runs(2 * ROUNDS).at_most(&title, novacron.1 - baseline.1, 10.0, "ms", &details);
+        report.with_runs(2 * ROUNDS).at_most(&title, own_stall - stall, 10.0, "ms", &details);
     }
     Ok(())
 }
 
-fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
+fn set_up_guest(lab: &mut Lab, settings: &str, image: &Path) -> Result<()> {
+    lab.configure(settings)?;
     lab.form(2)?;
     lab.run("a", &["image", "import", text(image)?, "--name", "micro"])?;
     lab.run("a", &["vm", "create", VM, "--image", "micro", "--memory", "512MiB", "--cpus", "1"])?;
@@ -75,7 +100,13 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
     if show(lab)?["status"]["placement"]["node"] != "a" {
         lab.run("a", &["migrate", VM, "--to", "a"])?;
     }
-    let [mut novacron, mut baseline, mut encrypted] = <[Times; 3]>::default();
+    Ok(())
+}
+
+/// NovaCron's times, and those of each baseline.
+fn rounds(lab: &mut Lab, baselines: &[Baseline]) -> Result<(Times, Vec<Times>)> {
+    let mut novacron = Times::default();
+    let mut by_hand: Vec<Times> = baselines.iter().map(|_| Times::default()).collect();
     for _ in 0..ROUNDS {
         for to in ["b", "a"] {
             novacron.add(&logs(lab)?, || {
@@ -83,11 +114,12 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
             })?;
         }
         for _ in 0..2 {
-            migrate_plain_qemu(lab, &mut baseline, false)?;
-            migrate_plain_qemu(lab, &mut encrypted, true)?;
+            for (baseline, times) in baselines.iter().zip(&mut by_hand) {
+                migrate_plain_qemu(lab, times, baseline.uses_tls)?;
+            }
         }
     }
-    Ok([novacron, baseline, encrypted])
+    Ok((novacron, by_hand))
 }
 
 impl Times {

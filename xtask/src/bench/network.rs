@@ -91,7 +91,7 @@ fn throughput(report: &mut Report, lab: &mut Lab) -> Result<()> {
          medians of {ROUNDS}"
     );
     let title = "TCP throughput with 100 rules, against a VXLAN bridge without rules";
-    report.with_runs(ROUNDS).at_least(title, ours / plain, 0.9, "×", &details);
+    report.with_runs(ROUNDS).at_least(title, ours / plain, 0.95, "×", &details);
     Ok(())
 }
 

@@ -1,20 +1,20 @@
-//! Scheduler throughput and packing quality, measured by an example of the `novacron` package.
+//! Scheduler throughput and packing quality, measured by the program `placement`.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::example;
+use super::program;
 use super::report::{Report, median};
 
 const NODES: &str = "5000";
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const BASELINES: [&str; 3] = ["first-fit", "best-fit", "dot-product"];
 
 pub fn rate(report: &mut Report) -> Result<()> {
     for vms in ["10000", "50000"] {
         let (mut alone, mut stored) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            let results = example::run("placement", &["rate", NODES, vms])?;
+            let results = program::run("placement", &["rate", NODES, vms])?;
             let result = |name: &str| results[name].as_f64().with_context(|| format!("no {name}"));
             alone.push(result("decisions_per_second")?);
             stored.push(result("placements_per_second")?);
@@ -29,7 +29,7 @@ pub fn rate(report: &mut Report) -> Result<()> {
 }
 
 pub fn quality(report: &mut Report) -> Result<()> {
-    let results = example::run("placement", &["quality"])?;
+    let results = program::run("placement", &["quality"])?;
     let hosts = Comparison::of(&results, "hosts_in_use", f64::min)?;
     hosts.report(report, "hosts in use at 70 % load, more than", |novacron, best| {
         novacron / best - 1.0

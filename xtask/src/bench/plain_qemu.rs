@@ -18,6 +18,14 @@ pub struct PlainQemu<'a> {
     pub disk: &'a Path,
 }
 
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
 /// Milliseconds for the overlay and QEMU, until QMP reports `running`. `args` is the daemon's
 /// command line, whose files must still exist.
 pub fn start(dir: &Path, base: &Path, args: &[String]) -> Result<f64> {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 
 use super::create::text;
-use super::example;
+use super::program;
 use super::report::Report;
 use crate::guest::{self, Guest};
 
@@ -11,7 +11,7 @@ pub fn measure(report: &mut Report, rounds: usize) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let image = directory.path().join("debian.raw");
     novacron_lab::debian_without_cloud_init(&guest::path(Guest::Debian, false)?, &image)?;
-    let medians = example::run("restore_boot", &[text(&image)?, &rounds.to_string()])?;
+    let medians = program::run("restore_boot", &[text(&image)?, &rounds.to_string()])?;
     let seconds = |reader: &str| {
         medians[reader]["boot_seconds"].as_f64().with_context(|| format!("no time for {reader}"))
     };

@@ -8,8 +8,12 @@ use anyhow::{Context, Result, ensure};
 
 use super::{calibration, results};
 
-/// The checkout's commit, with `-dirty` if its code has changes. `None` if `binary` was not built
-/// from the checkout as it is now.
+/// What the binary is built from. Results that are committed in several steps keep one commit.
+const SOURCES: &[&str] =
+    &["Cargo.toml", "Cargo.lock", "crates", "console", ":!*/tests/*", ":!console/e2e"];
+
+/// The last commit that changed the product, with `-dirty` if the checkout's code has changes.
+/// `None` if `binary` was not built from the checkout as it is now.
 pub fn commit(root: &Path, binary: &Path) -> Result<Option<String>> {
     if !is_built_from(root, binary) {
         println!(
@@ -19,7 +23,7 @@ pub fn commit(root: &Path, binary: &Path) -> Result<Option<String>> {
         );
         return Ok(None);
     }
-    let head = git(root, &["rev-parse", "--short=8", "HEAD"])?;
+    let head = git(root, &[&["log", "-1", "--abbrev=8", "--format=%h", "--"], SOURCES].concat())?;
     // An earlier run has changed the results and their pages.
     let stored_results = format!(":!{}", results::PATH);
     let changes = git(root, &["diff", "--name-only", "HEAD", "--", ":!*.md", &stored_results])?;

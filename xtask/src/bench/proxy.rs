@@ -1,4 +1,4 @@
-//! The load balancer against `haproxy`, measured by an example of the `proxy` crate.
+//! The load balancer against `haproxy`, measured by the program `proxy`.
 
 use std::process::Command;
 
@@ -6,28 +6,27 @@ use anyhow::{Result, ensure};
 use serde::Deserialize;
 
 use super::daemon::binary;
-use super::report::Report;
-use crate::tidy::root;
+use super::program;
+use super::report::{RUNS, Report};
 
+/// The medians of [`RUNS`] alternating runs.
 #[derive(Deserialize)]
 struct Comparison {
     name: String,
-    novacron: f64,
-    haproxy: f64,
+    measured: f64,
+    baseline: f64,
 }
 
-/// How often the example repeats all measurements but those of memory and floods.
-const ROUNDS: usize = 5;
-
 pub fn measure_load(report: &mut Report) -> Result<()> {
-    for Comparison { name, novacron, haproxy } in compare(&["http1", "http2", "tcp", "memory"])? {
-        let details = format!("{novacron:.1}; HAProxy {haproxy:.1}");
-        let ratio = novacron / haproxy;
-        let recorder = report.with_runs(if name.starts_with("Memory") { 1 } else { ROUNDS });
+    for Comparison { name, measured, baseline } in compare(&["http1", "http2", "tcp", "memory"])? {
+        let details = format!("{measured:.1}; HAProxy {baseline:.1}");
+        let ratio = measured / baseline;
+        let recorder = report.with_runs(RUNS);
         if name.contains("CPU per") {
             recorder.without_goal(&name, ratio, "×", &details);
         } else if name.ends_with("/s") {
-            recorder.at_least(&name, ratio, 1.0, "×", &details);
+            let goal = if name.starts_with("HTTP/1.1") { 1.05 } else { 1.0 };
+            recorder.at_least(&name, ratio, goal, "×", &details);
         } else {
             recorder.at_most(&name, ratio, 1.0, "×", &details);
         }
@@ -35,24 +34,27 @@ pub fn measure_load(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-pub fn measure_floods(report: &mut Report) -> Result<()> {
-    for Comparison { name, novacron, haproxy } in compare(&["slow-floods", "fast-floods"])? {
-        let title = name.trim_end_matches(", %");
-        let details = format!("HAProxy {haproxy:.1} %");
-        report.with_runs(1).at_least(title, novacron, haproxy.max(99.0), "%", &details);
+pub fn measure_threads(report: &mut Report) -> Result<()> {
+    for Comparison { name, measured, baseline } in compare(&["threads"])? {
+        let details = format!("{measured:.1} µs against {baseline:.1} µs");
+        report.with_runs(RUNS).at_most(&name, measured / baseline, 1.15, "×", &details);
     }
     Ok(())
 }
 
-/// Runs these parts of the example, which starts the release binary as the proxy.
+pub fn measure_floods(report: &mut Report) -> Result<()> {
+    for Comparison { name, measured, baseline } in compare(&["slow-floods", "fast-floods"])? {
+        let title = name.trim_end_matches(", %");
+        let details = format!("HAProxy {baseline:.1} %");
+        report.with_runs(RUNS).at_least(title, measured, baseline.max(99.0), "%", &details);
+    }
+    Ok(())
+}
+
+/// Runs these parts of the program, which starts the release binary as the proxy.
 fn compare(parts: &[&str]) -> Result<Vec<Comparison>> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--package", "novacron-proxy"])
-        .args(["--example", "benchmark", "--"])
-        .args(parts)
-        .env("NOVACRON_BIN", binary())
-        .current_dir(root())
-        .output()?;
-    ensure!(cargo.status.success(), "proxy: {}", String::from_utf8_lossy(&cargo.stderr));
-    String::from_utf8(cargo.stdout)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+    let mut command = Command::new(program::path("proxy")?);
+    let output = command.args(parts).env("NOVACRON_BIN", binary()).output()?;
+    ensure!(output.status.success(), "proxy: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }

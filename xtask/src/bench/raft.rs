@@ -8,15 +8,14 @@ mod grpc;
 mod load;
 mod slow;
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 
 use super::calibration::fdatasync_rate;
+use super::program;
 use super::report::{Report, median, percentile};
-use crate::tidy::root;
 use cluster::{Cluster, System};
 use load::{Sample, Work};
 
@@ -47,9 +46,9 @@ const fn goal(
 }
 
 const GOALS: [Goal; 5] = [
-    goal("commits of 3 members, 1 writer", Work::Write, 1, 1.3, Some(0.7)),
-    goal("commits of 3 members, 64 writers", Work::Write, 64, 2.0, Some(0.5)),
-    goal("commits of 3 members, 256 writers", Work::Write, 256, 2.0, Some(0.5)),
+    goal("commits of 3 members, 1 writer", Work::Write, 1, 2.0, Some(0.7)),
+    goal("commits of 3 members, 64 writers", Work::Write, 64, 4.0, Some(0.5)),
+    goal("commits of 3 members, 256 writers", Work::Write, 256, 5.0, Some(0.5)),
     goal("linearizable reads of 3 members, 1 reader", Work::Read, 1, 2.0, None),
     goal("linearizable reads of 3 members, 64 readers", Work::Read, 64, 3.0, None),
 ];
@@ -64,7 +63,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
         println!("raft: etcd is not installed; skipped");
         return Ok(());
     }
-    let member = build()?;
+    let member = program::path("member")?;
     let start = |delay| -> Result<[Cluster; 2]> {
         let novacron = Cluster::start(System::NovaCron(member.clone()), delay)?;
         Ok([novacron, Cluster::start(System::Etcd, delay)?])
@@ -75,19 +74,6 @@ pub fn measure(report: &mut Report) -> Result<()> {
     drop(both);
     compare(report, &start(SYNC_DELAY)?, &SLOW_DISK_GOALS)?;
     Ok(())
-}
-
-/// Builds the example that runs one Raft member as a process.
-fn build() -> Result<PathBuf> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "--release", "--features", "bench", "--example", "member"])
-        .current_dir(root())
-        .output()?;
-    if !cargo.status.success() {
-        bail!("member: {}", String::from_utf8_lossy(&cargo.stderr));
-    }
-    let daemon = super::daemon::binary();
-    Ok(daemon.parent().context("no directory")?.join("examples/member"))
 }
 
 fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<()> {

@@ -15,7 +15,7 @@ use crate::guest::{self, Guest};
 /// Power cuts of the primary. There are as many of the secondary.
 const POWER_CUTS: usize = 10;
 /// Power cuts of a primary that is also the Raft leader.
-const LEADER_CUTS: usize = 3;
+const LEADER_CUTS: usize = 5;
 /// The lease plus 5 s.
 const FAILOVER_GOAL_SECONDS: f64 = 10.0;
 /// The guest's pause between two writes, in ticks of 55 ms.

@@ -1,7 +1,11 @@
 //! Collects the results of one benchmark while it runs.
 
+use anyhow::Result;
+
 use super::results::{Entry, Goal, Provenance};
 
+/// The least number of runs behind a result.
+pub const RUNS: usize = 5;
 /// Stored values are rounded to one part in this many of their unit.
 const PRECISION: f64 = 10_000.0;
 
@@ -19,6 +23,23 @@ impl Report {
     /// Starts a result that was measured `runs` times.
     pub fn with_runs(&mut self, runs: usize) -> Recorder<'_> {
         Recorder { report: self, runs }
+    }
+
+    /// Calls `measure` [`RUNS`] times, and keeps the median of each result that it records. Of a
+    /// result that must be zero, such as a number of failures, it keeps the worst.
+    pub fn repeat(&mut self, measure: impl Fn(&mut Self) -> Result<()>) -> Result<()> {
+        let mut all = Self::new(self.benchmark, self.provenance.clone());
+        (0..RUNS).try_for_each(|_| measure(&mut all))?;
+        while let Some(title) = all.entries.first().map(|entry| entry.title.clone()) {
+            let mut same: Vec<Entry> =
+                all.entries.extract_if(.., |entry| entry.title == title).collect();
+            same.sort_by(|one, other| one.value.total_cmp(&other.value));
+            let runs = same.iter().map(|entry| entry.runs).sum();
+            let must_be_zero = same[0].goal == Some(Goal::AtMost(0.0));
+            let kept = if must_be_zero { same.len() - 1 } else { same.len() / 2 };
+            self.entries.push(Entry { runs, ..same.swap_remove(kept) });
+        }
+        Ok(())
     }
 
     pub fn into_entries(self) -> Vec<Entry> {
@@ -74,4 +95,30 @@ pub fn percentile(values: &mut [f64], percent: usize) -> f64 {
     values.sort_by(f64::total_cmp);
     let last = values.len().saturating_sub(1);
     values.get(last * percent / 100).copied().unwrap_or(f64::NAN)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+    use crate::bench::results::Profile;
+
+    #[test]
+    fn a_repeated_result_is_its_median_and_a_failure_is_never_hidden() {
+        let machine = String::new();
+        let provenance =
+            Provenance { commit: None, published_in: None, profile: Profile::Release, machine };
+        let mut report = Report::new("test", provenance);
+        let values = RefCell::new(vec![(9.0, 0.0), (1.0, 2.0), (7.0, 0.0), (3.0, 0.0), (2.0, 0.0)]);
+        let measure = |report: &mut Report| {
+            let (time, failures) = values.borrow_mut().pop().unwrap();
+            report.with_runs(1).at_most("time", time, 5.0, "s", "");
+            report.with_runs(2).at_most("failures", failures, 0.0, "", "");
+            Ok(())
+        };
+        report.repeat(measure).unwrap();
+        let kept: Vec<_> = report.entries.iter().map(|entry| (entry.value, entry.runs)).collect();
+        assert_eq!(kept, [(3.0, Some(5)), (2.0, Some(10))]);
+    }
 }

@@ -1,12 +1,11 @@
 //! One voter with a thousand workers: the cost of their leases and VM updates, and the update
 //! latency.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, anyhow, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::daemon::Daemon;
 use super::report::{Report, percentile};
@@ -29,7 +28,8 @@ pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
     stored::fill(&daemon, workers * (VMS - RUNNING))?;
     let spec = json!({"cpus": 1, "memory": 64 << 20, "run": "running"});
     stored::add(&daemon, "up", workers * RUNNING, &spec)?;
-    wait_until_running(&daemon, workers * RUNNING)?;
+    // Guests that start later would never be updated.
+    stored::wait_for_state(&daemon, workers * RUNNING, "running")?;
     let quiet = idle_cores(&daemon)?;
     let share = CHANGES_PER_SECOND / f64::from(u32::try_from(processes.len())?);
     for process in &mut processes {
@@ -61,18 +61,6 @@ pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
         &details,
     );
     Ok(())
-}
-
-/// Waits until `count` guests run, because guests that start later would never be updated.
-fn wait_until_running(daemon: &Daemon, count: usize) -> Result<()> {
-    let mut running = BTreeSet::new();
-    daemon.client()?.watch(WATCH, |vm| {
-        let vm: Value = serde_json::from_str(vm).unwrap_or_default();
-        if vm["status"]["state"] == "running" {
-            running.insert(vm["meta"]["name"].to_string());
-        }
-        running.len() == count
-    })
 }
 
 /// The cores that the daemon uses during `window`.

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, from_value, json};
 
 use super::daemon::Daemon;
-use super::example;
 use super::http::Client;
+use super::program;
 use super::report::{Report, median, percentile};
 
 const SETTINGS: &str = "xtask/src/bench/unlimited.toml";
@@ -22,8 +22,8 @@ const SIGN_INS: usize = 100;
 /// The server's retry delay when it is overloaded, and the duration of each latency measurement.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
-pub fn measure(report: &mut Report) -> Result<()> {
-    let internal = example::run("tenants", &[])?;
+fn measure_components(report: &mut Report) -> Result<()> {
+    let internal = program::run("tenants", &[])?;
     let samples = |list: &Value| from_value::<Vec<f64>>(list.clone());
     let mut times = samples(&internal["decisions_us"])?;
     let details = format!("p99 {:.1} µs", percentile(&mut times, 99));
@@ -51,6 +51,11 @@ pub fn measure(report: &mut Report) -> Result<()> {
         );
         report.with_runs(1).at_most(&title, percentile(&mut lags, 100), 1000.0, "ms", &details);
     }
+    Ok(())
+}
+
+pub fn measure(report: &mut Report) -> Result<()> {
+    report.repeat(measure_components)?;
     let [with, without] = alternate(ROUNDS, || creates(true), || creates(false))?;
     let details = format!("{with:.0}/s against {without:.0}/s");
     report.with_runs(ROUNDS).at_least(

@@ -14,7 +14,7 @@ use super::daemon::{Daemon, binary};
 use super::http::Client;
 use super::report::{Report, median};
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const VMS: usize = 100;
 const MANY_VMS: usize = 1000;
 /// OpenTofu's default.

@@ -1,23 +1,16 @@
 //! The metrics store against Prometheus, on the same samples.
 
-use std::process::Command;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
+use super::program;
 use super::report::Report;
-use crate::tidy::root;
 
-/// How often the example repeats each query.
+/// How often the program repeats each query.
 const QUERY_ROUNDS: usize = 7;
 
 pub fn measure(report: &mut Report) -> Result<()> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--release", "--package", "novacron-tsdb", "--example", "compare"])
-        .current_dir(root())
-        .output()?;
-    ensure!(cargo.status.success(), "compare: {}", String::from_utf8_lossy(&cargo.stderr));
-    let result: Value = serde_json::from_slice(&cargo.stdout)?;
+    let result = program::run("tsdb", &[])?;
     let pair = |both: &Value| both[0].as_f64().zip(both[1].as_f64()).context("no measurement");
     let (ours, theirs) = pair(&result["bytes"])?;
     let details = format!("{ours:.2} and {theirs:.2} bytes, with indexes");

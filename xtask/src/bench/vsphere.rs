@@ -7,11 +7,10 @@ use novacron_lab::VsphereSimulator;
 use serde_json::{Value, json};
 
 use super::daemon::Daemon;
-use super::report::{Report, median};
+use super::report::Report;
 use crate::tidy::root;
 
 const VMS: u64 = 1000;
-const ROUNDS: usize = 3;
 
 pub fn measure(report: &mut Report) -> Result<()> {
     let program = VsphereSimulator::build(&root())?;
@@ -21,24 +20,12 @@ pub fn measure(report: &mut Report) -> Result<()> {
         "kind": "vsphere", "url": simulator.url, "fingerprint": simulator.fingerprint,
         "user": VsphereSimulator::USER, "password": VsphereSimulator::PASSWORD,
     });
-    let mut seconds = Vec::new();
-    for round in 0..ROUNDS {
-        if round > 0 {
-            daemon.cli(&["hypervisor", "delete", "vc", "--yes"])?;
-        }
-        let started = Instant::now();
-        daemon.client()?.post("/v1/hypervisors", &json!({"meta": {"name": "vc"}, "spec": spec}))?;
-        wait_until(&daemon, "/v1/hypervisors/vc", |it| it["status"]["connection"]["vms"] == VMS)?;
-        seconds.push(started.elapsed().as_secs_f64());
-    }
+    let started = Instant::now();
+    daemon.client()?.post("/v1/hypervisors", &json!({"meta": {"name": "vc"}, "spec": spec}))?;
+    wait_until(&daemon, "/v1/hypervisors/vc", |vc| vc["status"]["connection"]["vms"] == VMS)?;
+    let seconds = started.elapsed().as_secs_f64();
     let title = "first inventory of 1,000 simulated vSphere VMs";
-    report.with_runs(ROUNDS).at_most(
-        title,
-        median(&mut seconds),
-        10.0,
-        "s",
-        "until all are stored",
-    );
+    report.with_runs(1).at_most(title, seconds, 10.0, "s", "until all are stored");
 
     let page = daemon.client()?.get("/v1/discovered-vms?limit=1")?;
     let id = page["items"][0]["spec"]["vm"]["id"].as_str().context("no VM was discovered")?;

@@ -6,11 +6,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::daemon::{Daemon, binary};
+use super::http::Client;
 
 const WORKERS_PER_PROCESS: usize = 125;
 
@@ -22,6 +23,39 @@ pub struct WorkerProcess {
 }
 
 impl WorkerProcess {
+    /// Starts the workers `wNUMBER-0`, `wNUMBER-1` and so on, and returns once they have joined.
+    /// `command` runs the binary.
+    pub fn spawn(
+        mut client: Client,
+        mut command: Command,
+        number: usize,
+        workers: usize,
+    ) -> Result<Self> {
+        let keys = tempfile::tempdir()?;
+        let mut tokens = String::new();
+        for index in 0..workers {
+            let meta = json!({"name": format!("worker-{number}-{index}")});
+            let spec = json!({"role": "worker", "loopback": true});
+            let token = client.post("/v1/join-tokens", &json!({"meta": meta, "spec": spec}))?;
+            tokens += token["secret"].as_str().context("a token without a secret")?;
+            tokens.push('\n');
+        }
+        let file = keys.path().join("tokens");
+        fs::write(&file, tokens)?;
+        command.arg("fleet").arg("--tokens").arg(&file).arg("--dir").arg(keys.path());
+        command.args(["--number", &number.to_string()]);
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let stdout = process.stdout.take().context("the process has no stdout")?;
+        let process = Self { stdin: process.stdin.take(), process, _keys: keys };
+        let length = BufReader::new(stdout).read_line(&mut String::new())?;
+        ensure!(length > 0, "the workers have not joined");
+        Ok(process)
+    }
+
+    pub fn kill(&mut self) -> Result<()> {
+        Ok(self.process.kill()?)
+    }
+
     pub fn set_change_rate(&mut self, per_second: f64) -> Result<()> {
         let stdin = self.stdin.as_mut().context("the process has no stdin")?;
         Ok(writeln!(stdin, "{per_second}")?)
@@ -43,36 +77,11 @@ pub fn start_voter() -> Result<Daemon> {
 
 /// Returns once all workers have joined.
 pub fn spawn(daemon: &Daemon, workers: usize) -> Result<Vec<WorkerProcess>> {
-    let mut processes = Vec::new();
-    for first in (0..workers).step_by(WORKERS_PER_PROCESS) {
-        let mut client = daemon.client()?;
-        let keys = tempfile::tempdir()?;
-        let mut tokens = String::new();
-        for number in first..workers.min(first + WORKERS_PER_PROCESS) {
-            let meta = json!({"name": format!("worker-{number}")});
-            let spec = json!({"role": "worker", "loopback": true});
-            let token = client.post("/v1/join-tokens", &json!({"meta": meta, "spec": spec}))?;
-            tokens += token["secret"].as_str().context("a token without a secret")?;
-            tokens.push('\n');
-        }
-        let file = keys.path().join("tokens");
-        fs::write(&file, tokens)?;
-        let mut process = Command::new(binary())
-            .arg("fleet")
-            .arg("--tokens")
-            .arg(&file)
-            .arg("--dir")
-            .arg(keys.path())
-            .args(["--number", &(first / WORKERS_PER_PROCESS).to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let stdin = process.stdin.take();
-        let stdout = process.stdout.take().context("the process has no stdout")?;
-        processes.push(WorkerProcess { process, stdin, _keys: keys });
-        let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line)?;
-        println!("{first} + {}", line.trim());
-    }
-    Ok(processes)
+    let firsts = (0..workers).step_by(WORKERS_PER_PROCESS);
+    let counts = firsts.map(|first| WORKERS_PER_PROCESS.min(workers - first));
+    counts.enumerate().map(|(number, count)| spawn_process(daemon, number, count)).collect()
+}
+
+pub fn spawn_process(daemon: &Daemon, number: usize, workers: usize) -> Result<WorkerProcess> {
+    WorkerProcess::spawn(daemon.client()?, Command::new(binary()), number, workers)
 }

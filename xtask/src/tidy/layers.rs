@@ -48,6 +48,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-driver-hyperv", 3),
     ("novacron-leader", 4),
     ("novacron-sim", 4),
+    ("novacron-bench", 5),
     ("novacron-cluster", 5),
     ("novacron-metrics", 6),
     ("novacron-node", 6),

@@ -17,7 +17,7 @@ const IMPURE: [&str; 8] = [
 ];
 
 /// Crates that may use `anyhow`.
-const ANYHOW: [&str; 3] = ["crates/novacron/", "xtask/", "tests/"];
+const ANYHOW: &[&str] = &["crates/testing/bench/", "crates/novacron/", "xtask/", "tests/"];
 
 /// The crate that builds HTTP clients, and the ways to get one from `reqwest` directly.
 const HTTP_CRATE: &str = "crates/http/";

@@ -46,6 +46,7 @@ pub use vsphere::{VsphereGuest, VsphereSimulator};
 
 /// Long enough for a heavily loaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);
+const SETTINGS: &str = "all-nodes.toml";
 const PAUSE: Duration = Duration::from_millis(50);
 const NODES_MAX: usize = 20;
 
@@ -122,6 +123,11 @@ impl Lab {
         Ok(Self { dir: dir.to_owned(), state: serde_json::from_slice(&text)? })
     }
 
+    /// Gives these settings to every daemon that starts from now on.
+    pub fn configure(&self, settings: &str) -> Result<()> {
+        fs::write(self.dir.join(SETTINGS), settings)
+    }
+
     /// Starts `count` nodes, named `a`, `b` and so on, and joins them into a cluster.
     pub fn form(&mut self, count: usize) -> Result<()> {
         let names: Vec<String> = ('a'..='z').take(count.min(NODES_MAX)).map(String::from).collect();
@@ -164,7 +170,13 @@ impl Lab {
         command.arg(&self.state.program).arg("server").arg("--data-dir").arg(self.data(name));
         command.args(["--name", name]);
         command.args(["--listen", &format!("{address}:7600")]);
-        command.args(["--cluster-listen", &format!("{address}:7601")]).args(more);
+        let settings = self.dir.join(SETTINGS);
+        if settings.exists() {
+            command.arg("--config").arg(settings).args(["--advertise", &address]);
+        } else {
+            command.args(["--cluster-listen", &format!("{address}:7601")]);
+        }
+        command.args(more);
         let pid = process::start(command, &self.log(name))?;
         self.change(name, |node| node.pid = Some(pid))
     }

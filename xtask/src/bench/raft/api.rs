@@ -1,5 +1,5 @@
-//! The protobuf messages of etcd's API that the load generator uses. The example `member` of the
-//! `raft` crate serves the same messages.
+//! The protobuf messages of etcd's API that the load generator uses. The program `member`
+//! serves the same messages.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

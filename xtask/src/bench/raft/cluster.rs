@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub enum System {
-    /// The built example `member`.
+    /// The program `member`.
     NovaCron(PathBuf),
     Etcd,
 }

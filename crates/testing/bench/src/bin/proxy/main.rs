@@ -2,8 +2,8 @@
 //!
 //! It needs root, `haproxy`, `nginx`, `wrk`, `h2load`, and the path of `novacron` in
 //! `NOVACRON_BIN`. Everything runs in a network namespace of its own, which has only a loopback
-//! interface. The arguments select parts: `http1`, `http2`, `tcp`, `memory`, `slow-floods` and
-//! `fast-floods`; all by default.
+//! interface. The arguments select parts: `http1`, `http2`, `tcp`, `threads`, `memory`,
+//! `slow-floods` and `fast-floods`; all by default.
 
 mod floods;
 mod measure;
@@ -15,7 +15,7 @@ use peers::{Kind, Testbed};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Each measurement alternates between the two proxies this often.
+/// Each measurement alternates with its baseline this often.
 const ROUNDS: usize = 5;
 
 fn main() -> Result<()> {
@@ -29,17 +29,24 @@ fn main() -> Result<()> {
     let is_selected = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
     for (part, names, measure) in measure::THROUGHPUT {
         if is_selected(part) {
-            compare(names, ROUNDS, |kind| measure(&testbed.proxy(kind, 19_000)?))?;
+            compare(names, Kind::BOTH, |kind| measure(&testbed.proxy(kind, 19_000)?))?;
         }
+    }
+    if is_selected("threads") {
+        compare(&["CPU per request, 2 threads vs. 1"], [2, 1], |threads| {
+            measure::cpu_per_request(&testbed.proxy_on_both_cores(threads)?)
+        })?;
     }
     for count in [1000, 10_000].into_iter().filter(|_| is_selected("memory")) {
         let name = format!("Memory per idle connection at {count}, bytes");
-        compare(&[&name], 1, |kind| measure::idle_memory(&testbed.proxy(kind, 19_000)?, count))?;
+        compare(&[&name], Kind::BOTH, |kind| {
+            measure::idle_memory(&testbed.proxy(kind, 19_000)?, count)
+        })?;
     }
     let part_of = |name: &str| if name.starts_with("slow") { "slow-floods" } else { "fast-floods" };
     for flood in floods::ALL.iter().filter(|flood| is_selected(part_of(flood.name))) {
         let name = format!("Legitimate requests that succeed under {}, %", flood.name);
-        compare(&[&name], 1, |kind| {
+        compare(&[&name], Kind::BOTH, |kind| {
             let _proxy = testbed.proxy(kind, floods::CONNECTION_LIMIT)?;
             Ok(vec![floods::success_rate(flood)?])
         })?;
@@ -47,16 +54,16 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Prints the median of each of the results that `measure` returns.
-fn compare(
+/// Prints the median of each of the results that `measure` returns for a subject and its baseline.
+fn compare<T: Copy>(
     names: &[&str],
-    rounds: usize,
-    measure: impl Fn(Kind) -> Result<Vec<f64>>,
+    [subject, baseline]: [T; 2],
+    measure: impl Fn(T) -> Result<Vec<f64>>,
 ) -> Result<()> {
     let mut samples = [Vec::new(), Vec::new()];
-    for _ in 0..rounds {
-        samples[0].push(measure(Kind::NovaCron)?);
-        samples[1].push(measure(Kind::HaProxy)?);
+    for _ in 0..ROUNDS {
+        samples[0].push(measure(subject)?);
+        samples[1].push(measure(baseline)?);
     }
     for (index, name) in names.iter().enumerate() {
         let [own, peer] = samples.each_ref().map(|runs| {
@@ -64,7 +71,7 @@ fn compare(
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         });
-        println!("{}", serde_json::json!({"name": name, "novacron": own, "haproxy": peer}));
+        println!("{}", serde_json::json!({"name": name, "measured": own, "baseline": peer}));
     }
     Ok(())
 }

@@ -20,10 +20,14 @@ pub const THROUGHPUT: [Part; 3] = [
     ("tcp", &["TCP throughput, MiB/s", "TCP CPU per MiB, µs"], tcp),
 ];
 
-/// The CPU time of a process's main thread, in microseconds.
+/// The CPU time of all threads of a process, in microseconds.
 fn cpu_micros(proxy: &Proxy) -> Result<f64> {
-    let statistics = std::fs::read_to_string(format!("/proc/{}/schedstat", proxy.pid))?;
-    Ok(statistics.split(' ').next().unwrap_or_default().parse::<f64>()? / 1000.0)
+    let mut nanos = 0.0;
+    for thread in std::fs::read_dir(format!("/proc/{}/task", proxy.pid))? {
+        let statistics = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+        nanos += statistics.split(' ').next().unwrap_or_default().parse::<f64>()?;
+    }
+    Ok(nanos / 1000.0)
 }
 
 /// Runs a client, and returns its report and the proxy's CPU time.
@@ -58,6 +62,11 @@ fn http1(proxy: &Proxy) -> Result<Vec<f64>> {
     let requests: f64 = word(&report, "requests", -1)?.parse()?;
     let rate = word(&report, "Requests/sec:", 1)?.parse()?;
     Ok(vec![rate, number.parse::<f64>()? * scale, cpu / requests])
+}
+
+/// Microseconds for each HTTP/1.1 request.
+pub fn cpu_per_request(proxy: &Proxy) -> Result<Vec<f64>> {
+    Ok(http1(proxy)?.pop().into_iter().collect())
 }
 
 fn http2(proxy: &Proxy) -> Result<Vec<f64>> {

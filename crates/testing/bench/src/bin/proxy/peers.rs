@@ -30,6 +30,10 @@ pub enum Kind {
     HaProxy,
 }
 
+impl Kind {
+    pub const BOTH: [Self; 2] = [Self::NovaCron, Self::HaProxy];
+}
+
 /// A child process that is stopped when it is dropped.
 pub struct Process(Child);
 
@@ -123,7 +127,7 @@ impl Testbed {
     /// A new process that accepts at most `connections`. 127.0.0.1 has no per-source limits.
     pub fn proxy(&self, kind: Kind, connections: u32) -> Result<Proxy> {
         let proxy = match kind {
-            Kind::NovaCron => self.novacron(connections)?,
+            Kind::NovaCron => self.novacron(connections, 1)?,
             Kind::HaProxy => self.haproxy(connections)?,
         };
         wait_for_port(HTTP)?;
@@ -131,11 +135,19 @@ impl Testbed {
         Ok(proxy)
     }
 
+    /// NovaCron's proxy, which may also run on the clients' core.
+    pub fn proxy_on_both_cores(&self, threads: u32) -> Result<Proxy> {
+        let proxy = self.novacron(19_000, threads)?;
+        wait_for_port(HTTP)?;
+        pin(proxy.pid, "0,1")?;
+        Ok(proxy)
+    }
+
     /// With the default protection, and the access log.
-    fn novacron(&self, connections: u32) -> Result<Proxy> {
+    fn novacron(&self, connections: u32, threads: u32) -> Result<Proxy> {
         let endpoint = json!({"address": format!("127.0.0.1:{TARGET}"), "check_port": TARGET});
         let config = json!({
-            "address": "127.0.0.1", "access_log": true, "allow": ["127.0.0.1"],
+            "address": "127.0.0.1", "access_log": true, "threads": threads, "allow": ["127.0.0.1"],
             "listeners": [
                 {"protocol": "http", "port": HTTP}, {"protocol": "https", "port": HTTPS},
                 {"protocol": "tcp", "port": TCP},

@@ -42,7 +42,7 @@ async fn handle(store: &RaftStore, request: Request<Incoming>) -> Response<Messa
     let payload = body.get(PREFIX..).unwrap_or_default();
     let message = match method.as_str() {
         "Put" => put(store, payload).await,
-        "Range" => range(store, payload).await,
+        "Range" => Box::pin(range(store, payload)).await,
         "Status" => Some(status(store)),
         _ => None,
     };
