@@ -42,6 +42,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             continue;
         }
         relist_assignments(&node, &state);
+        // A snapshot keeps every record that is replaced or deleted later.
+        drop(state);
         let watches = [&mut placed, &mut snapshots, &mut images, &mut members, &mut own];
         if watch_assignments(&node, watches).await.is_none() {
             return;

@@ -165,7 +165,7 @@ impl Node {
 
     /// The pool of this name, opened on first use.
     pub async fn pool(&self, state: &Snapshot, name: &str) -> Result<Arc<dyn Pool>> {
-        let wanted = object::expect::<PoolKind>(state, None, name)?;
+        let wanted = pool_spec(state, name)?;
         let slot = {
             let mut pools = self.pools.lock().await;
             let entry = pools.entry(wanted.meta.uid).or_default();
@@ -175,12 +175,13 @@ impl Node {
             }
             entry.1.clone()
         };
-        slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
+        let open = || async { opening::open(self, &object::expect(state, None, name)?).await };
+        slot.get_or_try_init(|| Box::pin(open())).await.cloned()
     }
 
     /// Like [`Self::pool`], but never waits for the pool's storage.
     pub async fn pool_if_open(&self, state: &Snapshot, name: &str) -> Option<Arc<dyn Pool>> {
-        let uid = object::get::<PoolKind>(state, None, name).ok()??.meta.uid;
+        let uid = pool_spec(state, name).ok()?.meta.uid;
         self.pools.lock().await.get(&uid)?.1.get().cloned()
     }
 
@@ -202,6 +203,12 @@ impl Node {
             }
         }
     }
+}
+
+/// A pool without its status, which has a section for each node.
+fn pool_spec(state: &Snapshot, name: &str) -> Result<Object<PoolKind>> {
+    let pool = object::get_spec(state, &key::object::<PoolKind>(None, name))?;
+    pool.ok_or_else(|| Error::not_found(PoolKind::KIND, name))
 }
 
 /// The store key of an object given in its API form.

@@ -19,9 +19,8 @@ const HORIZON_STEPS: usize = 4;
 
 /// The VMs that have a guest, by project.
 pub(crate) fn running_vms(state: &Snapshot) -> Vec<Object<Vm>> {
-    let mut vms = object::list::<Vm>(state, None);
-    vms.retain(|vm| matches!(vm.status.state, VmState::Running | VmState::Paused));
-    vms
+    let vms = object::iter::<Vm>(state, None);
+    vms.filter(|vm| matches!(vm.status.state, VmState::Running | VmState::Paused)).collect()
 }
 
 /// The load of each running VM; `None` for allocations, which the state holds. A VM that has no

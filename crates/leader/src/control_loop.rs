@@ -62,6 +62,8 @@ impl Driver {
             let state = self.store.snapshot();
             let mut watch = self.store.watch(Selection::Prefix(String::new()), state.revision());
             self.queue.extend(control::object_keys(&state));
+            // A snapshot keeps every record that is replaced or deleted later.
+            drop(state);
             let mut audit = self.clock.now();
             loop {
                 audit = self.audit(audit).await;
@@ -98,10 +100,12 @@ impl Driver {
 
     fn on_changes(&mut self, changes: &[Change]) {
         let state = self.store.snapshot();
-        for change in changes {
-            if let Change::Updated { key, .. } | Change::Removed { key, .. } = change {
-                self.enqueue(&state, key);
-            }
+        let keys = changes.iter().filter_map(|change| match change {
+            Change::Updated { key, .. } | Change::Removed { key, .. } => Some(key),
+            Change::Entry { .. } => None,
+        });
+        for key in keys.collect::<BTreeSet<_>>() {
+            self.enqueue(&state, key);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::Revision;
 use crate::key::Key;
 use crate::snapshot::Record;
 use crate::state::StreamEntry;
-use crate::topics::Topics;
+use crate::topics::{Notifiers, Topic, TopicSet};
 use crate::watch::{Change, Compacted, Selection, Watch};
 
 /// How many transactions are kept for watches that start in the past or fall behind.
@@ -52,7 +52,7 @@ pub struct ObjectChange {
 pub struct Hub {
     history: Mutex<History>,
     head: watch::Sender<Head>,
-    pub(crate) topics: Topics,
+    pub(crate) notifiers: Notifiers,
 }
 
 /// The latest published revision, which watches wait on.
@@ -66,10 +66,32 @@ pub(crate) struct Head {
 struct History {
     /// Watches may start from this revision on.
     oldest: Revision,
-    txns: VecDeque<Arc<AppliedTxn>>,
+    txns: VecDeque<Retained>,
     bytes: usize,
     records: usize,
     since_catch_up: Written,
+}
+
+/// A transaction in the history, with what is needed to skip or drop it without reading it.
+#[derive(Debug)]
+struct Retained {
+    txn: Arc<AppliedTxn>,
+    revision: Revision,
+    topics: TopicSet,
+    bytes: usize,
+    records: usize,
+}
+
+impl Retained {
+    fn new(txn: AppliedTxn) -> Self {
+        Self {
+            revision: txn.revision,
+            topics: TopicSet::affected_by(&txn),
+            bytes: txn.bytes(),
+            records: txn.objects.iter().map(|change| change.records.len()).sum(),
+            txn: Arc::new(txn),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -85,8 +107,8 @@ impl History {
         Self { oldest, txns: VecDeque::new(), bytes: 0, records: 0, since_catch_up }
     }
 
-    fn push(&mut self, applied: Arc<AppliedTxn>) {
-        let (bytes, records) = (applied.bytes(), applied.records().count());
+    fn push(&mut self, applied: Retained) {
+        let Retained { bytes, records, .. } = applied;
         self.bytes += bytes;
         self.records += records;
         self.since_catch_up.txns += 1;
@@ -95,8 +117,8 @@ impl History {
         self.txns.push_back(applied);
         while self.is_too_long() {
             let Some(dropped) = self.txns.pop_front() else { break };
-            self.bytes -= dropped.bytes();
-            self.records -= dropped.records().count();
+            self.bytes -= dropped.bytes;
+            self.records -= dropped.records;
             self.oldest = dropped.revision;
         }
     }
@@ -120,10 +142,6 @@ impl History {
 }
 
 impl AppliedTxn {
-    fn records(&self) -> impl Iterator<Item = &Record> {
-        self.objects.iter().flat_map(|change| change.records.iter())
-    }
-
     /// Approximate number of bytes that the transaction wrote.
     fn bytes(&self) -> usize {
         // Do not compare with `self.revision`: a worker applies several transactions as one patch.
@@ -142,34 +160,38 @@ impl Hub {
     /// A hub whose history starts at `revision`.
     pub fn new(revision: Revision) -> Arc<Self> {
         let head = watch::Sender::new(Head { revision, closed: false });
-        Arc::new(Self { history: Mutex::new(History::new(revision)), head, topics: Topics::new() })
+        Arc::new(Self {
+            history: Mutex::new(History::new(revision)),
+            head,
+            notifiers: Notifiers::new(),
+        })
     }
 
     /// Publishes a batch of applied transactions. Revisions must increase.
     pub fn publish(&self, txns: impl IntoIterator<Item = AppliedTxn>) {
-        let txns: Vec<Arc<AppliedTxn>> = txns.into_iter().map(Arc::new).collect();
-        let Some(newest) = txns.last() else { return };
+        let txns: Vec<Retained> = txns.into_iter().map(Retained::new).collect();
+        let Some(newest) = txns.last().map(|txn| txn.revision) else { return };
+        let mut affected = TopicSet::default();
         let mut history = self.lock();
-        for txn in &txns {
-            history.push(txn.clone());
+        for txn in txns {
+            affected.merge(&txn.topics);
+            history.push(txn);
         }
         let catch_up = history.take_catch_up();
         drop(history);
         // A woken watch reads the head, so the head changes first.
-        self.head.send_modify(|head| head.revision = newest.revision);
+        self.head.send_modify(|head| head.revision = newest);
         if catch_up {
-            return self.topics.notify_all();
+            return self.notifiers.notify_all();
         }
-        for txn in &txns {
-            self.topics.notify_affected(txn);
-        }
+        self.notifiers.notify(&affected);
     }
 
     /// Discards all history, because the whole state was replaced at `revision`.
     pub fn reset(&self, revision: Revision) {
         *self.lock() = History::new(revision);
         self.head.send_modify(|head| head.revision = revision);
-        self.topics.notify_all();
+        self.notifiers.notify_all();
     }
 
     /// Waits until `revision` is published. Returns `false` if the hub is closed first.
@@ -182,7 +204,7 @@ impl Hub {
     /// Closes all watches after they have delivered the changes already published.
     pub fn close(&self) {
         self.head.send_modify(|head| head.closed = true);
-        self.topics.notify_all();
+        self.notifiers.notify_all();
     }
 
     pub fn watch(self: &Arc<Self>, selection: Selection, from: Revision) -> Watch {
@@ -196,14 +218,16 @@ impl Hub {
         upto: Revision,
         selection: &Selection,
     ) -> Result<Vec<Change>, Compacted> {
+        let topic = Topic::of_selection(selection);
         let txns: Vec<Arc<AppliedTxn>> = {
             let history = self.lock();
             if after < history.oldest {
                 return Err(Compacted { oldest: history.oldest });
             }
             let start = history.txns.partition_point(|txn| txn.revision <= after);
-            let fresh = history.txns.range(start..);
-            fresh.take_while(|txn| txn.revision <= upto).cloned().collect()
+            let end = history.txns.partition_point(|txn| txn.revision <= upto.max(after));
+            let relevant = history.txns.range(start..end).filter(|txn| txn.topics.contains(topic));
+            relevant.map(|retained| retained.txn.clone()).collect()
         };
         Ok(txns.iter().flat_map(|txn| select(txn, selection)).collect())
     }

@@ -19,6 +19,7 @@
 
 pub mod events;
 pub mod hub;
+mod index;
 pub mod key;
 pub mod mem;
 pub mod object;

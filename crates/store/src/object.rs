@@ -42,17 +42,22 @@ pub fn assemble<K: Kind>(records: &[&Record]) -> Result<Option<Object<K>>> {
 /// Builds the status as one JSON object with a field per section. A section named `LIST/ITEM`
 /// becomes an item of the list `LIST`; each item has its own writer.
 fn joined_sections(records: &[&Record]) -> String {
-    let mut fields: Vec<String> = Vec::new();
+    let size = |record: &&Record| record.key.as_str().len() + record.value.get().len();
+    let mut json = String::with_capacity(records.iter().map(size).sum());
+    json.push('{');
     let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for record in records {
         let Some(name) = record.key.section() else { continue };
         match name.split_once('/') {
             Some((list, _)) => lists.entry(list).or_default().push(record.value.get()),
-            None => fields.push(format!("\"{name}\":{}", record.value.get())),
+            None => json.extend(["\"", name, "\":", record.value.get(), ","]),
         }
     }
-    fields.extend(lists.iter().map(|(name, items)| format!("\"{name}\":[{}]", items.join(","))));
-    format!("{{{}}}", fields.join(","))
+    for (name, items) in lists {
+        json.extend(["\"", name, "\":[", &items.join(","), "],"]);
+    }
+    json.truncate(json.trim_end_matches(',').len());
+    json + "}"
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(record: &Record) -> Result<T> {
@@ -99,15 +104,24 @@ pub fn section<T: DeserializeOwned>(
 /// All objects of a kind in a project (or everywhere), in name order. Records that cannot be
 /// decoded are skipped with a warning.
 pub fn list<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> {
-    let prefix = key::prefix::<K>(project);
+    iter(state, project).collect()
+}
+
+/// Like [`list`], but decodes one object at a time. A decoded VM takes several kilobytes.
+pub fn iter<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> impl Iterator<Item = Object<K>> {
+    let objects = records_by_object(state, &key::prefix::<K>(project));
+    objects.into_iter().filter_map(|records| skip_broken(assemble(&records)))
+}
+
+fn records_by_object<'a>(state: &'a Snapshot, prefix: &str) -> Vec<Vec<&'a Record>> {
     let mut objects: Vec<Vec<&Record>> = Vec::new();
-    for record in state.scan(&prefix, &prefix) {
+    for record in state.scan(prefix, prefix) {
         match objects.last_mut() {
             Some(last) if last[0].key.object_key() == record.key.object_key() => last.push(record),
             _ => objects.push(vec![record]),
         }
     }
-    objects.iter().filter_map(|records| skip_broken(assemble(records))).collect()
+    objects
 }
 
 /// Objects of a kind that carry an index row, in key order.

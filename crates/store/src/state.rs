@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use novacron_model::monitoring::chain::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Revision;
 use crate::hub::{AppliedTxn, ObjectChange};
+use crate::index::Index;
 use crate::key::Key;
 use crate::snapshot::Record;
 use crate::txn::{Append, CommitError, CounterAdd, Precondition, Put, Txn};
@@ -23,8 +24,7 @@ pub struct State {
     revision: Revision,
     /// Records are behind `Arc` because a write clones the neighbouring map entries.
     records: OrdMap<Key, Arc<Record>>,
-    /// (name, value, key), in order.
-    index: OrdSet<(String, String, Key)>,
+    index: Index,
     counters: OrdMap<String, i64>,
     streams: OrdMap<String, Stream>,
 }
@@ -120,11 +120,7 @@ impl State {
         value: &'a str,
         start: &str,
     ) -> impl Iterator<Item = &'a Key> {
-        let start = (name.to_owned(), value.to_owned(), Key::new(start));
-        self.index
-            .range(start..)
-            .take_while(move |(row_name, row_value, _)| row_name == name && row_value == value)
-            .map(|(_, _, key)| key)
+        self.index.keys(name, value, start)
     }
 
     /// Applies a transaction as the next revision. On `Err` nothing has changed.
@@ -206,14 +202,8 @@ impl State {
 
     fn remove(&mut self, key: &Key, removed_rows: &mut RemovedRows) {
         if let Some(record) = self.records.remove(key) {
-            self.remove_rows(&record);
+            self.index.remove(&record);
             removed_rows.entry(object_key_of(key)).or_default().extend_from_slice(&record.index);
-        }
-    }
-
-    fn remove_rows(&mut self, record: &Record) {
-        for (name, value) in record.index.iter() {
-            self.index.remove(&(name.clone(), value.clone(), record.key.clone()));
         }
     }
 
@@ -226,18 +216,20 @@ impl State {
     }
 
     /// Inserts a record and returns the one it replaces.
-    fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
-        let (key, index) = (record.key.clone(), record.index.clone());
-        let previous = self.records.insert(key.clone(), Arc::new(record));
-        match &previous {
-            Some(same) if same.index == index => return previous,
-            Some(previous) => self.remove_rows(previous),
-            None => {}
+    fn insert(&mut self, mut record: Record) -> Option<Arc<Record>> {
+        let Some(stored) = self.records.get_mut(&record.key) else {
+            self.index.insert(&record);
+            return self.records.insert(record.key.clone(), Arc::new(record));
+        };
+        // Reuse the stored key and rows, which the map and the index share.
+        record.key = stored.key.clone();
+        if stored.index == record.index {
+            record.index = stored.index.clone();
+        } else {
+            self.index.remove(stored);
+            self.index.insert(&record);
         }
-        for (name, value) in index.iter() {
-            self.index.insert((name.clone(), value.clone(), key.clone()));
-        }
-        previous
+        Some(std::mem::replace(stored, Arc::new(record)))
     }
 
     fn add(&mut self, add: &CounterAdd) {
@@ -300,7 +292,8 @@ impl State {
 }
 
 fn record(revision: Revision, put: &Put) -> Record {
-    let (value, index) = (put.value.clone().into(), put.index.as_slice().into());
+    let value = put.value.clone().into();
+    let index = if put.index.is_empty() { Arc::default() } else { put.index.as_slice().into() };
     Record { key: put.key.clone(), value, revision, index }
 }
 

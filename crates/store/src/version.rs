@@ -68,7 +68,7 @@ pub const SMBIOS_UUID: u32 = 5;
 /// Added images that state the format of their source.
 pub const STATED_IMAGE_FORMAT: u32 = 5;
 /// Added TLS to a load balancer's targets, the host of its health checks, the proxies that it trusts
-/// for `X-Forwarded-For`, and the warnings about its certificates.
+/// for `X-Forwarded-For`, its threads, and the warnings about its certificates.
 pub const BALANCER_TARGET_TLS: u32 = 5;
 /// Added the ACME account key that the load balancers of a project share.
 pub const SHARED_ACME_KEY: u32 = 5;
@@ -108,6 +108,8 @@ pub const DATASTORE_CHECK: u32 = 5;
 pub const UPLINKS: u32 = 5;
 /// Added the data address of a member.
 pub const DATA_NETWORK: u32 = 5;
+/// Added memory streams without TLS, between nodes that trust their data network.
+pub const CLEARTEXT_MIGRATION: u32 = 5;
 /// Added updates and the shutdown of the cluster, the report on a host's operating system, and the
 /// marker of guests that run on an outdated QEMU.
 pub const HOST_OPERATIONS: u32 = 5;

@@ -9,6 +9,7 @@ use crate::hub::{Head, Hub};
 use crate::key::Key;
 use crate::snapshot::Record;
 use crate::state::StreamEntry;
+use crate::topics::Topic;
 
 /// Selects the changes that a watch delivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +90,7 @@ impl Watch {
         let hub = self.hub.clone();
         loop {
             // Created before the head is read, so that no later notification is missed.
-            let notified = hub.topics.of_selection(&self.selection).notified();
+            let notified = hub.notifiers.get(Topic::of_selection(&self.selection)).notified();
             let Head { revision, closed } = *self.head.borrow();
             if revision > self.seen {
                 match self.advance(revision) {

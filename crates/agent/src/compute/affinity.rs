@@ -11,13 +11,13 @@ use std::time::Duration;
 use novacron_driver::Handle;
 use novacron_driver::{Affinity, CpuAffinity, GuestCell};
 use novacron_model::cluster::node::Cell;
-use novacron_model::compute::vm::{CellShare, NumaPolicy, VmSpec};
+use novacron_model::compute::vm::{CellShare, NumaPolicy, Placement, VmSpec};
 use novacron_model::{Bytes, CpuSet, Object, Vm, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::assigned_watch::{AssignedWatch, Wake};
+use crate::assigned_watch::{AssignedWatch, Wake, assigned};
 use crate::compute::vm::observe;
 use crate::node::Node;
 
@@ -32,7 +32,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
     let (mut watch, mut wake) = (AssignedWatch::new(&node), Wake::Relist);
     // Decoding all VMs for every change would dominate the daemon's CPU time on a busy node.
-    let mut vms: BTreeMap<Key, Object<Vm>> = BTreeMap::new();
+    let mut vms: BTreeMap<Key, Box<Object<Vm>>> = BTreeMap::new();
     let (mut known, mut relist_at) = (HashMap::new(), Instant::now());
     loop {
         let state = node.store.snapshot();
@@ -42,10 +42,11 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         for key in wake.keys::<Vm>(&node, &state) {
             match object::by_key::<Vm>(&state, key.as_str()) {
-                Ok(Some(vm)) => vms.insert(key, vm),
+                Ok(Some(vm)) if uses_cpus(&vm) => vms.insert(key, Box::new(vm)),
                 _ => vms.remove(&key),
             };
         }
+        drop(state);
         apply_affinities(&node, &vms, affinity, &mut known).await;
         let Some(next) = watch.wait(&node, relist_at).await else { return };
         wake = next;
@@ -53,13 +54,20 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
+/// Whether the VM has a guest, or may have CPUs that other guests must keep off.
+fn uses_cpus(vm: &Object<Vm>) -> bool {
+    vm.status.runtime.as_ref().and_then(observe::handle).is_some()
+        || vm.status.migration.is_some()
+        || !shares(vm).is_empty()
+}
+
 async fn apply_affinities(
     node: &Node,
-    vms: &BTreeMap<Key, Object<Vm>>,
+    vms: &BTreeMap<Key, Box<Object<Vm>>>,
     affinity: &dyn Affinity,
     known: &mut HashMap<Uuid, (Handle, CpuAffinity)>,
 ) {
-    let pinned_cpus = pinned(node, vms.values());
+    let pinned_cpus = pinned(node, vms.values().map(Box::as_ref));
     let mut applied = HashMap::new();
     for vm in vms.values().filter(|vm| vm.spec.driver.is_qemu() && is_placed_on(node, vm)) {
         let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
@@ -79,11 +87,20 @@ async fn apply_affinities(
 /// The CPU affinity of a guest that starts now; `None` if it is unrestricted.
 pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<CpuAffinity> {
     let cells = &node.config.host.cells;
-    let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
+    let keys = assigned::<Vm>(node, state).into_iter().filter(|vm| may_pin_cpus(state, vm));
+    let vms: Vec<Object<Vm>> =
+        keys.filter_map(|vm| object::by_key(state, vm.as_str()).ok()?).collect();
     let (host_cpus, affinity) = (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &vms)));
     let anywhere =
         affinity.emulator == host_cpus && affinity.vcpus.iter().all(|cpus| *cpus == host_cpus);
     (!anywhere).then_some(affinity)
+}
+
+/// Reads only the VM's placement, because each start asks this for all VMs of the node.
+fn may_pin_cpus(state: &Snapshot, vm: &Key) -> bool {
+    let placement = object::section::<Placement>(state, vm.as_str(), "placement").ok().flatten();
+    placement.iter().flat_map(|placement| &placement.cells).any(|share| !share.pinned.is_empty())
+        || state.get(&key::section(vm.as_str(), "migration")).is_some()
 }
 
 /// The host CPUs that are pinned to a VM, including VMs that are migrating here.

@@ -31,6 +31,9 @@ async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>>
             guests.extend(driver.guests().await?);
         }
     }
+    if guests.is_empty() {
+        return Ok(guests);
+    }
     let own = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     guests.retain(|guest| own.iter().all(|vm| vm.meta.uid != guest.uid));
     if guests.is_empty() {

@@ -91,7 +91,7 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
             findings.push(finding.label("repository", &spec.repository).in_project(owner));
         }
     }
-    for volume in object::list::<Volume>(state, None) {
+    for volume in object::iter::<Volume>(state, None) {
         let status = &volume.status;
         if let Some(archive) = status.archive.as_ref().filter(|_| status.has_damaged_archive()) {
             let name = volume.name();

@@ -110,7 +110,7 @@ fn count_vms(state: &Snapshot) -> Scrape {
     let mut out = Scrape::default();
     let mut counts = BTreeMap::<(String, String), usize>::new();
     let mut pending = 0;
-    for vm in object::list::<Vm>(state, None) {
+    for vm in object::iter::<Vm>(state, None) {
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
         let state = format!("{:?}", vm.status.state).to_lowercase();
         pending += usize::from(state == "pending");
