@@ -31,6 +31,8 @@ pub const MAX_TXN_BYTES: usize = 4 << 20;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of transactions in a batch.
 const MAX_BATCH: usize = 1024;
+/// A batch up to this size is never split in favour of the next one.
+const MIN_BATCH_LIMIT: usize = 32;
 /// How often a leader that waits for its quorum checks that it is still the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader without quorum contact for this long reports that to its writers.
@@ -58,6 +60,8 @@ pub struct Pipeline {
 struct Queue {
     waiting: VecDeque<Pending>,
     proposing: bool,
+    /// The number of transactions in the batch that was proposed last.
+    last_batch_len: usize,
     /// Why the queue accepts no more transactions.
     closed: Option<String>,
 }
@@ -91,7 +95,7 @@ impl Pipeline {
                 return unknown(why.clone());
             }
             queue.waiting.push_back(Pending { proposal, reply });
-            self.idle.send_replace(false);
+            self.idle.send_if_modified(std::mem::take);
             !std::mem::replace(&mut queue.proposing, true)
         };
         if first {
@@ -161,12 +165,17 @@ impl Pipeline {
     fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
         let (mut txns, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while txns.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
+        // Busy writers form two equal groups, and one is served while the other is replicated.
+        // Otherwise the first writer and all the others would take turns, and nothing would overlap.
+        let writers = queue.waiting.len() + queue.last_batch_len;
+        let limit = writers.div_ceil(2).clamp(MIN_BATCH_LIMIT, MAX_BATCH);
+        while txns.len() < limit && bytes < MAX_BATCH_BYTES {
             let Some(pending) = queue.waiting.pop_front() else { break };
             bytes += pending.proposal.bytes();
             txns.push(pending.proposal);
             replies.push(pending.reply);
         }
+        queue.last_batch_len = txns.len();
         queue.proposing = !txns.is_empty();
         self.idle.send_replace(!queue.proposing);
         (!txns.is_empty()).then(|| (Batch { txns: txns.into() }, replies))
@@ -179,23 +188,23 @@ impl Pipeline {
         proposed: Proposed,
         replies: Vec<oneshot::Sender<CommitResult>>,
     ) {
-        match outcome(&raft, proposed).await {
-            Outcome::Written(outcomes) => {
-                for (reply, outcome) in replies.into_iter().zip(outcomes) {
-                    let _ = reply.send(CommitResult::Done(outcome));
-                }
-            }
-            Outcome::Unknown(why) => {
-                for reply in replies {
-                    let _ = reply.send(unknown(why.clone()));
-                }
-            }
-            Outcome::Stopped => {
-                self.fail(STOPPED);
-                return;
-            }
+        let results = match outcome(&raft, proposed).await {
+            Outcome::Written(outcomes) => outcomes,
+            Outcome::Unknown(why) => vec![Err(CommitError::Unknown(why)); replies.len()],
+            Outcome::Stopped => return self.fail(STOPPED),
+        };
+        let has_next_batch = !self.lock().waiting.is_empty();
+        if has_next_batch {
+            // The followers then write that batch while these writers continue.
+            self.propose();
+            tokio::task::yield_now().await;
         }
-        self.propose();
+        for (reply, result) in replies.into_iter().zip(results) {
+            let _ = reply.send(CommitResult::Done(result));
+        }
+        if !has_next_batch {
+            self.propose();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -1,6 +1,7 @@
 //! The Raft state machine: applies committed entries to `novacron_store`'s [`State`] and publishes
 //! the changes to watches.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,13 +14,17 @@ use tokio::sync::{Notify, watch};
 
 use crate::Options;
 use crate::disk::{Disk, is_full};
-use crate::log::Durable;
+use crate::log::{Durable, entry_size_hint};
 use crate::snapshot::{self, Loaded, SNAPSHOT, StoredSnapshot};
 use crate::space::Space;
 use crate::types::{
     Batch, Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError,
     TypeConfig,
 };
+
+/// Entries up to this size change the published state in place, which copies only the tree nodes
+/// that a reader's snapshot shares. Readers wait meanwhile, so larger ones change a copy.
+const IN_PLACE_BYTES_MAX: usize = 128 << 10;
 
 /// State shared by the state machine and the store's readers.
 pub struct Shared {
@@ -128,10 +133,32 @@ impl Machine {
         Outcomes(batch.txns.iter().map(|proposal| &proposal.txn).map(apply).collect())
     }
 
-    fn publish(&self, state: State, touched: Vec<AppliedTxn>) {
-        *lock(&self.shared.state) = Arc::new(state);
-        *lock(&self.shared.applied) = self.applied;
-        self.shared.hub.publish(touched);
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
+    fn apply_entries(
+        &mut self,
+        state: &mut State,
+        entries: Vec<Entry>,
+        touched: &mut Vec<AppliedTxn>,
+    ) -> Result<Vec<Outcomes>, StorageError> {
+        let mut outcomes = Vec::new();
+        for entry in entries {
+            self.applied = Some(entry.log_id);
+            self.entries += 1;
+            outcomes.push(match entry.payload {
+                EntryPayload::Blank => Outcomes::default(),
+                EntryPayload::Membership(membership) => {
+                    self.membership = Membership::new(Some(entry.log_id), membership);
+                    Outcomes::default()
+                }
+                EntryPayload::Normal(batch) => {
+                    check_version(state)
+                        .map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
+                    self.bytes += batch.bytes();
+                    Self::apply_batch(state, &batch, touched)
+                }
+            });
+        }
+        Ok(outcomes)
     }
 
     fn request_snapshot_if_due(&self) {
@@ -149,6 +176,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((self.applied, self.membership.clone()))
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
@@ -159,27 +187,25 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let durable = self.log.wait_durable(last.log_id.index).await;
             durable.map_err(|error| StorageIOError::write_logs(&error))?;
         }
-        let mut state = State::clone(&self.shared.state());
+        let shared = self.shared.clone();
         let mut touched = Vec::new();
-        let mut outcomes = Vec::new();
-        for entry in entries {
-            self.applied = Some(entry.log_id);
-            self.entries += 1;
-            outcomes.push(match entry.payload {
-                EntryPayload::Blank => Outcomes::default(),
-                EntryPayload::Membership(membership) => {
-                    self.membership = Membership::new(Some(entry.log_id), membership);
-                    Outcomes::default()
-                }
-                EntryPayload::Normal(batch) => {
-                    check_version(&state)
-                        .map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
-                    self.bytes += batch.bytes();
-                    Self::apply_batch(&mut state, &batch, &mut touched)
-                }
-            });
+        let outcomes;
+        let mut published;
+        if entries.iter().map(entry_size_hint).sum::<usize>() <= IN_PLACE_BYTES_MAX {
+            published = lock(&shared.state);
+            let apply = || self.apply_entries(Arc::make_mut(&mut published), entries, &mut touched);
+            // After a panic, readers would see half of a transaction.
+            outcomes =
+                catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|_| std::process::abort())?;
+        } else {
+            let mut state = State::clone(&shared.state());
+            outcomes = self.apply_entries(&mut state, entries, &mut touched)?;
+            published = lock(&shared.state);
+            *published = Arc::new(state);
         }
-        self.publish(state, touched);
+        *lock(&shared.applied) = self.applied;
+        drop(published);
+        shared.hub.publish(touched);
         self.request_snapshot_if_due();
         Ok(outcomes)
     }

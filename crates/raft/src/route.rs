@@ -55,7 +55,7 @@ impl Route<'_> {
                     batch::CommitResult::NotLeader(returned) => proposal = returned,
                 },
                 Leader::Remote(peer) => {
-                    if let Some(outcome) = self.forward(&peer, &proposal).await {
+                    if let Some(outcome) = Box::pin(self.forward(&peer, &proposal)).await {
                         return outcome;
                     }
                 }

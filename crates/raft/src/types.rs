@@ -34,8 +34,15 @@ pub struct Batch {
 impl Batch {
     /// The approximate size in the log, in bytes.
     pub fn bytes(&self) -> u64 {
-        let values = self.txns.iter().flat_map(|proposal| &proposal.txn.puts);
-        values.map(|put| put.value.get().len() as u64 + 96).sum::<u64>() + 64
+        /// A key and the JSON around a value.
+        const OVERHEAD: usize = 96;
+        let size = |txn: &Txn| {
+            let puts = txn.puts.iter().map(|put| &put.value);
+            let values = puts.chain(txn.appends.iter().map(|append| &append.value));
+            let written: usize = values.map(|value| value.get().len() + OVERHEAD).sum();
+            written + txn.deletes.len() * OVERHEAD
+        };
+        self.txns.iter().map(|proposal| size(&proposal.txn) as u64).sum::<u64>() + 64
     }
 }
 

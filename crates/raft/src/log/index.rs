@@ -10,6 +10,8 @@ use crate::types::{Entry, LogId, Vote};
 
 /// How many entries stay in memory.
 const KEEP: usize = 64;
+/// Fewer stay if they have more transactions than this.
+const KEEP_TXNS: usize = 512;
 
 /// The location of an entry's payload on disk.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +52,13 @@ pub struct Index {
 pub struct Found {
     pub on_disk: Vec<EntryLocation>,
     pub in_memory: Vec<Entry>,
+}
+
+fn txn_count(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch.txns.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
 }
 
 pub fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
@@ -153,10 +162,11 @@ impl Index {
     /// Caches entries that are about to be written, and evicts older durable ones.
     pub fn remember(&mut self, entries: Vec<Entry>) {
         let durable = self.first + self.locations.len() as u64;
-        while self.recent.len() + entries.len() > KEEP
-            && self.recent.front().is_some_and(|entry| entry.log_id.index < durable)
+        let mut txns: usize = self.recent.iter().map(txn_count).sum();
+        while (self.recent.len() + entries.len() > KEEP || txns > KEEP_TXNS)
+            && let Some(evicted) = self.recent.pop_front_if(|entry| entry.log_id.index < durable)
         {
-            self.recent.pop_front();
+            txns -= txn_count(&evicted);
         }
         if let Some(last) = entries.last() {
             self.last = Some(last.log_id);
