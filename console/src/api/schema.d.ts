@@ -10698,6 +10698,11 @@ export interface components {
             protection?: components["schemas"]["BalancerProtection"];
             /** @description Rules that send requests to a backend or redirect them; the first that matches applies. Without a match, the listener's backend is used. */
             routes?: components["schemas"]["BalancerRoute"][];
+            /**
+             * Format: int32
+             * @description The number of threads that serve TCP connections; 1 by default. Each one after the first counts as a CPU in quotas.
+             */
+            threads?: number | null;
             /** @description Addresses and prefixes of HTTP proxies in front of this one. Their `X-Forwarded-For` and `X-Forwarded-Proto` headers describe the client, to whom limits and bans then apply. */
             xff_trusted_cidrs?: string[];
         };
@@ -10732,6 +10737,11 @@ export interface components {
             protection?: components["schemas"]["BalancerProtectionInput"];
             /** @description Rules that send requests to a backend or redirect them; the first that matches applies. Without a match, the listener's backend is used. */
             routes?: components["schemas"]["BalancerRoute"][];
+            /**
+             * Format: int32
+             * @description The number of threads that serve TCP connections; 1 by default. Each one after the first counts as a CPU in quotas.
+             */
+            threads?: number | null;
             /** @description Addresses and prefixes of HTTP proxies in front of this one. Their `X-Forwarded-For` and `X-Forwarded-Proto` headers describe the client, to whom limits and bans then apply. */
             xff_trusted_cidrs?: string[];
         };
@@ -10762,6 +10772,8 @@ export interface components {
             protection?: components["schemas"]["BalancerProtectionPatch"] | null;
             /** @description Rules that send requests to a backend or redirect them; the first that matches applies. Without a match, the listener's backend is used. */
             routes?: components["schemas"]["BalancerRoute"][] | null;
+            /** @description The number of threads that serve TCP connections; 1 by default. Each one after the first counts as a CPU in quotas. */
+            threads?: (number | null) | null;
             /** @description Addresses and prefixes of HTTP proxies in front of this one. Their `X-Forwarded-For` and `X-Forwarded-Proto` headers describe the client, to whom limits and bans then apply. */
             xff_trusted_cidrs?: string[] | null;
         };

@@ -37,6 +37,9 @@ pub struct Config {
     pub xff_trusted_cidrs: Vec<Source>,
     #[serde(default)]
     pub access_log: bool,
+    /// The number of event loops; 0 means 1. A process keeps that of its first configuration.
+    #[serde(default)]
+    pub threads: u32,
 }
 
 /// An address or a prefix.

@@ -5,8 +5,8 @@
 //!             └─ nftables, neighbour table, ACME                 ◀── Status
 //! ```
 //!
-//! Each load balancer has its own unprivileged process with one event loop. The daemon binds the
-//! sockets and keeps a copy, so connections queue in the kernel while a process is replaced.
+//! Each load balancer has its own unprivileged process. The daemon binds the sockets and keeps a
+//! copy, so connections queue in the kernel while a process is replaced.
 
 pub mod acme;
 pub mod certificate;

@@ -1,4 +1,4 @@
-//! The proxy process: one event loop that owns all state, and a thread for the control socket.
+//! The proxy process: an event loop on each of its threads, and a thread for the control socket.
 //!
 //! Connections have no timers of their own. A periodic sweep enforces their timeouts and transfer
 //! rates, so a request only updates a few counters.
@@ -15,45 +15,63 @@ mod settings;
 mod statistics;
 mod stream;
 mod target;
+mod target_state;
 mod target_stream;
 mod target_tls;
+mod threads;
 mod tunnel;
 mod udp;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, mpsc};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::control::{self, Request, Response};
-use crate::status::{LogQuery, Status};
+use crate::status::{Counters, LogQuery, Status};
 use connection::Connections;
-use limits::{Limiter, Violation};
+use limits::{Limiter, Sources, Violation};
 use settings::Settings;
-use statistics::{Record, Statistics};
+use statistics::{AccessLog, Record, Statistics};
+use threads::{Message, Thread};
 
 /// The interval of the sweep, in milliseconds.
 const TICK: u64 = 250;
 /// How long a process runs without a configuration, or after its directory was removed.
 const ORPHAN_TIMEOUT: u64 = 30_000;
 
-/// The state of the process.
-struct Server {
+/// The state of all threads.
+struct Shared {
     started: Instant,
+    sources: Arc<Sources>,
+    log: AccessLog,
+    /// Notified when a target may have become available.
+    targets_changed: Notify,
+    /// Returns the calling thread's free memory to the operating system.
+    trim: fn(),
+}
+
+/// The state of one thread.
+struct Server {
+    shared: Arc<Shared>,
+    is_main: bool,
+    /// The other threads, if this is the main one. The first configuration sets their number.
+    threads: OnceCell<Vec<Thread>>,
     settings: RefCell<Rc<Settings>>,
     connections: Connections,
     limiter: Limiter,
     statistics: Statistics,
     pipes: tunnel::Pipes,
-    /// Notified when a target may have become available.
-    targets_changed: Notify,
+    sweeps: Cell<u64>,
+    next_eviction: Cell<u64>,
     /// The process accepts no more connections, and exits when the last one ends.
     retired: Cell<bool>,
     /// When the process exits regardless of its connections, by [`Server::now`].
@@ -77,10 +95,31 @@ pub fn serve(control: UnixListener, trim: fn()) -> io::Result<()> {
             }
         }
     })?;
+    let shared = Shared {
+        started: Instant::now(),
+        sources: Arc::default(),
+        log: AccessLog::default(),
+        targets_changed: Notify::new(),
+        trim,
+    };
+    run_event_loop(Rc::new(Server::new(Arc::new(shared))).run(commands))
+}
+
+fn run_event_loop(main: impl Future<Output = ()>) -> io::Result<()> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build_local(tokio::runtime::LocalOptions::default())?;
-    runtime.block_on(Rc::new(Server::new()).run(commands, trim));
+    runtime.block_on(main);
     Ok(())
+}
+
+fn ticks() -> Interval {
+    let mut ticks = tokio::time::interval(Duration::from_millis(TICK));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn relay_command(stream: &UnixStream, commands: &mpsc::Sender<Command>) -> io::Result<()> {
@@ -94,18 +133,41 @@ fn relay_command(stream: &UnixStream, commands: &mpsc::Sender<Command>) -> io::R
 }
 
 impl Server {
-    fn new() -> Self {
+    fn new(shared: Arc<Shared>) -> Self {
         Self {
-            started: Instant::now(),
+            is_main: true,
+            threads: OnceCell::new(),
             settings: RefCell::default(),
             connections: Connections::default(),
-            limiter: Limiter::default(),
+            limiter: Limiter::new(shared.sources.clone()),
             statistics: Statistics::default(),
             pipes: tunnel::Pipes::default(),
-            targets_changed: Notify::new(),
+            sweeps: Cell::new(0),
+            next_eviction: Cell::new(0),
             retired: Cell::new(false),
             exit_at: Cell::new(Some(ORPHAN_TIMEOUT)),
+            shared,
         }
+    }
+
+    /// `count` includes this thread. Only the first call that succeeds has an effect.
+    fn start_threads(&self, count: u32) -> io::Result<()> {
+        if self.threads.get().is_none() {
+            let threads = (1..count).map(|_| Thread::start(self.shared.clone()));
+            let threads = threads.collect::<io::Result<_>>()?;
+            self.threads.get_or_init(|| threads);
+        }
+        Ok(())
+    }
+
+    fn threads(&self) -> &[Thread] {
+        self.threads.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// On the main thread, those of the whole process.
+    fn open_connections(&self) -> usize {
+        self.connections.count()
+            + self.threads().iter().map(Thread::open_connections).sum::<usize>()
     }
 
     /// Milliseconds since the process started.
@@ -114,7 +176,7 @@ impl Server {
     }
 
     fn millis_at(&self, instant: Instant) -> u64 {
-        u64::try_from(instant.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(instant.duration_since(self.shared.started).as_millis()).unwrap_or(u64::MAX)
     }
 
     fn settings(&self) -> Rc<Settings> {
@@ -125,16 +187,15 @@ impl Server {
     fn record_rejection(&self, client: IpAddr, violation: Violation, status: u16) {
         self.statistics.count_rejection(violation);
         if self.settings.borrow().access_log {
-            self.statistics.append(Record::rejection(client, violation, status), self.now());
+            self.shared.log.append(Record::rejection(client, violation, status), self.now());
         }
     }
 
-    async fn run(self: Rc<Self>, mut commands: mpsc::Receiver<Command>, trim: fn()) {
-        let mut ticks = tokio::time::interval(Duration::from_millis(TICK));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut count = 0_u64;
+    async fn run(self: Rc<Self>, mut commands: mpsc::Receiver<Command>) {
+        let mut ticks = ticks();
         while self.exit_at.get().is_none_or(|time| self.now() < time)
-            && !(self.retired.get() && self.connections.count() == 0)
+            && !(self.retired.get() && self.open_connections() == 0)
+            && !self.threads().iter().any(Thread::has_exited)
         {
             tokio::select! {
                 Some((request, descriptors, response)) = commands.recv() => {
@@ -142,24 +203,30 @@ impl Server {
                     // The control thread waits for it.
                     let _ = response.send(result);
                 }
-                _ = ticks.tick() => {
-                    count += 1;
-                    self.connections.sweep(&self);
-                    if count.is_multiple_of(1000 / TICK) {
-                        self.sweep_each_second().await;
-                        trim();
-                    }
-                }
+                _ = ticks.tick() => self.sweep().await,
             }
         }
     }
 
-    async fn sweep_each_second(&self) {
-        let (settings, now) = (self.settings(), self.now());
-        self.limiter.sweep(now);
-        for backend in &settings.backends {
-            backend.targets().iter().for_each(|target| target.pool.sweep(now));
+    /// Runs at every tick; all but the connections are swept once a second.
+    async fn sweep(&self) {
+        self.connections.sweep(self);
+        self.sweeps.update(|count| count + 1);
+        if !self.sweeps.get().is_multiple_of(1000 / TICK) {
+            return;
         }
+        let now = self.now();
+        for backend in &self.settings().backends {
+            backend.targets().iter().for_each(|target| target.pool().sweep(now));
+        }
+        if self.is_main {
+            self.limiter.sweep(now);
+            self.retire_if_orphaned().await;
+        }
+        (self.shared.trim)();
+    }
+
+    async fn retire_if_orphaned(&self) {
         let is_orphan = std::fs::metadata(".").is_ok_and(|directory| directory.nlink() == 0);
         if is_orphan && self.exit_at.get().is_none() {
             self.retire(Some(ORPHAN_TIMEOUT)).await;
@@ -173,12 +240,12 @@ impl Server {
     ) -> (Response, Vec<OwnedFd>) {
         let response = match request {
             Request::Configure { config, bans } => {
-                match settings::apply(self, *config, descriptors, bans).await {
+                match settings::configure(self, *config, descriptors, bans).await {
                     Ok(()) => Response::Done,
                     Err(reason) => Response::Refused(reason),
                 }
             }
-            Request::Status(log) => Response::Status(Box::new(self.status(log))),
+            Request::Status(log) => Response::Status(Box::new(self.status(log).await)),
             Request::Sockets => {
                 let settings = self.settings();
                 let sockets =
@@ -202,18 +269,26 @@ impl Server {
         for listener in &self.settings().listeners {
             listener.close().await;
         }
+        for thread in self.threads() {
+            thread.call(Message::Retire).await;
+        }
     }
 
-    fn status(&self, log: LogQuery) -> Status {
+    async fn status(&self, log: LogQuery) -> Status {
+        let mut counters = Counters::default();
+        for thread in self.threads() {
+            counters.merge(thread.call(Message::Counters).await);
+        }
+        counters.merge(self.statistics.counters());
         let (settings, now) = (self.settings(), self.now());
         let targets = settings.backends.iter().flat_map(|backend| backend.targets().to_vec());
         Status {
             pid: std::process::id(),
-            open_connections: self.connections.count() as u64,
-            counters: self.statistics.counters(),
+            open_connections: self.open_connections() as u64,
+            counters,
             targets: targets.map(|target| target.status(now)).collect(),
             bans: self.limiter.bans(),
-            log: self.statistics.log(log),
+            log: self.shared.log.read(log),
         }
     }
 }

@@ -42,6 +42,21 @@ pub struct Counters {
     pub rejected: BTreeMap<String, u64>,
 }
 
+impl Counters {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.connections += other.connections;
+        self.retries += other.retries;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+        self.duration_micros = self.duration_micros.saturating_add(other.duration_micros);
+        self.responses.iter_mut().zip(other.responses).for_each(|(sum, count)| *sum += count);
+        self.durations.iter_mut().zip(other.durations).for_each(|(sum, count)| *sum += count);
+        for (reason, count) in other.rejected {
+            *self.rejected.entry(reason).or_default() += count;
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TargetStatus {

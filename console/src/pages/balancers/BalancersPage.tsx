@@ -201,6 +201,15 @@ function CreateBalancer({ project, onClose }: { project: string; onClose: () => 
               {...bind('trustedProxies', problem, 'spec.xff_trusted_cidrs')}
             />
           )}
+          {values.protocol !== 'udp' && (
+            <TextField
+              label="Threads"
+              type="number"
+              placeholder="1"
+              hint="Each one after the first counts as a CPU in quotas"
+              {...bind('threads', problem, 'spec.threads')}
+            />
+          )}
           {allowsTargetTls(values) && (
             <div className="grid grid-cols-2 gap-4">
               <SelectField

@@ -22,6 +22,7 @@ export interface BalancerForm {
   serverName: string
   targetCa: string
   trustedProxies: string
+  threads: string
 }
 
 export const EMPTY_FORM: BalancerForm = {
@@ -40,6 +41,7 @@ export const EMPTY_FORM: BalancerForm = {
   serverName: '',
   targetCa: '',
   trustedProxies: '',
+  threads: '',
 }
 
 export const isHttp = (form: BalancerForm): boolean =>
@@ -62,6 +64,7 @@ function visible(form: BalancerForm): BalancerForm {
     healthHost,
     healthPath: forHttp(form.healthPath) || (healthHost && '/'),
     trustedProxies: forHttp(form.trustedProxies),
+    threads: form.protocol === 'udp' ? '' : form.threads.trim(),
     serverName: targetTls === 'off' ? '' : form.serverName.trim(),
     targetCa: targetTls === 'verify' ? form.targetCa.trim() : '',
   }
@@ -95,6 +98,7 @@ export function balancerSpec(values: BalancerForm): Spec<'load-balancer'> {
     certificates: needsCertificate(form) ? [{ chain: form.chain, key: form.key }] : [],
     floating_ip: form.floatingIp.trim() || undefined,
     xff_trusted_cidrs: repeated('', form.trustedProxies).map(([, cidr]) => cidr),
+    threads: form.threads ? Number(form.threads) : undefined,
   }
 }
 
@@ -118,6 +122,7 @@ export function balancerCommand(values: BalancerForm): string {
         'algorithm',
         form.algorithm === EMPTY_FORM.algorithm ? '' : form.algorithm.replace('_', '-'),
       ],
+      ['threads', form.threads],
       ['floating-ip', form.floatingIp.trim()],
       ['certificate', needsCertificate(form) ? 'chain.pem' : ''],
       ['key', needsCertificate(form) ? 'key.pem' : ''],

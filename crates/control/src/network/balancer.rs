@@ -16,10 +16,12 @@ use novacron_model::network::balancer::{
 };
 use novacron_model::network::floating_ip::Holder;
 use novacron_model::request::Draft;
-use novacron_model::tenancy::quota::QuotaResource;
+use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{Error, FloatingIp, LoadBalancer, Name, Network, Node, Object, Result, key};
 use novacron_store::version::{BALANCER_TARGET_TLS, LOAD_BALANCERS};
 use novacron_store::{Key, Snapshot, Txn, object};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
@@ -36,7 +38,7 @@ impl Controlled for LoadBalancer {
         since: Since::Version(LOAD_BALANCERS, "a load balancer"),
         planner: Some(|state, key, now, _| plan::plan(state, key, now)),
         related: None,
-        quota: QuotaUsage::One(QuotaResource::LoadBalancers),
+        quota: QuotaUsage::Computed(quota_usage),
         tasks: None,
         worker: Some(WorkerRules {
             global: None,
@@ -164,6 +166,18 @@ fn admit(
     Ok(rows)
 }
 
+/// Each thread after the first counts as a CPU.
+fn quota_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+    #[derive(Deserialize)]
+    struct Spec {
+        threads: Option<u64>,
+    }
+    let Spec { threads } = serde_json::from_str(spec.get()).ok()?;
+    let cpus =
+        threads.filter(|threads| *threads > 1).map(|threads| (QuotaResource::Cpus, threads - 1));
+    Some(cpus.into_iter().chain([(QuotaResource::LoadBalancers, 1)]).collect())
+}
+
 fn check_version(state: &Snapshot, spec: &LoadBalancerSpec) -> Result<()> {
     let features = [
         (spec.backends.iter().any(|backend| backend.tls.is_some()), "TLS to targets"),
@@ -172,6 +186,7 @@ fn check_version(state: &Snapshot, spec: &LoadBalancerSpec) -> Result<()> {
             "a health check's host",
         ),
         (!spec.xff_trusted_cidrs.is_empty(), "trusting X-Forwarded-For"),
+        (spec.threads.is_some(), "setting the threads of a load balancer"),
     ];
     let mut used = features.into_iter().filter(|(is_used, _)| *is_used);
     used.try_for_each(|(_, feature)| version::require(state, BALANCER_TARGET_TLS, feature))

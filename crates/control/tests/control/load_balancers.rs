@@ -268,6 +268,21 @@ fn a_listener_never_gets_the_address_of_a_pool() {
 }
 
 #[test]
+fn additional_threads_count_as_cpus() {
+    let mut world = shop();
+    let cpus = |world: &World| world.snapshot().counter("quota/project.default/cpus");
+    let before = cpus(&world);
+    world.set::<LoadBalancer>("shop", &json!({"threads": 4})).unwrap();
+    assert_eq!(cpus(&world), before + 3);
+    for threads in [0, 17] {
+        let refused = world.set::<LoadBalancer>("shop", &json!({"threads": threads}));
+        assert!(error_text(refused).contains("1 to 16 threads"));
+    }
+    world.set::<LoadBalancer>("shop", &json!({"threads": 1})).unwrap();
+    assert_eq!(cpus(&world), before);
+}
+
+#[test]
 fn new_options_need_cluster_version_5() {
     let backend = |field: &str, value: Value| {
         let mut changed = spec(8080);
@@ -278,6 +293,7 @@ fn new_options_need_cluster_version_5() {
         backend("tls", json!({"server_name": "shop.test"})),
         backend("health", json!({"host": "shop.test"})),
         json!({"xff_trusted_cidrs": ["192.0.2.0/24"]}),
+        json!({"threads": 2}),
     ];
     for change in changes {
         let mut world = shop();

@@ -23,6 +23,9 @@ use crate::status::{LogQuery, Status};
 
 /// Consecutive timeouts after which a process is killed and replaced.
 const TIMEOUTS_MAX: u32 = 3;
+/// The most earlier processes that may finish their connections. A user starts a new one with each
+/// change of the threads.
+const RETIRED_MAX: usize = 3;
 
 /// Starts proxy processes.
 pub trait Launcher: Send + Sync {
@@ -90,7 +93,8 @@ impl Instance {
             self.adopt_sockets()?;
         }
         let sockets = sockets::open(config, &self.sockets)?;
-        let build = self.launcher.build();
+        // Another number of threads needs a new process, as an upgrade does.
+        let build = format!("{}t{}", self.launcher.build(), config.threads.max(1));
         if self.processes.last().is_none_or(|process| process.build != build)
             || !self.current_is_accepting()?
         {
@@ -107,7 +111,8 @@ impl Instance {
         self.sockets = sockets;
         // Earlier processes still serve requests, so they too must stop using a drained target.
         for index in (0..current).rev() {
-            let retired = self.call(index, &Request::Retire { timeout: None }, &[]);
+            let timeout = (current - index > RETIRED_MAX).then_some(0);
+            let retired = self.call(index, &Request::Retire { timeout }, &[]);
             ignore_exited(retired.and_then(|_| self.call(index, &request, &[])))?;
         }
         self.applied = Some(config.clone());

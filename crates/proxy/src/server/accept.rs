@@ -17,9 +17,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::backend::Backend;
-use super::connection::{Connection, Connections, EVICTION_INTERVAL, Phase, Registration};
-use super::limits::Violation;
+use super::connection::{Connection, Connections, Phase, Registration};
+use super::limits::{Permit, Violation};
 use super::stream::{Client, ClientStream, Rewind, Transport};
+use super::threads::{Handover, Message};
 use super::{Server, TICK, http, proxy_protocol, tunnel, udp};
 use crate::config::{self, ListenerProtocol, SocketId};
 
@@ -27,6 +28,8 @@ use crate::config::{self, ListenerProtocol, SocketId};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// How long a full proxy lets new connections queue, in milliseconds. Eviction takes two ticks.
 const SPACE_TIMEOUT: u64 = 4 * TICK;
+/// The shortest time between two evictions, in milliseconds. Each scans all connections.
+const EVICTION_INTERVAL: u64 = 20;
 const CLIENT_HELLO_MAX: usize = 64 << 10;
 /// The first bytes of an HTTP/2 connection.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
@@ -40,21 +43,27 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub fn start(
-        server: &Rc<Server>,
-        id: SocketId,
-        config: config::Listener,
-        backend: Rc<Backend>,
-        socket: OwnedFd,
-    ) -> Rc<Self> {
-        let (config, backend) = (RefCell::new(config), RefCell::new(backend));
-        let listener = Rc::new(Self { id, config, backend, accepting: RefCell::default() });
-        let (server, own, copy) = (server.clone(), listener.clone(), socket.try_clone());
+    pub fn new(id: SocketId, config: config::Listener, backend: Rc<Backend>) -> Rc<Self> {
+        let accepting = RefCell::default();
+        Rc::new(Self {
+            id,
+            config: RefCell::new(config),
+            backend: RefCell::new(backend),
+            accepting,
+        })
+    }
+
+    pub fn accept_from(self: &Rc<Self>, server: Rc<Server>, socket: OwnedFd) {
+        let own = self.clone();
+        let copy = socket.try_clone();
         let task = tokio::task::spawn_local(async move {
-            if id.udp { udp::run(server, own, copy?).await } else { run(server, own, copy?).await }
+            if own.id.udp {
+                udp::run(server, own, copy?).await
+            } else {
+                run(server, own, copy?).await
+            }
         });
-        listener.accepting.replace(Some((socket, task)));
-        listener
+        self.accepting.replace(Some((socket, task)));
     }
 
     pub fn update(&self, config: config::Listener, backend: Rc<Backend>) {
@@ -100,7 +109,7 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
     let mut full_since = None;
     loop {
         let Ok((stream, peer)) = socket.accept().await else {
-            server.connections.make_space(server.connections.count(), server.now());
+            make_space(&server, server.open_connections());
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -115,10 +124,7 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
             permit => permit,
         };
         match permit {
-            Ok(permit) => {
-                let origin = (peer, permit, stream.as_raw_fd());
-                Connections::spawn(&server, &listener, origin, |it| serve(it, stream));
-            }
+            Ok(permit) => dispatch(&server, &listener, stream, peer, permit),
             Err(violation) => {
                 server.record_rejection(peer.ip(), violation, 0);
                 // A reset leaves no socket in the kernel; a normal close works too.
@@ -128,12 +134,59 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
     }
 }
 
+/// Serves a connection on the thread that has the fewest.
+fn dispatch(
+    server: &Rc<Server>,
+    listener: &Rc<Listener>,
+    socket: TcpStream,
+    client: SocketAddr,
+    permit: Option<Permit>,
+) {
+    let least_busy = server.threads().iter().min_by_key(|thread| thread.open_connections());
+    match least_busy.filter(|thread| thread.open_connections() <= server.connections.count()) {
+        Some(thread) => {
+            let Ok(socket) = socket.into_std() else { return };
+            thread.hand_over(Handover { listener: listener.id, socket, client, permit });
+        }
+        None => spawn_connection(server, listener, socket, client, permit),
+    }
+}
+
+/// Serves a connection on this thread.
+pub(super) fn spawn_connection(
+    server: &Rc<Server>,
+    listener: &Rc<Listener>,
+    socket: TcpStream,
+    client: SocketAddr,
+    permit: Option<Permit>,
+) {
+    let origin = (client, permit, socket.as_raw_fd());
+    Connections::spawn(server, listener, origin, |registration| serve(registration, socket));
+}
+
+/// Whether another connection fits under `limit`. At the limit, the twentieth of the connections
+/// that has waited longest for its clients is closed, so that a flood of slow connections from many
+/// sources does not lock others out.
+pub(super) fn make_space(server: &Server, limit: usize) -> bool {
+    if server.open_connections() < limit {
+        return true;
+    }
+    let now = server.now();
+    if now < server.next_eviction.get() {
+        return false;
+    }
+    server.next_eviction.set(now + EVICTION_INTERVAL);
+    let per_thread = limit.div_ceil(20 * (1 + server.threads().len()));
+    server.threads().iter().for_each(|thread| thread.send(Message::Evict(per_thread)));
+    server.connections.evict(per_thread)
+}
+
 /// Whether another connection fits. It waits until a burst of slow connections is old enough to be
 /// evicted, so that other clients queue in the kernel instead of being reset. `full_since` is when
 /// the listener began to wait.
 async fn find_space(server: &Server, descriptors: usize, full_since: &mut Option<u64>) -> bool {
     let limit = connection_limit(server, descriptors);
-    while !server.connections.make_space(limit, server.now()) {
+    while !make_space(server, limit) {
         let since = *full_since.get_or_insert_with(|| server.now());
         if server.now() > since + SPACE_TIMEOUT {
             return false;

@@ -3,15 +3,16 @@
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
 use super::target::{Lease, Target};
+use super::target_state::TargetState;
 use super::target_tls::TargetTls;
 use super::{Server, health};
 use crate::config::{self, Algorithm, TargetMode};
-use crate::status::Health;
 
 /// Weights are multiplied by this, so that slow start can raise them in small steps.
 const WEIGHT_SCALE: u64 = 100;
@@ -20,6 +21,8 @@ pub(super) struct Backend {
     config: RefCell<Rc<config::Backend>>,
     tls: RefCell<Option<Rc<TargetTls>>>,
     targets: RefCell<Rc<[Rc<Target>]>>,
+    /// A scratch buffer for [`Backend::choose`].
+    candidates: RefCell<Vec<usize>>,
     /// Counts the choices; the input of `random`, and the tie-breaker of `least_connections`.
     choices: Cell<u64>,
 }
@@ -70,7 +73,13 @@ impl Backend {
     pub fn new(config: &config::Backend) -> Self {
         let tls = RefCell::new(target_tls(config));
         let config = RefCell::new(Rc::new(config.clone()));
-        Self { config, tls, targets: RefCell::default(), choices: Cell::new(0) }
+        Self {
+            config,
+            tls,
+            targets: RefCell::default(),
+            candidates: RefCell::default(),
+            choices: Cell::new(0),
+        }
     }
 
     pub fn config(&self) -> Rc<config::Backend> {
@@ -85,7 +94,22 @@ impl Backend {
         self.targets.borrow().clone()
     }
 
-    pub fn update(self: &Rc<Self>, server: &Rc<Server>, config: &config::Backend) {
+    /// The state that a target of the next configuration continues.
+    pub fn state_for(&self, wanted: &config::Target) -> Arc<TargetState> {
+        match self.targets.borrow().iter().find(|target| target.id == wanted.id) {
+            Some(target) if target.endpoint == wanted.endpoint => target.state.clone(),
+            Some(moved) => Arc::new(moved.state.successor()),
+            None => Arc::default(),
+        }
+    }
+
+    /// `states` has the state of each of the configuration's targets.
+    pub fn update(
+        self: &Rc<Self>,
+        server: &Rc<Server>,
+        config: &config::Backend,
+        states: &[Arc<TargetState>],
+    ) {
         let (before, old) = (self.config.replace(Rc::new(config.clone())), self.targets());
         let is_transport_changed = before.protocol != config.protocol
             || before.proxy_protocol != config.proxy_protocol
@@ -93,22 +117,22 @@ impl Backend {
         if is_transport_changed {
             self.tls.replace(target_tls(config));
         }
-        let update = |wanted: &config::Target| {
-            let same_id = old.iter().find(|target| target.id == wanted.id);
-            if let Some(target) = same_id.filter(|target| target.endpoint == wanted.endpoint) {
+        let update = |(wanted, state): (&config::Target, &Arc<TargetState>)| {
+            if let Some(target) = old.iter().find(|target| Arc::ptr_eq(&target.state, state)) {
                 target.update(wanted);
                 if is_transport_changed {
-                    target.pool.clear();
+                    target.pool().clear();
                     target.check_now.notify_one();
                 }
                 return target.clone();
             }
-            let usage = same_id.map(|target| target.usage.clone()).unwrap_or_default();
-            let target = Rc::new(Target::new(wanted, usage));
-            tokio::task::spawn_local(health::run(server.clone(), self.clone(), target.clone()));
+            let target = Rc::new(Target::new(wanted, state.clone(), server.is_main));
+            if server.is_main {
+                tokio::task::spawn_local(health::run(server.clone(), self.clone(), target.clone()));
+            }
             target
         };
-        self.replace_targets(config.targets.iter().map(update).collect());
+        self.replace_targets(config.targets.iter().zip(states).map(update).collect());
     }
 
     /// Removes all targets. Their open requests continue.
@@ -135,11 +159,12 @@ impl Backend {
     ) -> Result<Lease, Unavailable> {
         let deadline = Instant::now() + Duration::from_secs(self.config().connect_timeout);
         loop {
+            // In this order, no check that passes on the main thread meanwhile is missed.
+            let changed = server.shared.targets_changed.notified();
+            let is_expected = self.targets().iter().any(|target| target.is_expected());
             let result = self.choose(choice, server.now());
-            let may_change = matches!(result, Err(Unavailable::NoHealthyTarget))
-                && self.targets().iter().any(|target| target.is_expected());
-            if !may_change || timeout_at(deadline, server.targets_changed.notified()).await.is_err()
-            {
+            let may_change = is_expected && matches!(result, Err(Unavailable::NoHealthyTarget));
+            if !may_change || timeout_at(deadline, changed).await.is_err() {
                 return result;
             }
         }
@@ -147,20 +172,22 @@ impl Backend {
 
     /// Prefers active targets to standby ones, and those that have not been tried to the others.
     pub fn choose(&self, choice: &Choice<'_>, now: u64) -> Result<Lease, Unavailable> {
-        let (config, targets) = (self.config.borrow(), self.targets.borrow());
-        let has_capacity =
-            |it: &Target| config.max_active == 0 || it.usage.active.get() < config.max_active;
-        let rank = |it: &Target| {
-            let is_usable = it.health.get() == Health::Healthy && it.is_enabled();
-            let is_standby = it.mode.get() == TargetMode::Standby;
-            is_usable.then(|| (choice.tried.contains(&it.hash), !it.is_healthy(now), is_standby))
-        };
-        let best = targets.iter().filter_map(|it| rank(it)).min();
-        let best = best.ok_or(Unavailable::NoHealthyTarget)?;
-        let candidates = targets.iter().filter(|it| rank(it) == Some(best) && has_capacity(it));
-        let sticky = choice.sticky.and_then(|hash| candidates.clone().find(|it| it.hash == hash));
-        let chosen = sticky.or_else(|| self.apply_algorithm(&config, candidates, choice, now));
-        chosen.cloned().map(Lease::new).ok_or(Unavailable::Overloaded)
+        let config = self.config.borrow();
+        let targets = self.targets.borrow();
+        let mut candidates = self.candidates.borrow_mut();
+        find_candidates(&targets, choice.tried, config.max_active, now, &mut candidates)?;
+        loop {
+            let usable = candidates.iter().map(|index| &targets[*index]);
+            let sticky =
+                choice.sticky.and_then(|hash| usable.clone().find(|target| target.hash == hash));
+            let chosen = sticky.or_else(|| self.apply_algorithm(&config, usable, choice, now));
+            let chosen = chosen.ok_or(Unavailable::Overloaded)?;
+            if let Some(lease) = Lease::acquire(chosen, config.max_active) {
+                return Ok(lease);
+            }
+            // Another thread has filled it.
+            candidates.retain(|index| !Rc::ptr_eq(&targets[*index], chosen));
+        }
     }
 
     fn apply_algorithm<'a>(
@@ -177,7 +204,7 @@ impl Backend {
         match config.algorithm {
             Algorithm::RoundRobin => round_robin(candidates, ramped),
             Algorithm::LeastConnections => candidates.min_by_key(|it| {
-                let load = (u64::from(it.usage.active.get()) + 1) << 24;
+                let load = (u64::from(it.state.active_requests()) + 1) << 24;
                 (load / ramped(it), mix(it.hash ^ number))
             }),
             Algorithm::Random => by_position(candidates, mix(number ^ (now << 32)), ramped),
@@ -194,19 +221,44 @@ impl Backend {
     /// healthy.
     pub fn record_failure(&self, target: &Target, now: u64) {
         let config = self.config.borrow();
-        target.usage.failures.set(target.usage.failures.get() + 1);
-        target.failures.set(target.failures.get().saturating_add(1));
-        if config.eject_after > 0 && target.failures.get() >= config.eject_after {
-            target.ejected_until.set(now + config.eject_for * 1000);
-            target.pool.clear();
+        let failures = target.state.record_failure();
+        if config.eject_after > 0 && failures >= config.eject_after {
+            target.state.eject(now + config.eject_for * 1000);
         }
     }
+}
+
+/// Lists the positions of the targets of the best rank that have capacity. It reads each target
+/// once, because other threads change them.
+fn find_candidates(
+    targets: &[Rc<Target>],
+    tried: &[u64],
+    max_active: u32,
+    now: u64,
+    candidates: &mut Vec<usize>,
+) -> Result<(), Unavailable> {
+    let mut best = None;
+    for (index, target) in targets.iter().enumerate() {
+        if !target.state.passes_checks() || !target.is_enabled() {
+            continue;
+        }
+        let is_standby = target.mode.get() == TargetMode::Standby;
+        let rank = (tried.contains(&target.hash), !target.state.is_healthy(now), is_standby);
+        if best.is_none_or(|best| rank < best) {
+            best = Some(rank);
+            candidates.clear();
+        }
+        if best == Some(rank) && (max_active == 0 || target.state.active_requests() < max_active) {
+            candidates.push(index);
+        }
+    }
+    best.map(drop).ok_or(Unavailable::NoHealthyTarget)
 }
 
 /// The weight, which starts at a tenth and rises linearly over `ramp` milliseconds.
 fn ramped_weight(target: &Target, ramp: u64, now: u64) -> u64 {
     let full = u64::from(target.weight.get()) * WEIGHT_SCALE;
-    let age = now.saturating_sub(target.healthy_since.get().max(target.ejected_until.get()));
+    let age = now.saturating_sub(target.state.available_since());
     if age >= ramp { full } else { (full * age / ramp).max(full / 10) }
 }
 
@@ -234,10 +286,12 @@ fn by_position<'a>(
 ) -> Option<&'a Rc<Target>> {
     let position = position.checked_rem(candidates.clone().map(|target| weight(target)).sum())?;
     let mut end = 0;
-    candidates.find(|target| {
+    let found = candidates.clone().find(|target| {
         end += weight(target);
         position < end
-    })
+    });
+    // An ejection on another thread may have lowered a weight.
+    found.or_else(|| candidates.next())
 }
 
 /// The score of weighted rendezvous hashing; the highest wins.

@@ -4,6 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
 use tokio::task::AbortHandle;
@@ -18,8 +20,6 @@ const PARK_AFTER: u32 = 2;
 /// The requests that a client may cancel at once, and per tick.
 const CANCEL_BURST: u16 = 200;
 const CANCELS_PER_TICK: u16 = 25;
-/// The shortest time between two evictions, in milliseconds. Each scans all connections.
-pub(super) const EVICTION_INTERVAL: u64 = 20;
 
 /// What a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,11 +238,12 @@ fn unacknowledged_bytes(descriptor: RawFd) -> u32 {
     bytes.cast_unsigned()
 }
 
-/// All open connections and UDP sessions.
+/// The open connections and UDP sessions of one thread.
 #[derive(Default)]
 pub(super) struct Connections {
     open: RefCell<Vec<Rc<Connection>>>,
-    next_eviction: Cell<u64>,
+    /// Their number, for the main thread.
+    published_count: Arc<AtomicUsize>,
 }
 
 /// Keeps a connection listed while its task runs.
@@ -252,7 +253,9 @@ impl Drop for Registration {
     fn drop(&mut self) {
         // Requests that end with their connection have not been cancelled one by one.
         self.0.task.take();
-        let mut open = self.0.server.connections.open.borrow_mut();
+        let connections = &self.0.server.connections;
+        connections.published_count.fetch_sub(1, Ordering::Relaxed);
+        let mut open = connections.open.borrow_mut();
         let index = self.0.index.get();
         open.swap_remove(index);
         if let Some(moved) = open.get(index) {
@@ -262,6 +265,10 @@ impl Drop for Registration {
 }
 
 impl Connections {
+    pub fn counted_in(published_count: Arc<AtomicUsize>) -> Self {
+        Self { open: RefCell::default(), published_count }
+    }
+
     pub fn count(&self) -> usize {
         self.open.borrow().len()
     }
@@ -289,6 +296,7 @@ impl Connections {
             task: RefCell::default(),
             index: Cell::new(server.connections.count()),
         });
+        server.connections.published_count.fetch_add(1, Ordering::Relaxed);
         server.connections.open.borrow_mut().push(connection.clone());
         server.statistics.update(|counters| counters.connections += 1);
         let task = tokio::task::spawn_local(serve(Registration(connection.clone())));
@@ -313,18 +321,10 @@ impl Connections {
         }
     }
 
-    /// Whether another connection fits under `limit`. At the limit, the twentieth of the
-    /// connections that has waited longest for its clients is closed, so that a flood of slow
-    /// connections from many sources does not lock others out.
-    pub fn make_space(&self, limit: usize, now: u64) -> bool {
+    /// Closes up to `count` connections, those that have waited longest for their clients. Returns
+    /// whether it has closed any.
+    pub fn evict(&self, count: usize) -> bool {
         let open = self.open.borrow();
-        if open.len() < limit {
-            return true;
-        }
-        if now < self.next_eviction.get() {
-            return false;
-        }
-        self.next_eviction.set(now + EVICTION_INTERVAL);
         let waited = |it: &Connection| match it.phase.get() {
             Phase::Tunnel => 0,
             _ if it.is_idle() => u64::from(it.quiet.get()) * TICK,
@@ -333,6 +333,6 @@ impl Connections {
         // One tick may have passed at any moment.
         let mut waiting: Vec<_> = open.iter().filter(|it| waited(it) > TICK).collect();
         waiting.sort_unstable_by_key(|it| std::cmp::Reverse(waited(it)));
-        waiting.iter().take(limit.div_ceil(20)).filter(|it| it.close()).count() > 0
+        waiting.iter().take(count).filter(|it| it.close()).count() > 0
     }
 }

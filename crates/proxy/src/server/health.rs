@@ -1,5 +1,6 @@
 //! Active health checks: one task per target.
 
+use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::http::body::RequestBody;
-use super::http::upstream::{self, Http1};
+use super::http::http1::Http1;
+use super::http::upstream;
 use super::target::{Target, is_local_error};
 use super::target_stream::TargetStream;
 use super::target_tls::TargetTls;
@@ -44,7 +46,7 @@ pub(super) async fn run(server: Rc<Server>, backend: Rc<Backend>, target: Rc<Tar
                 let result = result.map_err(|error| format!("health check failed: {error}"));
                 record(&server, &config.health, &target, result, &mut streak);
             }
-            if target.health.get() == Health::Pending && streak < FIRST_CHECKS_MAX {
+            if target.state.checks().health == Health::Pending && streak < FIRST_CHECKS_MAX {
                 interval = FIRST_INTERVAL;
             }
         }
@@ -60,7 +62,8 @@ fn record(
     result: Result<(), String>,
     streak: &mut u32,
 ) {
-    let (needed, next) = match (target.health.get(), result.is_ok()) {
+    let mut health = target.state.checks().health;
+    let (needed, next) = match (health, result.is_ok()) {
         (Health::Pending, true) => (1, Health::Healthy),
         (Health::Pending, false) => (FIRST_CHECKS_MAX, Health::Unhealthy),
         (Health::Unhealthy, true) => (check.rise, Health::Healthy),
@@ -70,13 +73,10 @@ fn record(
     *streak += 1;
     if *streak >= needed {
         *streak = 0;
-        if target.health.replace(next) != next {
-            target.healthy_since.set(server.now());
-            target.pool.clear();
-        }
+        health = next;
     }
-    target.last_check.replace(Some(result));
-    server.targets_changed.notify_waiters();
+    target.state.record_check(result, health, server.now());
+    server.shared.targets_changed.notify_waiters();
 }
 
 /// `is_plain` remembers that the target, which answers with 400, has failed a TLS handshake.
@@ -142,17 +142,18 @@ async fn request(config: &config::Backend, stream: TargetStream) -> io::Result<S
     };
     let path = &config.health.path;
     let builder = Request::builder().header(USER_AGENT, "novacron-health-check");
-    let no_response = |_| io::Error::other("no valid response");
-    let response = if config.protocol == BackendProtocol::Http2 {
+    let no_response = || io::Error::other("no valid response");
+    if config.protocol == BackendProtocol::Http2 {
         let scheme = if matches!(stream, TargetStream::Tls(_)) { "https" } else { "http" };
         let request = builder.uri(format!("{scheme}://{host}{path}")).body(RequestBody::empty());
         let mut sender = upstream::http2_handshake(stream).await?;
-        sender.send_request(request.map_err(io::Error::other)?).await.map_err(no_response)?
-    } else {
-        let builder = builder.uri(path).header(HOST, host).header(CONNECTION, "close");
-        let request = builder.body(RequestBody::empty()).map_err(io::Error::other)?;
-        let mut connection = Http1::handshake(stream).await?;
-        connection.send(Box::new(request)).await.map_err(|error| no_response(error.into_error()))?
-    };
-    Ok(response.status())
+        let response = sender.send_request(request.map_err(io::Error::other)?).await;
+        return Ok(response.map_err(|_| no_response())?.status());
+    }
+    let builder = builder.uri(path).header(HOST, host).header(CONNECTION, "close");
+    let mut request = builder.body(RequestBody::empty()).map_err(io::Error::other)?;
+    let mut connection = Http1::new(stream);
+    connection.begin(&mut request);
+    let response = poll_fn(|context| connection.poll_head(context, &mut request)).await;
+    Ok(response.map_err(|_| no_response())?.status())
 }

@@ -1,11 +1,13 @@
-//! Serves HTTP/1 and HTTP/2 connections. `hyper` parses and frames all messages.
+//! Serves HTTP/1 and HTTP/2 connections. `hyper` parses and frames the clients' messages.
 
+mod attempt;
 mod batch;
 pub(super) mod body;
 mod exchange;
 mod forward;
 mod forwarded;
 mod headers;
+pub(super) mod http1;
 mod routing;
 pub(super) mod upstream;
 
@@ -19,7 +21,7 @@ use std::task::{Context, Poll};
 
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn;
 use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt;
 
@@ -45,6 +47,7 @@ struct Session {
     /// The address that the client has connected to.
     local: SocketAddr,
     is_secure: bool,
+    is_http2: bool,
     forwarded_for: HeaderValue,
     /// A request's body was not read to its end, so the parser cannot be replaced.
     is_mid_body: Cell<bool>,
@@ -65,6 +68,7 @@ impl Service {
             connection: stream.connection.clone(),
             local: super::accept::canonical(stream.socket().local_addr().ok()?),
             is_secure: matches!(stream.transport, Transport::Tls(_)),
+            is_http2: !stream.is_http1,
             forwarded_for: HeaderValue::try_from(address).ok()?,
             is_mid_body: Cell::new(false),
             open_bodies: Cell::new(0),
@@ -103,12 +107,12 @@ fn register_waker(connection: &Connection, context: &Context<'_>) {
 /// idle for a while. With `is_new` it is returned as soon as it is idle, because many connections
 /// are never used again.
 pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Client> {
+    client.inner.is_http1 = true;
     let service = Service::new(&client)?;
     let (session, connection) = (service.0.clone(), client.inner.connection.clone());
-    client.inner.is_http1 = true;
     // TLS may hold the next request, while its socket has nothing to read.
     let parks_at_once = is_new && !session.is_secure;
-    let mut builder = http1::Builder::new();
+    let mut builder = conn::http1::Builder::new();
     builder.max_buf_size(HEAD_MAX as usize).writev(false).half_close(true);
     let mut served = builder.serve_connection(TokioIo::new(Batched::new(client)), service);
     let should_park = || {
@@ -131,7 +135,7 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
     } else if error.is_some_and(hyper::Error::is_parse) {
         connection.strike(Violation::Malformed, 400);
     }
-    let http1::Parts { io, read_buf, .. } = served.into_parts();
+    let conn::http1::Parts { io, read_buf, .. } = served.into_parts();
     let mut client = io.into_inner().into_inner().await?;
     if !read_buf.is_empty() {
         client.unread = [read_buf, client.unread].concat().into();
@@ -180,7 +184,7 @@ pub(super) async fn serve_http2(client: Client) {
     let Some(service) = Service::new(&client) else { return };
     let connection = client.inner.connection.clone();
     connection.enter(Phase::New);
-    let mut builder = http2::Builder::new(LocalExecutor);
+    let mut builder = conn::http2::Builder::new(LocalExecutor);
     builder.max_concurrent_streams(HTTP2_STREAMS_MAX).max_header_list_size(HEAD_MAX);
     builder.initial_stream_window_size(HTTP2_STREAM_WINDOW);
     builder.initial_connection_window_size(HTTP2_CONNECTION_WINDOW);

@@ -5,10 +5,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
 
 use ipnet::IpNet;
 
+use super::lock;
 use crate::config::{Blocked, Config, Protection, Source};
 use crate::unix_millis;
 
@@ -56,7 +59,7 @@ impl Violation {
 /// A rate limit with a burst of one second, by the generic cell rate algorithm. It holds the time
 /// at which the bucket is full again, in nanoseconds.
 #[derive(Default)]
-pub(super) struct Bucket(Cell<u64>);
+pub(super) struct Bucket(AtomicU64);
 
 impl Bucket {
     pub fn take(&self, rate: u32, now: u64) -> bool {
@@ -64,66 +67,83 @@ impl Bucket {
             return true;
         }
         let now = now * 1_000_000;
-        let next = self.0.get().max(now) + 1_000_000_000 / u64::from(rate);
-        let is_allowed = next <= now + 1_000_000_000;
-        if is_allowed {
-            self.0.set(next);
-        }
-        is_allowed
+        let take = |full_at: u64| {
+            let next = full_at.max(now) + 1_000_000_000 / u64::from(rate);
+            (next <= now + 1_000_000_000).then_some(next)
+        };
+        self.0.fetch_update(Relaxed, Relaxed, take).is_ok()
     }
 }
 
 /// The usage of an address, of a prefix, or of all sources.
 #[derive(Default)]
 struct Usage {
-    open: Cell<u32>,
+    open: AtomicU32,
     connections: Bucket,
     requests: Bucket,
-    strikes: Cell<u32>,
-    first_strike: Cell<u64>,
-    last_strike: Cell<u64>,
-    banned: Cell<bool>,
+    strikes: Mutex<Strikes>,
+    banned: AtomicBool,
+}
+
+/// The violations of an address in the current window.
+#[derive(Default)]
+struct Strikes {
+    count: u32,
+    first_at: u64,
+    last_at: u64,
+}
+
+impl Strikes {
+    fn are_current(&self, now: u64) -> bool {
+        self.count > 0 && now < self.first_at + STRIKE_WINDOW
+    }
 }
 
 impl Usage {
     fn is_idle(&self, now: u64) -> bool {
-        let full_at = self.connections.0.get().max(self.requests.0.get());
-        let has_strikes = self.strikes.get() > 0 && now < self.first_strike.get() + STRIKE_WINDOW;
-        full_at <= now * 1_000_000 && !has_strikes
+        let full_at = self.connections.0.load(Relaxed).max(self.requests.0.load(Relaxed));
+        full_at <= now * 1_000_000 && !lock(&self.strikes).are_current(now)
     }
 }
 
 /// One admitted connection. It counts against its source until it is dropped.
 pub(super) struct Permit {
-    address: Rc<Usage>,
-    prefix: Rc<Usage>,
+    address: Arc<Usage>,
+    prefix: Arc<Usage>,
     exempt: Cell<bool>,
 }
 
 impl Permit {
     pub fn is_banned(&self) -> bool {
-        self.address.banned.get() && !self.exempt.get()
+        self.address.banned.load(Relaxed) && !self.exempt.get()
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         for usage in [&self.address, &self.prefix] {
-            usage.open.set(usage.open.get() - 1);
+            usage.open.fetch_sub(1, Relaxed);
         }
     }
 }
 
+/// One thread's copy of the limits, and the usage that it checks against them.
 #[derive(Default)]
 pub(super) struct Limiter {
     limits: Cell<Protection>,
     deny: RefCell<Vec<Blocked>>,
     allow: RefCell<Vec<Source>>,
+    sources: Arc<Sources>,
+}
+
+/// The usage and the bans of all threads.
+#[derive(Default)]
+pub(super) struct Sources {
     total: Usage,
-    tracked: RefCell<HashMap<IpNet, Rc<Usage>>>,
+    tracked: Mutex<HashMap<IpNet, Arc<Usage>>>,
     /// The size at which `tracked` is purged next.
-    purge_at: Cell<usize>,
-    bans: RefCell<HashMap<IpNet, Blocked>>,
+    purge_at: AtomicUsize,
+    bans: Mutex<HashMap<IpNet, Blocked>>,
 }
 
 /// The address and the prefix of a client.
@@ -133,13 +153,17 @@ fn networks(client: IpAddr) -> [IpNet; 2] {
 }
 
 impl Limiter {
-    pub fn configure(&self, config: &Config, inherited: Vec<Blocked>) {
+    pub fn new(sources: Arc<Sources>) -> Self {
+        Self { sources, ..Self::default() }
+    }
+
+    pub fn configure(&self, config: &Config, inherited: &[Blocked]) {
         self.limits.set(config.protection);
         self.deny.replace(config.deny.clone());
         self.allow.replace([&config.allow[..], &config.xff_trusted_cidrs].concat());
-        let mut bans = self.bans.borrow_mut();
+        let mut bans = lock(&self.sources.bans);
         for ban in inherited {
-            bans.entry(ban.source.0).or_insert(ban);
+            bans.entry(ban.source.0).or_insert_with(|| ban.clone());
         }
         let overlaps = |banned: &IpNet, Source(allowed): &Source| {
             allowed.contains(banned) || banned.contains(allowed)
@@ -153,7 +177,7 @@ impl Limiter {
     pub fn is_blocked(&self, client: IpAddr) -> bool {
         let applies = |blocked: &Blocked| blocked.applies_at(unix_millis());
         self.deny.borrow().iter().any(|denied| denied.source.contains(client) && applies(denied))
-            || self.bans.borrow().get(&networks(client)[0]).is_some_and(applies)
+            || lock(&self.sources.bans).get(&networks(client)[0]).is_some_and(applies)
     }
 
     /// Applies a changed allow list to an open connection.
@@ -167,9 +191,12 @@ impl Limiter {
             return Err(Violation::Blocked);
         }
         let [address, prefix] = networks(client).map(|network| self.usage(network));
-        address.banned.set(false);
+        // Its ban has ended, unless another thread has just imposed it.
+        if address.banned.swap(false, Relaxed) && self.is_blocked(client) {
+            address.banned.store(true, Relaxed);
+        }
         for usage in [&address, &prefix] {
-            usage.open.set(usage.open.get() + 1);
+            usage.open.fetch_add(1, Relaxed);
         }
         let permit = Permit { address, prefix, exempt: Cell::new(false) };
         self.refresh(client, &permit);
@@ -180,7 +207,7 @@ impl Limiter {
     pub fn admit(&self, client: IpAddr, verified: bool, now: u64) -> Result<Permit, Violation> {
         let permit = self.track(client)?;
         let limits = self.limits.get();
-        let check = |usage: &Usage, open: u32, rate: u32| match usage.open.get() {
+        let check = |usage: &Usage, open: u32, rate: u32| match usage.open.load(Relaxed) {
             count if open > 0 && count > open => Err(Violation::Connections),
             _ if !usage.connections.take(rate, now) => Err(Violation::ConnectionRate),
             _ => Ok(()),
@@ -198,7 +225,7 @@ impl Limiter {
                 limits.connection_rate_per_prefix,
             )?;
         }
-        check(&self.total, 0, limits.connection_rate).map(|()| permit)
+        check(&self.sources.total, 0, limits.connection_rate).map(|()| permit)
     }
 
     /// Whether a request is within the rate limits. `client` is `None` for a forgeable source.
@@ -215,7 +242,7 @@ impl Limiter {
                 return false;
             }
         }
-        self.total.requests.take(limits.request_rate, now)
+        self.sources.total.requests.take(limits.request_rate, now)
     }
 
     /// Counts a violation against an address, and bans it after too many.
@@ -229,50 +256,50 @@ impl Limiter {
             Violation::Http2Flood => (10, 0),
             _ => (1, 0),
         };
-        let is_repeat = usage.strikes.get() > 0 && now < usage.last_strike.get() + interval;
-        if permit.exempt.get() || limits.ban_after == 0 || is_repeat || usage.banned.get() {
+        let mut strikes = lock(&usage.strikes);
+        let is_repeat = strikes.count > 0 && now.saturating_sub(strikes.last_at) < interval;
+        if permit.exempt.get() || limits.ban_after == 0 || is_repeat || usage.banned.load(Relaxed) {
             return;
         }
-        if usage.strikes.get() == 0 || now >= usage.first_strike.get() + STRIKE_WINDOW {
-            usage.strikes.set(0);
-            usage.first_strike.set(now);
+        if !strikes.are_current(now) {
+            *strikes = Strikes { first_at: now, ..Strikes::default() };
         }
-        usage.strikes.set(usage.strikes.get().saturating_add(weight));
-        usage.last_strike.set(now);
-        let mut bans = self.bans.borrow_mut();
-        if usage.strikes.get() >= limits.ban_after && bans.len() < BANS_MAX {
+        strikes.count = strikes.count.saturating_add(weight);
+        strikes.last_at = now;
+        let mut bans = lock(&self.sources.bans);
+        if strikes.count >= limits.ban_after && bans.len() < BANS_MAX {
             let [network, _] = networks(client);
             let until = Some(unix_millis().saturating_add_unsigned(limits.ban_for * 1000));
             let reason = violation.as_str().to_owned();
             bans.insert(network, Blocked { source: Source(network), until, reason });
-            usage.strikes.set(0);
-            usage.banned.set(true);
+            strikes.count = 0;
+            usage.banned.store(true, Relaxed);
         }
     }
 
-    fn usage(&self, network: IpNet) -> Rc<Usage> {
-        let mut tracked = self.tracked.borrow_mut();
-        if tracked.len() >= self.purge_at.get().max(TRACKED_MAX) {
-            tracked.retain(|_, usage| Rc::strong_count(usage) > 1);
-            self.purge_at.set(tracked.len() + TRACKED_MAX);
+    fn usage(&self, network: IpNet) -> Arc<Usage> {
+        let mut tracked = lock(&self.sources.tracked);
+        if tracked.len() >= self.sources.purge_at.load(Relaxed).max(TRACKED_MAX) {
+            tracked.retain(|_, usage| Arc::strong_count(usage) > 1);
+            self.sources.purge_at.store(tracked.len() + TRACKED_MAX, Relaxed);
         }
         tracked.entry(network).or_default().clone()
     }
 
     /// Forgets idle sources and expired bans.
     pub fn sweep(&self, now: u64) {
-        let mut tracked = self.tracked.borrow_mut();
-        tracked.retain(|_, usage| Rc::strong_count(usage) > 1 || !usage.is_idle(now));
+        let mut tracked = lock(&self.sources.tracked);
+        tracked.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.is_idle(now));
         let wanted = tracked.len() * 2;
         tracked.shrink_to(wanted);
-        self.purge_at.set(self.purge_at.get().min(tracked.len() + TRACKED_MAX));
+        self.sources.purge_at.fetch_min(tracked.len() + TRACKED_MAX, Relaxed);
         let time = unix_millis();
-        self.bans.borrow_mut().retain(|_, ban| ban.applies_at(time));
+        lock(&self.sources.bans).retain(|_, ban| ban.applies_at(time));
     }
 
     /// Oldest first.
     pub fn bans(&self) -> Vec<Blocked> {
-        let mut bans: Vec<_> = self.bans.borrow().values().cloned().collect();
+        let mut bans: Vec<_> = lock(&self.sources.bans).values().cloned().collect();
         bans.sort_by_key(|ban| (ban.until, ban.source.0));
         bans
     }
@@ -338,7 +365,7 @@ mod tests {
             let client = IpAddr::V4(Ipv4Addr::from(number << 8));
             let permit = limiter.admit(client, true, 0).unwrap();
             limiter.strike(client, &permit, Violation::Malformed, 0);
-            assert!(limiter.tracked.borrow().len() <= TRACKED_MAX + 2);
+            assert!(lock(&limiter.sources.tracked).len() <= TRACKED_MAX + 2);
         }
         assert_eq!(limiter.bans().len(), BANS_MAX);
     }

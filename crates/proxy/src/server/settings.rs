@@ -10,6 +10,8 @@ use tokio_rustls::TlsAcceptor;
 use super::Server;
 use super::accept::Listener;
 use super::backend::Backend;
+use super::target_state::TargetState;
+use super::threads::Message;
 use crate::certificate;
 use crate::config::{Blocked, Config, ListenerProtocol, Protection, Route, Source};
 
@@ -55,38 +57,80 @@ impl Tls {
     }
 }
 
-/// `descriptors` has one socket per listener; it is empty for a retired process.
-pub(super) async fn apply(
+/// A checked configuration, with the parts that all threads share.
+pub(super) struct Update {
+    config: Config,
+    inherited_bans: Vec<Blocked>,
+    tls: Tls,
+    /// The position of each listener's backend.
+    default_backends: Vec<usize>,
+    /// For each backend, the state of each target.
+    target_states: Vec<Vec<Arc<TargetState>>>,
+}
+
+fn backend_index(config: &Config, name: Option<&String>) -> Result<usize, String> {
+    let mut backends = config.backends.iter();
+    let index = backends.position(|backend| name.is_none_or(|name| backend.name == *name));
+    index.ok_or_else(|| format!("there is no backend {name:?}"))
+}
+
+/// Configures all threads. `descriptors` has one socket per listener; it is empty for a retired
+/// process.
+pub(super) async fn configure(
     server: &Rc<Server>,
     config: Config,
     descriptors: Vec<OwnedFd>,
-    bans: Vec<Blocked>,
+    inherited_bans: Vec<Blocked>,
 ) -> Result<(), String> {
     let old = server.settings();
     let tls = Tls::new(&config, old.tls.as_ref())?;
-    let index_of = |name: Option<&String>| {
-        let index = config.backends.iter().position(|it| name.is_none_or(|name| it.name == *name));
-        index.ok_or_else(|| format!("there is no backend {name:?}"))
-    };
-    let defaults = config.listeners.iter().map(|listener| index_of(listener.backend.as_ref()));
-    let defaults: Vec<usize> = defaults.collect::<Result<_, _>>()?;
+    let names = config.listeners.iter().map(|listener| listener.backend.as_ref());
+    let default_backends =
+        names.map(|name| backend_index(&config, name)).collect::<Result<_, _>>()?;
     if !server.retired.get() && descriptors.len() != config.listeners.len() {
         return Err("the proxy has received too few sockets".to_owned());
     }
-    let backends = update_backends(server, &old, &config);
-    let (mut listeners, mut descriptors) = (Vec::new(), descriptors.into_iter());
-    for (wanted, default) in config.listeners.iter().zip(defaults) {
-        let (id, backend) = (config.socket_id(wanted), backends[default].clone());
+    let states = |wanted: &crate::config::Backend| {
+        let backend = old.backend(&wanted.name);
+        let state = |target| backend.map_or_else(Arc::default, |backend| backend.state_for(target));
+        wanted.targets.iter().map(state).collect()
+    };
+    let target_states = config.backends.iter().map(states).collect();
+    let started = server.start_threads(config.threads);
+    started.map_err(|error| format!("the proxy cannot start its threads: {error}"))?;
+    let update = Arc::new(Update { config, inherited_bans, tls, default_backends, target_states });
+    // The main thread is last, because it accepts for new listeners and resets removed targets.
+    for thread in server.threads() {
+        thread.call(|done| Message::Configure(update.clone(), done)).await;
+    }
+    apply(server, &update, descriptors).await;
+    Ok(())
+}
+
+/// Configures this thread.
+pub(super) async fn apply(server: &Rc<Server>, update: &Update, descriptors: Vec<OwnedFd>) {
+    let old = server.settings();
+    let config = &update.config;
+    let backends = update_backends(server, &old, update);
+    let mut listeners = Vec::new();
+    let mut descriptors = descriptors.into_iter();
+    for (wanted, default) in config.listeners.iter().zip(&update.default_backends) {
+        let id = config.socket_id(wanted);
+        let backend = backends[*default].clone();
         let descriptor = descriptors.next().filter(|_| !server.retired.get());
         if let Some(listener) = old.listeners.iter().find(|listener| listener.id == id) {
             listener.update(wanted.clone(), backend);
             listeners.push(listener.clone());
-        } else if let Some(descriptor) = descriptor {
-            listeners.push(Listener::start(server, id, wanted.clone(), backend, descriptor));
+            continue;
         }
+        let listener = Listener::new(id, wanted.clone(), backend);
+        if let Some(descriptor) = descriptor {
+            listener.accept_from(server.clone(), descriptor);
+        }
+        listeners.push(listener);
     }
     let with_backend = |route: &Route| {
-        let index = route.backend.as_ref().and_then(|name| index_of(Some(name)).ok());
+        let index = route.backend.as_ref().and_then(|name| backend_index(config, Some(name)).ok());
         (route.clone(), index.map(|index| backends[index].clone()))
     };
     let https = config.listeners.iter().find(|it| it.protocol == ListenerProtocol::Https);
@@ -99,12 +143,12 @@ pub(super) async fn apply(
         xff_trusted_cidrs: config.xff_trusted_cidrs.clone(),
         access_log: config.access_log,
         https_port: https.map(|listener| listener.port),
-        tls: Some(tls),
+        tls: Some(update.tls.clone()),
     });
     server.settings.replace(new.clone());
-    server.limiter.configure(&config, bans);
+    server.limiter.configure(config, &update.inherited_bans);
     server.connections.close_blocked(server);
-    server.targets_changed.notify_waiters();
+    server.shared.targets_changed.notify_waiters();
     if !server.retired.get() {
         server.exit_at.set(None);
     }
@@ -112,25 +156,30 @@ pub(super) async fn apply(
     {
         removed.close().await;
     }
-    Ok(())
 }
 
-fn update_backends(server: &Rc<Server>, old: &Settings, config: &Config) -> Vec<Rc<Backend>> {
+fn update_backends(server: &Rc<Server>, old: &Settings, update: &Update) -> Vec<Rc<Backend>> {
+    let config = &update.config;
     for backend in &old.backends {
         if config.backends.iter().all(|wanted| wanted.name != backend.config().name) {
             backend.clear();
         }
     }
-    let update = |wanted: &crate::config::Backend| {
-        let existing = old.backends.iter().find(|it| it.config().name == wanted.name);
-        let backend = existing.cloned().unwrap_or_else(|| Rc::new(Backend::new(wanted)));
-        backend.update(server, wanted);
-        backend
-    };
-    config.backends.iter().map(update).collect()
+    let mut backends = Vec::new();
+    for (wanted, states) in config.backends.iter().zip(&update.target_states) {
+        let existing = old.backend(&wanted.name).cloned();
+        let backend = existing.unwrap_or_else(|| Rc::new(Backend::new(wanted)));
+        backend.update(server, wanted, states);
+        backends.push(backend);
+    }
+    backends
 }
 
 impl Settings {
+    fn backend(&self, name: &str) -> Option<&Rc<Backend>> {
+        self.backends.iter().find(|backend| backend.config().name == name)
+    }
+
     /// The backend for a TLS connection with this server name, if a route names one.
     pub fn backend_for_server_name(&self, name: &str) -> Option<Rc<Backend>> {
         let by_host =

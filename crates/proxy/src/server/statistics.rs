@@ -1,12 +1,13 @@
 //! Counters and the access log.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::limits::{Bucket, Violation};
+use super::lock;
 use crate::status::{Counters, DURATION_BUCKETS, LogEntry, LogQuery};
 
 /// The number of access log entries that are kept.
@@ -14,11 +15,17 @@ const LOG_ENTRIES: usize = 1000;
 /// The most rejections per second in the access log, so that a flood does not displace the rest.
 const LOGGED_REJECTION_RATE: u32 = 10;
 
+/// The counters of one thread.
 #[derive(Default)]
 pub(super) struct Statistics {
     counters: RefCell<Counters>,
-    log: RefCell<VecDeque<Record>>,
-    logged: Cell<u64>,
+}
+
+/// The log of all threads.
+#[derive(Default)]
+pub(super) struct AccessLog {
+    /// The last entries, and the number of all.
+    entries: Mutex<(VecDeque<Record>, u64)>,
     logged_rejections: Bucket,
 }
 
@@ -28,7 +35,7 @@ pub(super) struct Record {
     /// The method, the host and the path, separated by spaces.
     pub request: String,
     pub status: u16,
-    pub target: Option<Rc<str>>,
+    pub target: Option<Arc<str>>,
     pub sent_bytes: u64,
     pub started: Instant,
     pub duration: Duration,
@@ -75,24 +82,27 @@ impl Statistics {
             counters.durations[bucket] += 1;
         }
     }
+}
 
+impl AccessLog {
     pub fn append(&self, record: Record, now: u64) {
         if record.violation.is_some() && !self.logged_rejections.take(LOGGED_REJECTION_RATE, now) {
             return;
         }
-        let mut log = self.log.borrow_mut();
+        let (log, logged) = &mut *lock(&self.entries);
         if log.len() == LOG_ENTRIES {
             log.pop_front();
         }
         log.push_back(record);
-        self.logged.set(self.logged.get() + 1);
+        *logged += 1;
     }
 
-    pub fn log(&self, query: LogQuery) -> Vec<LogEntry> {
-        let (log, now) = (self.log.borrow(), crate::unix_millis());
+    pub fn read(&self, query: LogQuery) -> Vec<LogEntry> {
+        let now = crate::unix_millis();
+        let (log, logged) = &*lock(&self.entries);
         // A higher number is from an earlier process.
-        let after = if query.after > self.logged.get() { 0 } else { query.after };
-        let numbered = (after + 1..=self.logged.get()).rev().zip(log.iter().rev());
+        let after = if query.after > *logged { 0 } else { query.after };
+        let numbered = (after + 1..=*logged).rev().zip(log.iter().rev());
         let entry = |(sequence, record): (u64, &Record)| {
             let mut parts = record.request.splitn(3, ' ').map(str::to_owned);
             let age = record.started.elapsed().saturating_sub(record.duration);

@@ -1,9 +1,11 @@
-//! One target of a backend: its health, its open requests and how to connect to it.
+//! One thread's view of a target: its settings, its idle connections and how to connect to it.
 
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use socket2::TcpKeepalive;
@@ -13,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::backend::hash;
 use super::http::upstream::Pool;
+use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::target_tls::TargetTls;
 use crate::config::{self, Endpoint, TargetMode};
@@ -26,56 +29,46 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 pub(super) struct Target {
     pub id: String,
-    pub name: RefCell<Rc<str>>,
+    pub name: RefCell<Arc<str>>,
     /// The hash of its stable key.
     pub hash: u64,
     pub endpoint: Option<Endpoint>,
     pub weight: Cell<u32>,
     pub mode: Cell<TargetMode>,
-    pub health: Cell<Health>,
-    /// The result of the last health check; `None` before the first.
-    pub last_check: RefCell<Option<Result<(), String>>>,
+    pub state: Arc<TargetState>,
+    /// This thread checks its health.
+    is_checked_here: bool,
     /// Wakes its health check.
     pub check_now: Notify,
-    /// When it last became healthy, by [`super::Server::now`].
-    pub healthy_since: Cell<u64>,
-    /// Consecutive failed requests.
-    pub failures: Cell<u32>,
-    pub ejected_until: Cell<u64>,
     /// The state of smooth weighted round robin.
     pub credit: Cell<i64>,
-    /// Shared with its predecessors at other addresses, which may still have requests.
-    pub usage: Rc<Usage>,
-    pub pool: Pool,
-}
-
-#[derive(Default)]
-pub(super) struct Usage {
-    pub active: Cell<u32>,
-    total: Cell<u64>,
-    pub failures: Cell<u64>,
+    pool: Pool,
+    /// The connection epoch that `pool` is from.
+    pool_epoch: Cell<u64>,
 }
 
 /// A request or connection on a target. The target is drained when its last lease is dropped.
 pub(super) struct Lease(pub Rc<Target>);
 
 impl Lease {
-    pub fn new(target: Rc<Target>) -> Self {
-        let usage = &target.usage;
-        usage.active.set(usage.active.get() + 1);
-        usage.total.set(usage.total.get() + 1);
-        Self(target)
+    /// `None` if the target has `max_active` leases; 0 is unlimited.
+    pub fn acquire(target: &Rc<Target>, max_active: u32) -> Option<Self> {
+        let usage = &target.state.usage;
+        let add = |active| (max_active == 0 || active < max_active).then_some(active + 1);
+        usage.active.fetch_update(Relaxed, Relaxed, add).ok()?;
+        usage.total.fetch_add(1, Relaxed);
+        Some(Self(target.clone()))
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.0.usage.active.set(self.0.usage.active.get() - 1);
+        self.0.state.usage.active.fetch_sub(1, Relaxed);
     }
 }
 
 impl Target {
-    pub fn new(config: &config::Target, usage: Rc<Usage>) -> Self {
+    pub fn new(config: &config::Target, state: Arc<TargetState>, is_checked_here: bool) -> Self {
         Self {
             id: config.id.clone(),
             name: RefCell::new(config.name.as_str().into()),
@@ -83,16 +76,22 @@ impl Target {
             endpoint: config.endpoint.clone(),
             weight: Cell::new(config.weight.max(1)),
             mode: Cell::new(config.mode),
-            health: Cell::default(),
-            last_check: RefCell::default(),
+            state,
+            is_checked_here,
             check_now: Notify::new(),
-            healthy_since: Cell::new(0),
-            failures: Cell::new(0),
-            ejected_until: Cell::new(0),
             credit: Cell::new(0),
-            usage,
             pool: Pool::default(),
+            pool_epoch: Cell::new(0),
         }
+    }
+
+    /// This thread's idle connections, without those from before a change of health.
+    pub fn pool(&self) -> &Pool {
+        let epoch = self.state.connection_epoch();
+        if self.pool_epoch.replace(epoch) != epoch {
+            self.pool.clear();
+        }
+        &self.pool
     }
 
     pub fn update(&self, config: &config::Target) {
@@ -107,11 +106,8 @@ impl Target {
         }
         self.pool.clear();
         // What happens to the guest in the meantime is unknown.
-        if !self.is_enabled() {
-            self.health.set(Health::Pending);
-            self.last_check.take();
-            self.failures.set(0);
-            self.ejected_until.set(0);
+        if self.is_checked_here && !self.is_enabled() {
+            self.state.forget_health();
         }
         self.check_now.notify_one();
     }
@@ -121,14 +117,10 @@ impl Target {
         matches!(self.mode.get(), TargetMode::Active | TargetMode::Standby)
     }
 
-    pub fn is_healthy(&self, now: u64) -> bool {
-        self.health.get() == Health::Healthy && self.ejected_until.get() <= now
-    }
-
     /// Whether it may become available within moments.
     pub fn is_expected(&self) -> bool {
         self.mode.get() == TargetMode::Paused
-            || self.is_enabled() && self.last_check.borrow().is_none()
+            || self.is_enabled() && self.state.checks().last.is_none()
     }
 
     /// Connects to its traffic port, or to `port`. `preamble` is sent before a TLS handshake.
@@ -156,17 +148,22 @@ impl Target {
     }
 
     pub fn status(&self, now: u64) -> TargetStatus {
-        let failed_check = self.last_check.borrow().clone().and_then(Result::err);
-        let (health, reason) = match self.health.get() {
-            Health::Healthy if self.is_healthy(now) => (Health::Healthy, None),
+        let checks = self.state.checks();
+        let (health, reason) = match checks.health {
+            Health::Healthy if self.state.is_healthy(now) => (Health::Healthy, None),
             Health::Healthy => {
                 (Health::Unhealthy, Some("ejected after failed requests".to_owned()))
             }
-            health => (health, failed_check),
+            health => (health, checks.last.and_then(Result::err)),
         };
-        let Usage { active, total, failures } = &*self.usage;
-        let (active, total, failures) = (active.get().into(), total.get(), failures.get());
-        TargetStatus { id: self.id.clone(), health, reason, active, total, failures }
+        TargetStatus {
+            id: self.id.clone(),
+            health,
+            reason,
+            active: self.state.active_requests().into(),
+            total: self.state.usage.total.load(Relaxed),
+            failures: self.state.usage.failures.load(Relaxed),
+        }
     }
 }
 

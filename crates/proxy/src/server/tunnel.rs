@@ -46,7 +46,7 @@ pub(super) async fn serve(client: Client, server_name: Option<String>) {
 pub(super) struct SessionLog<'a> {
     connection: &'a Connection,
     request: String,
-    target: Option<std::rc::Rc<str>>,
+    target: Option<std::sync::Arc<str>>,
     started: Instant,
     pub sent_bytes: u64,
 }
@@ -75,7 +75,7 @@ impl Drop for SessionLog<'_> {
                 duration: self.started.elapsed(),
                 violation: None,
             };
-            server.statistics.append(record, server.now());
+            server.shared.log.append(record, server.now());
         }
     }
 }
@@ -96,7 +96,7 @@ async fn connect(
         let limit = Duration::from_secs(config.connect_timeout);
         match timeout(limit, lease.0.connect(None, &preamble, backend.tls().as_deref())).await {
             Ok(Ok(stream)) => {
-                lease.0.failures.set(0);
+                lease.0.state.record_success();
                 return Some((lease, stream));
             }
             Ok(Err(error)) if is_local_error(&error) => return None,

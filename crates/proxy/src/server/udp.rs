@@ -13,7 +13,7 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use super::Server;
-use super::accept::{Listener, canonical, connection_limit, descriptor_limit};
+use super::accept::{Listener, canonical, connection_limit, descriptor_limit, make_space};
 use super::backend::Choice;
 use super::connection::{Connection, Connections, Phase, Registration};
 use super::datagram::{self, LocalAddress};
@@ -47,7 +47,7 @@ impl Session {
     /// Whether the client's next datagram should go to a newly chosen target.
     fn is_stale(&self) -> bool {
         let target = &self.lease.0;
-        target.mode.get() != self.mode || !target.is_healthy(self.connection.server.now())
+        target.mode.get() != self.mode || !target.state.is_healthy(self.connection.server.now())
     }
 }
 
@@ -89,7 +89,7 @@ fn open(
 ) -> Option<Rc<Session>> {
     let (client, now) = (canonical(peer), server.now());
     let permit = server.limiter.admit(client.ip(), false, now).and_then(|permit| {
-        let fits = server.connections.make_space(connection_limit(server, descriptors), now);
+        let fits = make_space(server, connection_limit(server, descriptors));
         if fits { Ok(permit) } else { Err(Violation::Connections) }
     });
     let permit =
@@ -160,7 +160,7 @@ async fn relay_responses(entry: Entry) {
         }
         let mut buffer = shared.buffer.borrow_mut();
         let Ok(length) = socket.try_recv(&mut buffer) else { continue };
-        lease.0.failures.set(0);
+        lease.0.state.record_success();
         connection.enter(Phase::Udp);
         let Some(local) = entry.session.local.get() else { continue };
         if datagram::send(&shared.socket, &buffer[..length], entry.peer, &local).is_ok() {

@@ -347,3 +347,66 @@ async fn a_304_with_a_length_does_not_stall_the_connection() {
     let both = raw(proxy.address, "GET / HTTP/1.1\r\nhost: a\r\n\r\nGET / HTTP/1.0\r\n\r\n").await;
     assert_eq!(both.matches(" 304 ").count(), 2, "{both}");
 }
+
+#[tokio::test]
+async fn bytes_after_a_response_never_reach_the_next_client() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = Proxy::start("http", &[listener.local_addr().unwrap()], |_| {}).await;
+    let response = |body| format!("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n{body}");
+    let mut open = Vec::new();
+    for _ in 0..2 {
+        let respond = async {
+            let mut target = listener.accept().await.unwrap().0;
+            read_until(&mut target, "\r\n\r\n").await;
+            target.write_all((response("mine") + &response("more")).as_bytes()).await.unwrap();
+            open.push(target);
+        };
+        let request = async { assert!(get(proxy.address, "/", "").await.ends_with("\nmine")) };
+        tokio::join!(request, respond);
+    }
+}
+
+#[tokio::test]
+async fn a_response_head_that_is_invalid_or_too_large_gives_502() {
+    let huge = format!("HTTP/1.1 200 OK\r\nlong: {}\r\n\r\n", "x".repeat(200 << 10));
+    for response in ["SSH-2.0\r\n", "HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n", huge.leak()] {
+        let no_retry = |config: &mut serde_json::Value| config["backends"][0]["retries"] = json!(0);
+        let proxy = Proxy::start("http", &[abrupt_target(response).await], no_retry).await;
+        assert!(get(proxy.address, "/", "").await.starts_with("HTTP/1.1 502"));
+    }
+}
+
+#[tokio::test]
+async fn a_reset_upload_does_not_look_complete() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut proxy = Proxy::start("http", &[listener.local_addr().unwrap()], |_| {}).await;
+    let (mut sender, connection) =
+        h2::client::handshake(connect(proxy.address).await).await.unwrap();
+    tokio::spawn(connection);
+    for length in [None, Some(9)] {
+        let mut post = http::Request::post("http://a.test/").body(()).unwrap();
+        post.headers_mut().extend(length.map(|bytes| (http::header::CONTENT_LENGTH, bytes.into())));
+        let (_response, mut body) = sender.send_request(post, false).unwrap();
+        body.send_data("part".into(), false).unwrap();
+        let mut target = listener.accept().await.unwrap().0;
+        read_until(&mut target, "part").await;
+        body.send_reset(h2::Reason::NO_ERROR);
+        assert_eq!(read_to_end(&mut target).await.trim(), "");
+    }
+    assert_eq!(proxy.status().targets[0].failures, 0);
+}
+
+#[tokio::test]
+async fn endless_interim_responses_give_504() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let short =
+        |config: &mut serde_json::Value| config["backends"][0]["response_timeout"] = json!(1);
+    let proxy = Proxy::start("http", &[listener.local_addr().unwrap()], short).await;
+    tokio::spawn(async move {
+        let mut target = listener.accept().await.unwrap().0;
+        read_until(&mut target, "\r\n\r\n").await;
+        let heads = "HTTP/1.1 102 Processing\r\n\r\n".repeat(10_000);
+        while target.write_all(heads.as_bytes()).await.is_ok() {}
+    });
+    assert!(get(proxy.address, "/", "").await.starts_with("HTTP/1.1 504"));
+}

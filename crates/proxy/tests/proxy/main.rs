@@ -12,4 +12,5 @@ mod lifecycle;
 mod protection;
 mod target;
 mod target_tls;
+mod threads;
 mod transport;

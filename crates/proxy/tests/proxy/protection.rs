@@ -74,6 +74,28 @@ async fn an_upload_that_is_ahead_of_the_minimum_rate_may_pause() {
 }
 
 #[tokio::test]
+async fn a_target_that_does_not_read_is_not_the_fault_of_the_client() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut proxy = Proxy::start("http", &[listener.local_addr().unwrap()], |config| {
+        config["protection"]["header_timeout"] = json!(1);
+        config["protection"]["idle_timeout"] = json!(1);
+        config["protection"]["min_transfer_rate"] = json!(256);
+        config["backends"][0]["response_timeout"] = json!(3);
+    })
+    .await;
+    let mut client = connect(proxy.address).await;
+    tokio::spawn(async move {
+        let head = "PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 1000000000\r\n\r\n";
+        client.write_all(head.as_bytes()).await.unwrap();
+        while client.write_all(&[0; 4096]).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+    });
+    let status = proxy.until("the log", |status| !status.log.is_empty()).await;
+    assert_eq!(json!([status.log[0].status, status.counters.rejected]), json!([504, {}]));
+}
+
+#[tokio::test]
 async fn oversized_cookies_are_logged_and_ban_nobody() {
     let (mut proxy, _) = protected(&json!({"ban_after": 2})).await;
     for _ in 0..3 {

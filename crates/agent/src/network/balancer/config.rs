@@ -45,6 +45,7 @@ pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<confi
         allow: convert(&spec.allow)?,
         xff_trusted_cidrs: convert(&spec.xff_trusted_cidrs)?,
         access_log: spec.access_log,
+        threads: spec.threads.unwrap_or(1),
     })
 }
 

@@ -33,6 +33,7 @@ pub(super) const COLUMNS: &[Column<Balancer>] = &[
         let report = balancer.status.current_report();
         lines(report.iter().flat_map(|report| report.certificate_warnings.iter().cloned()))
     }),
+    Column::detail("Threads", |balancer| balancer.spec.threads.unwrap_or(1).to_string()),
     Column::detail("XFF trusted", |balancer| balancer.spec.xff_trusted_cidrs.join(" ")),
     Column::detail("Denied", denied),
     Column::detail("Allowed", |balancer| balancer.spec.allow.join(" ")),

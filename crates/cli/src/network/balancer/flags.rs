@@ -79,6 +79,9 @@ pub struct SpecFlags {
     /// How long a target's stop, restart or migration waits for its requests [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     drain_timeout: Option<Seconds>,
+    /// Number of threads that serve TCP connections, up to 16 [default: 1]
+    #[arg(long, value_name = "N")]
+    threads: Option<u32>,
     /// Set a limit of spec.protection (request-rate-per-address=100); 0 disables it; may be
     /// repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
@@ -107,6 +110,7 @@ impl SpecFlags {
             spec["acme"]["domains"] = json!(self.acme);
             put(&mut spec["acme"], "email", self.acme_email.as_deref());
         }
+        put(spec, "threads", self.threads);
         put(spec, "node", self.node.as_deref().map(name_or_null));
         if self.address.is_some() || self.floating_ip.is_some() {
             spec["address"] = json!(self.address);

@@ -26,6 +26,8 @@ impl LoadBalancerSpec {
         check_count("spec.deny", self.deny.len(), 0..=1024)?;
         check_count("spec.allow", self.allow.len(), 0..=256)?;
         check_count("spec.xff_trusted_cidrs", self.xff_trusted_cidrs.len(), 0..=64)?;
+        let has_valid_threads = self.threads.is_none_or(|threads| (1..=16).contains(&threads));
+        require(has_valid_threads, "spec.threads", "a load balancer can have 1 to 16 threads")?;
         let mut names = BTreeSet::new();
         check_each("spec.backends", &self.backends, |backend| {
             let twice = format!("two backends are named \"{}\"", backend.name);

@@ -67,6 +67,11 @@ pub struct LoadBalancerSpec {
     /// Keeps the most recent requests and connections in memory.
     #[serde(default = "enabled")]
     pub access_log: bool,
+    /// The number of threads that serve TCP connections; 1 by default. Each one after the first
+    /// counts as a CPU in quotas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 16)]
+    pub threads: Option<u32>,
 }
 
 fn drain_timeout() -> Seconds {

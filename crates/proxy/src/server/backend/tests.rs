@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::status::Health;
 
 fn backend(options: &Value, weights: &[u32]) -> Backend {
     let mut config = json!({
@@ -18,8 +19,8 @@ fn backend(options: &Value, weights: &[u32]) -> Backend {
     let target = |(index, weight): (usize, &u32)| {
         let id = index.to_string();
         let config = json!({"id": id, "key": id, "name": id, "weight": weight, "mode": "active"});
-        let target = Target::new(&serde_json::from_value(config).unwrap(), Rc::default());
-        target.health.set(Health::Healthy);
+        let target = Target::new(&serde_json::from_value(config).unwrap(), Arc::default(), true);
+        target.state.record_check(Ok(()), Health::Healthy, 0);
         Rc::new(target)
     };
     backend.targets.replace(weights.iter().enumerate().map(target).collect());
@@ -60,7 +61,7 @@ fn random_and_hashes_follow_the_weights() {
 fn least_connections_fills_targets_by_weight() {
     let backend = backend(&json!({"algorithm": "least_connections"}), &[1, 3]);
     let _open: Vec<_> = (0..40).map(|client| choose(&backend, client, 0)).collect();
-    let active: Vec<_> = backend.targets().iter().map(|it| it.usage.active.get()).collect();
+    let active: Vec<_> = backend.targets().iter().map(|it| it.state.active_requests()).collect();
     assert_eq!(active, [10, 30]);
 }
 
@@ -77,7 +78,8 @@ fn consistent_hash_moves_only_the_clients_of_a_removed_target() {
 #[test]
 fn slow_start_raises_the_share_of_a_new_target() {
     let backend = backend(&json!({"slow_start": 10}), &[1, 1]);
-    backend.targets()[1].healthy_since.set(100_000);
+    backend.targets()[1].state.forget_health();
+    backend.targets()[1].state.record_check(Ok(()), Health::Healthy, 100_000);
     assert_eq!(shares(&choices(&backend, 110, 100_000)), [100, 10]);
     assert_eq!(shares(&choices(&backend, 150, 105_000)), [100, 50]);
     assert_eq!(shares(&choices(&backend, 200, 110_000)), [100, 100]);
@@ -100,7 +102,7 @@ fn a_standby_target_is_used_only_as_a_last_resort() {
     let backend = backend(&json!({}), &[1, 1]);
     backend.targets()[0].set_mode(TargetMode::Standby);
     assert_eq!(shares(&choices(&backend, 4, 0)), [0, 4]);
-    backend.targets()[1].health.set(Health::Unhealthy);
+    backend.targets()[1].state.record_check(Err(String::new()), Health::Unhealthy, 0);
     assert_eq!(shares(&choices(&backend, 4, 0)), [4, 0]);
     backend.targets()[0].set_mode(TargetMode::Paused);
     assert_eq!(choose(&backend, 0, 0).err(), Some(Unavailable::NoHealthyTarget));

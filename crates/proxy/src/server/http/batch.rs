@@ -29,7 +29,7 @@ trait Queued {
 /// A stream whose small writes join the current batch.
 ///
 /// A flush succeeds as soon as the bytes are in the batch. If the batch cannot send all of them,
-/// the writer is woken and has to flush again, which `hyper` does whenever it is polled.
+/// the writer is woken and has to flush again, which a connection does whenever it is polled.
 pub(super) struct Batched<S>(Rc<RefCell<State<S>>>);
 
 struct State<S> {

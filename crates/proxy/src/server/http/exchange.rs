@@ -91,7 +91,11 @@ impl Drop for Exchange {
                 duration,
                 violation: self.violation,
             };
-            statistics.append(record, connection.server.millis_at(self.started + duration));
+            connection
+                .server
+                .shared
+                .log
+                .append(record, connection.server.millis_at(self.started + duration));
         }
     }
 }

@@ -1,45 +1,27 @@
 //! Handles a request: applies the limits, sends it to a target, and retries where that is safe.
 
-use std::cell::Cell;
 use std::convert::Infallible;
-use std::io;
-use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, Version};
-use hyper::body::{Body, Incoming};
-use tokio::time::timeout;
+use hyper::body::Incoming;
 
-use super::body::{Content, RequestBody, ResponseBody, Upload};
+use super::attempt::{Attempt, Failed, Failure};
+use super::body::{Content, RequestBody, ResponseBody};
 use super::exchange::Exchange;
 use super::forwarded::Forwarded;
 use super::headers;
 use super::routing::{self, Action};
-use super::upstream::{self, Http1, Http2, SendError};
 use crate::config::{self, BackendProtocol};
 use crate::server::backend::{Backend, Choice, Unavailable};
 use crate::server::limits::Violation;
-use crate::server::proxy_protocol;
-use crate::server::target::{Lease, Target, is_local_error};
+use crate::server::target::Lease;
 
 /// How often a request is sent again because a reused connection had been closed.
 const STALE_RETRIES: u32 = 4;
-
-/// Why a request got no response from a target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
-    Unavailable(Unavailable),
-    Connect,
-    /// The connection ended, or the response was invalid.
-    Response,
-    Timeout,
-    /// The client's body was incomplete or invalid.
-    Client,
-}
 
 impl Failure {
     fn response(self) -> Response<Content> {
@@ -188,7 +170,7 @@ fn prepare(exchange: &Exchange, backend: Rc<Backend>, mut head: Parts, body: Inc
             .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
     let cookie = config.sticky_cookie.as_deref();
     let sticky = cookie.and_then(|cookie| headers::sticky_target(&head.headers, cookie));
-    let is_upgrade = headers::prepare_request(&mut head, exchange, !body.is_end_stream(), &config);
+    let is_upgrade = headers::prepare_request(&mut head, exchange, &config);
     let body = RequestBody::new(body, &exchange.session, is_grpc);
     let request = Box::new(Request::from_parts(head, body));
     Prepared { request, backend, config, sticky, is_upgrade }
@@ -205,7 +187,7 @@ async fn forward(
     if matches!(response.status().as_u16(), 502..=504) {
         backend.record_failure(target, session.connection.server.now());
     } else {
-        target.failures.set(0);
+        target.state.record_success();
     }
     if let Some(cookie) = cookie.filter(|_| sticky != Some(target.hash)) {
         headers::set_sticky_target(
@@ -220,7 +202,7 @@ async fn forward(
         return Ok(response);
     }
     let content = std::mem::replace(response.body_mut(), Content::Local(None));
-    let (Content::Http1 { connection: Some(connection), .. }, true) = (content, is_upgrade) else {
+    let (Content::Http1(connection), true) = (content, is_upgrade) else {
         return Err(Failure::Response);
     };
     let socket = Box::pin(connection.into_upgraded()).await.ok_or(Failure::Response)?;
@@ -228,12 +210,11 @@ async fn forward(
     if session.is_mid_body.get() || session.open_bodies.get() > 0 {
         return Err(Failure::Response);
     }
-    session.upgraded.replace(Some((socket, Lease::new(target.clone()))));
+    session.upgraded.replace(Lease::acquire(target, 0).map(|lease| (socket, lease)));
     Ok(response)
 }
 
-/// A request is sent again only if no byte of it was written, or if it is idempotent and has no
-/// body. Leaves the lease of the last target in `exchange`.
+/// Leaves the lease of the last target in `exchange`.
 async fn send_with_retries(
     exchange: &mut Exchange,
     backend: &Backend,
@@ -256,140 +237,24 @@ async fn send_with_retries(
                 .map_err(Failure::Unavailable)?,
         };
         let target = exchange.lease.insert(lease).0.clone();
-        let Failed { failure, retry, is_stale } =
-            match attempt(exchange, backend, config, &target, request, now).await {
-                Ok(response) => return Ok(response),
-                Err(failed) => *failed,
-            };
+        let attempt = Attempt { exchange, backend, config, target: &target, now };
+        let Failed { failure, can_retry, is_stale } = match attempt.send(&mut request).await {
+            Ok(response) => return Ok(response),
+            Err(failed) => failed,
+        };
         now = server.now();
         if is_stale && stale < STALE_RETRIES {
             stale += 1;
-            target.pool.sweep(now);
+            target.pool().sweep(now);
         } else {
             if !matches!(failure, Failure::Client | Failure::Unavailable(_)) {
                 backend.record_failure(&target, now);
             }
             tried.push(target.hash);
         }
-        request = retry.filter(|_| tried.len() <= config.retries as usize).ok_or(failure)?;
+        if !can_retry || tried.len() > config.retries as usize {
+            return Err(failure);
+        }
         server.statistics.update(|counters| counters.retries += 1);
-    }
-}
-
-struct Failed {
-    failure: Failure,
-    /// The request, if it may be sent again.
-    retry: Option<Outgoing>,
-    /// The connection was reused, so the target may simply have closed it.
-    is_stale: bool,
-}
-
-enum Upstream {
-    Http1(Box<Http1>),
-    Http2(Http2),
-}
-
-async fn attempt(
-    exchange: &Exchange,
-    backend: &Backend,
-    config: &config::Backend,
-    target: &Target,
-    request: Outgoing,
-    now: u64,
-) -> Result<Response<Content>, Box<Failed>> {
-    let reused = match config.protocol {
-        BackendProtocol::Http2 => {
-            target.pool.http2.borrow().clone().filter(|it| !it.is_closed()).map(Upstream::Http2)
-        }
-        _ => target.pool.take(now).map(Upstream::Http1),
-    };
-    let is_reused = reused.is_some();
-    let mut upstream = match reused {
-        Some(upstream) => upstream,
-        None => match Box::pin(connect(exchange, backend, config, target)).await {
-            Ok(upstream) => upstream,
-            Err(failure) => {
-                return Err(Box::new(Failed { failure, retry: Some(request), is_stale: false }));
-            }
-        },
-    };
-    let upload = request.body().state();
-    let copy = (upload.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
-    let (limit, progress) = (Duration::from_secs(config.response_timeout), upload.as_ref());
-    let result = match &mut upstream {
-        Upstream::Http1(it) => within_timeout(pin!(it.send(request)), limit, progress).await,
-        Upstream::Http2(it) => {
-            let sent = Box::pin(it.try_send_request(*request));
-            within_timeout(sent, limit, progress).await
-        }
-    };
-    let (failure, retry) = match result {
-        Some(Ok(response)) => {
-            return Ok(response.map(|body| match upstream {
-                Upstream::Http1(it) => {
-                    Content::Http1 { body, connection: Some(it), has_ended: false }
-                }
-                Upstream::Http2(_) => Content::Http2(body),
-            }));
-        }
-        Some(Err(_)) if upload.is_some_and(|it| it.get() == Upload::Failed) => {
-            (Failure::Client, None)
-        }
-        Some(Err(mut error)) => (Failure::Response, error.take_message().map(Box::new).or(copy)),
-        None => (Failure::Timeout, None),
-    };
-    Err(Box::new(Failed { failure, retry, is_stale: is_reused && failure == Failure::Response }))
-}
-
-/// Waits for a response. The timeout starts again for as long as the request's body makes progress.
-async fn within_timeout(
-    mut sent: impl Future<Output = Result<Response<Incoming>, SendError>> + Unpin,
-    limit: Duration,
-    upload: Option<&Rc<Cell<Upload>>>,
-) -> Option<Result<Response<Incoming>, SendError>> {
-    loop {
-        match timeout(limit, &mut sent).await {
-            Ok(result) => return Some(result),
-            Err(_) if upload.is_some_and(|it| it.replace(Upload::Quiet) == Upload::Active) => {}
-            Err(_) => return None,
-        }
-    }
-}
-
-fn copy_head(request: &Request<RequestBody>) -> Outgoing {
-    let mut copy = Box::new(Request::new(RequestBody::empty()));
-    *copy.method_mut() = request.method().clone();
-    *copy.uri_mut() = request.uri().clone();
-    *copy.version_mut() = request.version();
-    *copy.headers_mut() = request.headers().clone();
-    copy
-}
-
-async fn connect(
-    exchange: &Exchange,
-    backend: &Backend,
-    config: &config::Backend,
-    target: &Target,
-) -> Result<Upstream, Failure> {
-    let session = &exchange.session;
-    let client = SocketAddr::new(exchange.client(), session.connection.client.get().port());
-    let preamble = proxy_protocol::header(config.proxy_protocol, client, session.local);
-    let connected = timeout(Duration::from_secs(config.connect_timeout), async {
-        let stream = target.connect(None, &preamble, backend.tls().as_deref()).await?;
-        if config.protocol == BackendProtocol::Http2 {
-            let sender = upstream::http2_handshake(stream).await?;
-            target.pool.http2.replace(Some(sender.clone()));
-            return io::Result::Ok(Upstream::Http2(sender));
-        }
-        let mut connection = Http1::handshake(stream).await?;
-        connection.is_private = !preamble.is_empty();
-        Ok(Upstream::Http1(connection))
-    });
-    match connected.await {
-        Ok(Ok(upstream)) => Ok(upstream),
-        Ok(Err(error)) if is_local_error(&error) => {
-            Err(Failure::Unavailable(Unavailable::Overloaded))
-        }
-        _ => Err(Failure::Connect),
     }
 }

@@ -65,7 +65,10 @@ pub(super) fn path_and_query(uri: &Uri) -> &str {
     uri.path_and_query().map_or("/", PathAndQuery::as_str)
 }
 
-fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+pub(super) fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
 }
@@ -90,7 +93,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool
 
 /// Whether a client could pass the header off as one that the proxy has set. Some frameworks read
 /// `_` as `-`.
-fn is_forwarding_header(name: &HeaderName) -> bool {
+pub(super) fn is_forwarding_header(name: &HeaderName) -> bool {
     let text = name.as_str();
     if !text.starts_with('x') {
         return matches!(*name, FORWARDED | PROXY_AUTHORIZATION);
@@ -114,12 +117,7 @@ fn is_allowed_upgrade(value: &HeaderValue) -> bool {
 }
 
 /// Turns a client's request into the one for a target. Returns whether it asks for an upgrade.
-pub(super) fn prepare_request(
-    head: &mut Parts,
-    exchange: &Exchange,
-    has_body: bool,
-    backend: &Backend,
-) -> bool {
+pub(super) fn prepare_request(head: &mut Parts, exchange: &Exchange, backend: &Backend) -> bool {
     let session = &exchange.session;
     let is_http2 = backend.protocol == BackendProtocol::Http2;
     let headers = &mut head.headers;
@@ -156,19 +154,15 @@ pub(super) fn prepare_request(
     if is_http2 {
         address_for_http2(head, if backend.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
     } else {
-        address_for_http1(head, has_body);
+        address_for_http1(head);
     }
     head.extensions.clear();
     is_upgrade
 }
 
-fn address_for_http1(head: &mut Parts, has_body: bool) {
+fn address_for_http1(head: &mut Parts) {
     if head.uri.authority().is_some() {
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
-    }
-    // Without it, `hyper` sends a GET without its body.
-    if has_body && !head.headers.contains_key(CONTENT_LENGTH) {
-        head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
     // HTTP/2 may split the cookies into several fields, and HTTP/1 allows only one.
     if head.version == Version::HTTP_2 && head.headers.get_all(COOKIE).iter().nth(1).is_some() {
