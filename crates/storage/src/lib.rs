@@ -13,6 +13,7 @@ pub mod cloud_init;
 pub mod contract;
 pub mod dir;
 pub mod drbd;
+pub mod early_sync;
 pub mod export;
 mod guest_agent;
 pub mod image;

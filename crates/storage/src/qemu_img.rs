@@ -297,7 +297,7 @@ impl QemuImg {
     ) -> Result<ProcessOutput> {
         let mut command = Command::new(&self.program);
         keys::pass(command.args(args.first()), keys.iter().flatten().copied())?;
-        command.args(args.iter().skip(1)).env("LC_ALL", "C").kill_on_drop(true);
+        command.args(args.iter().skip(1)).envs(TOOL_ENVIRONMENT).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with_parent(&mut command);
         let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
@@ -327,6 +327,13 @@ impl QemuImg {
             .hint("on Debian: sudo apt install qemu-utils")
     }
 }
+
+/// The environment of `qemu-img` and `qemu-nbd`. They allocate a buffer for each request, which
+/// glibc would otherwise return to the kernel and fault in again.
+pub const TOOL_ENVIRONMENT: [(&str, &str); 2] = [
+    ("LC_ALL", "C"),
+    ("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=16777216:glibc.malloc.trim_threshold=67108864"),
+];
 
 /// The options for a qcow2 disk, without those for its backing image.
 fn top_layer(path: &Path, key: Option<&VolumeKey>) -> String {

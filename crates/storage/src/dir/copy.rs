@@ -18,6 +18,7 @@ use super::super::{
 };
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
+use crate::early_sync;
 use crate::image::transfer;
 
 impl DirPool {
@@ -51,7 +52,7 @@ impl DirPool {
             size,
             keys,
         };
-        self.inner.qemu_img.copy(&copy, progress).await?;
+        early_sync::during(path, Box::pin(self.inner.qemu_img.copy(&copy, progress))).await?;
         let path = path.to_owned();
         blocking(move || {
             let file = File::open(&path).map_err(io_error::at(&path, "open"))?;

@@ -17,11 +17,11 @@ use super::file_set::{self, FileSet, MainFile};
 use super::ova::{self, Ova};
 use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
-use super::writeback::BackgroundWriteback;
 use super::{
     CD, CONTAINER, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive,
     checksum, extents, extract, report, step, vma, vmdk,
 };
+use crate::early_sync;
 use crate::qemu_img::{Check, Format};
 use crate::{io_error, layers};
 
@@ -91,12 +91,15 @@ impl Importer {
             let size = vmdk::check_range(&file, range)?;
             self.check_virtual_size(size)?;
             let to = build.work.join(record::disk_file(Some(&declared.name), DiskFormat::Qcow2));
-            let _beside = BackgroundWriteback::begin(&to);
             let options = layers::range_options(archive, range, Format::Vmdk.as_str());
             let mut percent = |done| report(build.progress, steps::CONVERT, done, 100);
             percent(0);
             let (from, to) = ((options.as_str(), Format::Vmdk), (to.as_path(), Format::Qcow2));
-            self.qemu_img.convert_options(from, to, size, &mut percent).await?;
+            early_sync::during(
+                to.0,
+                Box::pin(self.qemu_img.convert_options(from, to, size, &mut percent)),
+            )
+            .await?;
             declared.size = size;
             disks.push(Disk { format: DiskFormat::Qcow2, size, unconverted: false });
         }
@@ -287,9 +290,12 @@ impl Importer {
         let mut percent = |done| report(progress, steps::CONVERT, done, 100);
         percent(0);
         let to = file(disk.format);
-        let _beside = BackgroundWriteback::begin(&to);
         let to = (to.as_path(), Format::Qcow2);
-        self.qemu_img.convert((from, format), to, size, &mut percent).await?;
+        early_sync::during(
+            to.0,
+            Box::pin(self.qemu_img.convert((from, format), to, size, &mut percent)),
+        )
+        .await?;
         Ok(disk)
     }
 }

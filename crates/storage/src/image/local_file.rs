@@ -24,8 +24,8 @@ use tokio::sync::{oneshot, watch};
 
 use super::checksum::{self, hex};
 use super::receive::PART;
-use super::writeback::BackgroundWriteback;
 use super::{Progress, ReceivedSource, boot, detect, report, sparse};
+use crate::early_sync::EarlySync;
 use crate::io_error;
 
 /// Bytes that are read at once.
@@ -126,9 +126,8 @@ impl Copy {
 
     /// Copies the file and returns its SHA-256, if requested.
     fn run(self, reached: Reached<'_>) -> Result<Option<String>> {
-        // Skip writeback for a source that will be converted: it is deleted soon.
-        let _writeback =
-            self.is_kept_unconverted()?.then(|| BackgroundWriteback::begin(&self.path));
+        // Do not sync a source that will be converted: it is deleted soon.
+        let syncing = self.is_kept_unconverted()?.then(|| EarlySync::begin(&self.path));
         let (size, mut at) = (self.before.len(), 0);
         while let Some((data, hole)) =
             sparse::next_data(&self.from, size, at).map_err(|error| unreadable(&error))?
@@ -142,6 +141,7 @@ impl Copy {
         if mark(&after) != mark(&self.before) {
             return Err(changed());
         }
+        syncing.into_iter().try_for_each(EarlySync::finish_blocking)?;
         self.hasher
             .map(|hasher| hasher.end(size))
             .transpose()

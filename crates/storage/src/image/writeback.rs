@@ -6,9 +6,6 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::path::Path;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::time::Duration;
 
 /// Bytes per writeback request: enough for efficient I/O, but small relative to a large file.
 const STEP: u64 = 8 << 20;
@@ -43,33 +40,6 @@ impl Writeback {
             Some(libc::ENOSYS | libc::EPERM) => Ok(()),
             _ => Err(error),
         }
-    }
-}
-
-/// How often a file that another program writes is polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Runs early writeback for a file that another program writes, until dropped.
-pub struct BackgroundWriteback {
-    /// Dropping this stops the thread.
-    _end: Sender<()>,
-}
-
-impl BackgroundWriteback {
-    /// The file need not exist yet. The final sync reports write errors.
-    pub fn begin(path: &Path) -> Self {
-        let path = path.to_owned();
-        let (end, ended) = channel();
-        std::thread::spawn(move || {
-            let mut writeback = Writeback::from(0);
-            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let _ = File::open(&path).and_then(|file| {
-                    let length = file.metadata()?.len();
-                    writeback.reach(&file, length)
-                });
-            }
-        });
-        Self { _end: end }
     }
 }
 

@@ -11,6 +11,8 @@ use novacron_base::process::die_with_parent;
 use novacron_driver::backup::{CaptureDisk, DiskExport, DiskLayers, DiskWriter, NbdExport};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Result};
+use novacron_storage::early_sync;
+use novacron_storage::qemu_img::TOOL_ENVIRONMENT;
 use novacron_storage::{io_error, keys, layers};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
@@ -19,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::run_dir::RunDir;
 
 const SOCKET: &str = "offline-backup.sock";
+const SOCKET_BUFFER_BYTES: usize = 2 << 20;
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -75,6 +78,8 @@ pub(crate) async fn start_server(
 pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
     let no_pair = |error| Error::internal(format!("no socket pair for a restore: {error}"));
     let (local, remote) = UnixStream::pair().map_err(no_pair)?;
+    // Best effort: with the default size, the two processes wake each other more often.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size(&local, SOCKET_BUFFER_BYTES);
     let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
     let mut command = Command::new(qemu_img);
     // The default cache mode of `convert` never flushes, and the result of its final flush is lost.
@@ -101,15 +106,13 @@ pub(super) async fn fill(qemu_img: &Path, disk: &DiskLayers) -> Result<()> {
 }
 
 async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
-    wait(child, disk).await?;
-    // `qemu-img` ignores errors of its final flush.
-    let Some(path) = disk.path() else { return Ok(()) };
-    let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
-    file.sync_all().await.map_err(io_error::at(path, "write"))
+    let Some(path) = disk.path() else { return wait(child, disk).await };
+    // It also reports the errors of the final flush, which `qemu-img` ignores.
+    early_sync::during_uncached(path, Box::pin(wait(child, disk))).await
 }
 
 fn spawn(command: &mut Command, program: &str) -> Result<Child> {
-    command.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.envs(TOOL_ENVIRONMENT).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     die_with_parent(command);
     command.spawn().map_err(|error| {
         Error::unavailable(format!("{program} cannot be run: {error}")).hint("install qemu-utils")
