@@ -76,7 +76,9 @@ impl Guest {
                 return Err(error);
             }
         }
-        self.online_memory().await;
+        if !self.online_added_memory(kept).await {
+            self.online_memory().await;
+        }
         Ok(())
     }
 

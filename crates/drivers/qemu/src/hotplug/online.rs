@@ -16,6 +16,10 @@ use crate::qga::QgaError;
 
 /// How long the guest's kernel may take to notice a new device.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for a new memory block before listing all blocks.
+const QUICK_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Linux's smallest memory block on x86-64.
+const BLOCK_SIZE_MIN: u64 = 128 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Movable memory can be unplugged, but the kernel cannot use it for itself. This much of it per
 /// byte of boot memory is safe; Linux's `auto-movable` policy has the same default.
@@ -67,10 +71,46 @@ impl Guest {
         }
     }
 
+    /// Brings the modules after the first `kept` online without listing the guest's memory blocks,
+    /// which takes its agent longest. Returns whether all their blocks have become movable.
+    pub(super) async fn online_added_memory(&self, kept: usize) -> bool {
+        let dimms = self.dimms().await.unwrap_or_default();
+        let (Some(added), Some(last)) = (dimms.get(kept), dimms.last()) else { return false };
+        let start = added.address;
+        let end = last.address + last.size;
+        let movable_end = dimms[0].address + self.movable_bytes(&dimms).await;
+        if end > movable_end || !self.run_state().await.is_ok_and(|state| state == "running") {
+            return false;
+        }
+        let Ok(block_size) = self.memory_block_size().await else { return false };
+        let deadline = Instant::now() + QUICK_NOTICE_TIMEOUT;
+        for block in start / block_size..end / block_size {
+            while let Err(error) = self.online_movable(block).await {
+                let is_absent =
+                    matches!(error, QgaError::Refused(why) if why.contains("No such file"));
+                if !is_absent || Instant::now() > deadline {
+                    return false;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        true
+    }
+
+    async fn memory_block_size(&self) -> Result<u64, QgaError> {
+        let info = self.agent("guest-get-memory-block-info", Value::Null).await?;
+        // The guest chooses the value, and each block takes several commands.
+        Ok(info["size"].as_u64().unwrap_or(0).max(BLOCK_SIZE_MIN))
+    }
+
+    async fn movable_bytes(&self, dimms: &[Dimm]) -> u64 {
+        let sizes = self.call("query-memory-size-summary", Value::Null).await.unwrap_or_default();
+        movable_bytes(dimms, sizes["base-memory"].as_u64().unwrap_or(0))
+    }
+
     async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
         let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
-        let info = self.agent("guest-get-memory-block-info", Value::Null).await?;
-        let block_size = info["size"].as_u64().unwrap_or(0).max(1);
+        let block_size = self.memory_block_size().await?;
         let (start, end) = (first.address / block_size, (last.address + last.size) / block_size);
         let has_last =
             |blocks: &[Value]| blocks.iter().any(|it| it["phys-index"] == end.saturating_sub(1));
@@ -79,8 +119,7 @@ impl Guest {
         let mut offline: Vec<u64> = offline.filter_map(|it| it["phys-index"].as_u64()).collect();
         offline.retain(|index| (start..end).contains(index));
         offline.sort_unstable();
-        let sizes = self.call("query-memory-size-summary", Value::Null).await.unwrap_or_default();
-        let movable = movable_bytes(dimms, sizes["base-memory"].as_u64().unwrap_or(0)) / block_size;
+        let movable = self.movable_bytes(dimms).await / block_size;
         for index in offline {
             if index < start + movable && self.online_movable(index).await.is_ok() {
                 continue;
