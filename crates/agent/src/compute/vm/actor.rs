@@ -8,7 +8,7 @@ use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::compute::vm::{CloudInit, Cpu, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
-use novacron_model::{Error, Name, Object, Result, Vm, key};
+use novacron_model::{Code, Error, Name, Object, Result, Vm, key};
 use novacron_store::{CommitError, Precondition, Snapshot, object, version};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -518,6 +518,10 @@ impl Actor {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
         };
+        // The migration can end before a side has reported, which is no failure.
+        if matches!((effect, error.code), (Effect::ReportMigration(..), Code::Conflict)) {
+            return Next::BackOff;
+        }
         tracing::warn!(vm = %self.slot.object_key(), ?effect, %error, "VM operation failed");
         if let Some(uid) = self.uid {
             self.node.progress.write(uid, error.to_string());

@@ -267,7 +267,10 @@ async fn report_side(
     let mut txn = report::section(state, key, section, &side_report)?;
     let migration_key = Key::from(key::section(key.as_str(), "migration"));
     txn.preconditions.push(Precondition::Present(migration_key));
-    node.commit(txn).await.map_err(|error| not_stored(&error))
+    node.commit(txn).await.map_err(|error| match error {
+        CommitError::Precondition { .. } => Error::conflict("the report is out of date"),
+        _ => not_stored(&error),
+    })
 }
 
 /// Removes the local remains of a VM that has moved to another node.
