@@ -17,6 +17,7 @@ use novacron_model::network::host_ports::HostPortPolicy;
 use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
 use novacron_network::driver::NetworkDriver;
 use novacron_store::{Key, Snapshot, object, version};
+use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use crate::cluster::lease::LeaseConfig;
@@ -66,6 +67,8 @@ pub struct HostFacts {
     pub ports: Option<HostPortPolicy>,
     /// The subnet in which the node receives bulk data.
     pub data_network: Option<Cidr>,
+    /// The subnet in which guest memory may migrate without encryption.
+    pub trusted_network: Option<Cidr>,
     /// Guests are simulated, so host ports are not checked.
     pub simulated: bool,
 }
@@ -89,6 +92,12 @@ pub trait PeerClient: Send + Sync + 'static {
     /// Like `call_for_data`, and faster. The connection may never detect an unresponsive peer.
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         self.call(node).await
+    }
+
+    /// Like `pipe`, without encryption. `None` unless the node is reached in the `trusted` subnet,
+    /// and trusts it too.
+    async fn cleartext_pipe(&self, _node: &Name, _trusted: Cidr) -> Result<Option<TcpStream>> {
+        Ok(None)
     }
 }
 

@@ -103,6 +103,18 @@ impl AgentHandle {
         self.node.spawn(cluster::rpc::handle_connection(self.node.clone(), from, connection));
     }
 
+    /// Whether both ends of a connection are in the subnet that this node trusts.
+    pub fn trusts_network_of(&self, socket: &tokio::net::TcpStream) -> bool {
+        let Some(subnet) = self.node.config.host.trusted_network else { return false };
+        let mut ends = [socket.local_addr(), socket.peer_addr()].into_iter();
+        ends.all(|end| end.is_ok_and(|end| subnet.contains(end.ip().to_canonical())))
+    }
+
+    /// Like [`Self::accept_peer`], for an unencrypted connection in a trusted network.
+    pub fn accept_cleartext_peer(&self, from: Name, socket: tokio::net::TcpStream) {
+        self.node.spawn(cluster::rpc::handle_cleartext(self.node.clone(), from, socket));
+    }
+
     /// The progress of running work, by object uid.
     pub fn live(&self, target: Uuid) -> Option<Live> {
         self.node.progress.get(target)

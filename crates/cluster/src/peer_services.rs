@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use novacron_agent::AgentHandle;
 use novacron_api::MemberApi;
 use novacron_model::{Name, Result};
-use novacron_raft::transport::{Body, Service, full, refuse};
+use novacron_raft::transport::{Body, Service, accept_cleartext, full, refuse};
 use tracing::debug;
 
 use crate::images::ImageRoute;
@@ -77,6 +77,16 @@ impl PeerServices {
             Some(Service::Agent) => match (agent, caller.node) {
                 (Some(agent), Some(node)) => accept_upgrade(request, move |stream| async move {
                     agent.accept_peer(node, Box::new(stream));
+                }),
+                _ => starting(),
+            },
+            Some(Service::CleartextAgent) => match (agent, caller.node) {
+                (Some(agent), Some(node)) => accept_upgrade(request, move |pipe| async move {
+                    match accept_cleartext(pipe, |socket| agent.trusts_network_of(socket)).await {
+                        Ok(Some(socket)) => agent.accept_cleartext_peer(node, socket),
+                        Ok(None) => {}
+                        Err(error) => debug!(%error, "failed to open a pipe for another member"),
+                    }
                 }),
                 _ => starting(),
             },

@@ -1,6 +1,7 @@
 //! Connections from this node to the agents and APIs of other members.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
@@ -10,11 +11,13 @@ use hyper::{Method, Request, Response};
 use novacron_agent::{ByteStream, Duplex, PeerClient};
 use novacron_api::{Nodes, agents};
 use novacron_model::cluster::member::data_endpoint;
+use novacron_model::network::Cidr;
 use novacron_model::{Error, Member as MemberKind, Name, Object, Result};
 use novacron_pki::member_name;
 use novacron_raft::Peer;
 use novacron_raft::transport::{Body, PeerConnections, Service, Tunnel};
 use novacron_store::{Snapshot, Store, object};
+use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use crate::error::internal;
@@ -123,6 +126,15 @@ impl PeerClient for PeerDirectory {
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         let stream = self.connections.pipe(&self.data_peer(node)?, Service::Agent).await;
         Ok(Box::new(stream.map_err(|error| Error::unavailable(error.to_string()))?))
+    }
+
+    async fn cleartext_pipe(&self, node: &Name, trusted: Cidr) -> Result<Option<TcpStream>> {
+        let peer = self.data_peer(node)?;
+        if !peer.address.parse().is_ok_and(|address: SocketAddr| trusted.contains(address.ip())) {
+            return Ok(None);
+        }
+        let socket = self.connections.cleartext_pipe(&peer).await;
+        socket.map_err(|error| Error::unavailable(error.to_string()))
     }
 }
 

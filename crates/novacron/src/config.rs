@@ -101,11 +101,18 @@ pub struct Cluster {
     pub advertise: Option<String>,
     /// The subnet for migration, replication and image copies. Default: that of `advertise`.
     pub data_network: Option<Cidr>,
+    /// Whether guest memory crosses that subnet without encryption.
+    pub trust_data_network: bool,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { listen: SocketAddr::from(([0, 0, 0, 0], 7601)), advertise: None, data_network: None }
+        Self {
+            listen: SocketAddr::from(([0, 0, 0, 0], 7601)),
+            advertise: None,
+            data_network: None,
+            trust_data_network: false,
+        }
     }
 }
 
@@ -292,6 +299,9 @@ impl Config {
         config.expand_paths();
         config.network.check()?;
         config.host.check()?;
+        if config.cluster.trust_data_network && config.cluster.data_network.is_none() {
+            bail!("[cluster] trust_data_network needs a data_network, such as 10.1.0.0/24");
+        }
         if config.cluster.data_network.is_some_and(|subnet| !subnet.is_ipv4()) {
             bail!("[cluster] data_network must be an IPv4 subnet, such as 10.1.0.0/24");
         }

@@ -33,6 +33,7 @@ pub async fn start_agent(
     let mut host = host_facts(Hardware::probe());
     host.ports = Some(crate::network::host_port_policy(config, data.path()));
     host.data_network = config.cluster.data_network;
+    host.trusted_network = host.data_network.filter(|_| config.cluster.trust_data_network);
     let drivers = if config.xen.enabled {
         crate::xen::open(data, &mut host).await?
     } else {
@@ -101,6 +102,7 @@ fn host_facts(hardware: Hardware) -> HostFacts {
         remarks,
         ports: None,
         data_network: None,
+        trusted_network: None,
         simulated: false,
     }
 }

@@ -9,6 +9,7 @@
 //! connection carries all other requests between members. [`PeerConnections`] is the client and
 //! [`serve`] the server; the [`Handler`] interprets the requests.
 
+mod cleartext;
 mod client;
 mod guarded;
 mod redirects;
@@ -21,6 +22,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 
+pub use cleartext::accept_cleartext;
 pub use client::{PeerConnections, Tunnel, connect_pinned};
 pub use server::{Caller, Handler, refuse, serve};
 
@@ -34,13 +36,17 @@ pub enum Service {
     Api = 443,
     /// The agent of its node.
     Agent = 444,
+    /// The agent, on a pipe that continues without TLS.
+    CleartextAgent = 445,
 }
 
 impl Service {
     /// The service that a tunnel's opening request names.
     pub fn asked_for<T>(request: &hyper::Request<T>) -> Option<Self> {
         let port = request.uri().port_u16()?;
-        [Self::Api, Self::Agent].into_iter().find(|service| *service as u16 == port)
+        [Self::Api, Self::Agent, Self::CleartextAgent]
+            .into_iter()
+            .find(|service| *service as u16 == port)
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use novacron_model::Name;
 use serde::{Deserialize, Serialize};
 use tokio::io;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::compute::access::Duplex;
@@ -30,8 +31,22 @@ pub(crate) enum PeerRequest {
 }
 
 pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, connection: Box<dyn Duplex>) {
+    run(&node, &from, Box::pin(serve(&node, &from, connection))).await;
+}
+
+pub(crate) async fn handle_cleartext(node: Arc<Node>, from: Name, mut socket: TcpStream) {
+    let served = async {
+        let request = timeout(TIMEOUT, frame::read_json(&mut socket)).await??;
+        let PeerRequest::MigrationStream(request) = request else {
+            return Err(io::Error::other("the request needs an encrypted connection"));
+        };
+        migration_transport::accept_cleartext_stream(&node, &from, request, socket).await
+    };
+    run(&node, &from, Box::pin(served)).await;
+}
+
+async fn run(node: &Node, from: &Name, served: impl Future<Output = io::Result<()>>) {
     // A long transfer is cancelled on shutdown and restarts with the next daemon.
-    let served = Box::pin(serve(&node, &from, connection));
     if let Some(Err(error)) = node.shutdown.run_until_cancelled(served).await {
         tracing::warn!(%from, %error, "transfer from another node was incomplete");
     }

@@ -13,8 +13,10 @@
 //! An incoming process accepts data only from the node that the stored migration names, and only
 //! for that migration.
 
+mod client;
 mod disks;
 mod memory;
+mod relay;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,17 +28,18 @@ use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
 use novacron_store::{Key, object};
 use serde::{Deserialize, Serialize};
 use tokio::io;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::actors::Actors;
-use crate::cluster::rpc::PeerRequest;
-use crate::cluster::rpc::frame::{read_frame, read_json, write_frame, write_json};
+use crate::cluster::rpc::frame::{read_frame, write_frame, write_json};
 use crate::compute::access::Duplex;
-use crate::config::PeerClient;
 use crate::node::Node;
 
+use self::client::TargetClient;
 pub(crate) use self::disks::send_files;
 pub(crate) use self::memory::{resume_post_copy, send_memory};
 
@@ -244,8 +247,8 @@ pub(crate) async fn measure_throughput(
     key: &Key,
     migration: &Migration,
 ) -> Result<Bytes> {
-    let target = TargetClient::of(node, key, migration);
-    let mut connection = target.connect(StreamKind::Probe).await?;
+    let target = TargetClient::new(node, key, migration);
+    let mut connection = target.connect_pipe(StreamKind::Probe).await?;
     let probe = async {
         let (chunk, started, mut sent) = (vec![0_u8; CHUNK_BYTES], Instant::now(), 0);
         let size = u64::try_from(CHUNK_BYTES).unwrap_or(PROBE_BYTES);
@@ -266,57 +269,15 @@ pub(crate) async fn measure_throughput(
     })
 }
 
-/// Opens connections to the target of a migration.
-struct TargetClient {
-    peers: Arc<dyn PeerClient>,
-    key: Key,
-    task: Uuid,
-    to: Name,
-}
-
-impl TargetClient {
-    fn of(node: &Node, key: &Key, migration: &Migration) -> Self {
-        let (peers, key) = (node.config.peers.clone(), key.clone());
-        Self { peers, key, task: migration.task, to: migration.to.clone() }
-    }
-
-    /// Opens a connection to the target and waits until it accepts the request.
-    async fn connect(&self, kind: StreamKind) -> Result<Box<dyn Duplex>> {
-        let not_accepted = |why: &dyn std::fmt::Display| {
-            Error::unavailable(format!("node \"{}\" did not accept the guest: {why}", self.to))
-        };
-        let connecting = async {
-            let mut connection = match kind {
-                StreamKind::Probe | StreamKind::Memory => self.peers.pipe(&self.to).await?,
-                _ => self.peers.call_for_data(&self.to).await?,
-            };
-            let request = StreamRequest { vm: self.key.clone(), task: self.task, kind };
-            write_json(&mut connection, &PeerRequest::MigrationStream(request))
-                .await
-                .map_err(|error| not_accepted(&error))?;
-            let response: StreamResponse =
-                read_json(&mut connection).await.map_err(|error| not_accepted(&error))?;
-            response.refused.map_or(Ok(connection), Err)
-        };
-        timeout(RESPONSE_TIMEOUT, connecting)
-            .await
-            .map_err(|_| not_accepted(&"the request timed out"))?
-    }
-}
-
 /// Handles a migration stream from node `from`, if it is expected.
 pub(crate) async fn accept_stream(
     node: &Node,
     from: &Name,
     request: StreamRequest,
-    mut connection: Box<dyn Duplex>,
+    connection: Box<dyn Duplex>,
 ) -> io::Result<()> {
     match request.kind {
-        StreamKind::Probe => {
-            write_json(&mut connection, &StreamResponse { refused: None }).await?;
-            while !timeout(RESPONSE_TIMEOUT, read_frame(&mut connection)).await??.is_empty() {}
-            write_frame(&mut connection, &[]).await
-        }
+        StreamKind::Probe => receive_probe(connection).await,
         StreamKind::File(disk) => disks::receive_file(node, from, &request, disk, connection).await,
         StreamKind::Disk(disk) => {
             disks::receive_mirror(node, from, &request, disk, connection).await
@@ -324,13 +285,40 @@ pub(crate) async fn accept_stream(
         StreamKind::Control | StreamKind::ResumeControl => {
             memory::receive_control(node, from, &request, connection).await
         }
-        StreamKind::Memory => memory::receive_stream(node, from, &request, connection).await,
+        StreamKind::Memory => {
+            memory::receive_stream(node, from, &request, Either::Right(connection)).await
+        }
     }
+}
+
+/// Like [`accept_stream`], for a connection without encryption. It may carry only memory.
+pub(crate) async fn accept_cleartext_stream(
+    node: &Node,
+    from: &Name,
+    request: StreamRequest,
+    mut socket: TcpStream,
+) -> io::Result<()> {
+    match request.kind {
+        StreamKind::Probe => receive_probe(socket).await,
+        StreamKind::Memory => {
+            memory::receive_stream(node, from, &request, Either::Left(socket)).await
+        }
+        _ => {
+            let refused = Some(Error::unsupported("this stream must be encrypted"));
+            write_json(&mut socket, &StreamResponse { refused }).await
+        }
+    }
+}
+
+async fn receive_probe(mut connection: impl Duplex) -> io::Result<()> {
+    write_json(&mut connection, &StreamResponse { refused: None }).await?;
+    while !timeout(RESPONSE_TIMEOUT, read_frame(&mut connection)).await??.is_empty() {}
+    write_frame(&mut connection, &[]).await
 }
 
 /// Reports to the source whether its request is accepted.
 async fn respond<T>(
-    connection: &mut Box<dyn Duplex>,
+    connection: &mut impl Duplex,
     admit: impl Future<Output = Result<T>>,
 ) -> io::Result<Option<T>> {
     let admitted = timeout(RESPONSE_TIMEOUT, Box::pin(admit))

@@ -45,7 +45,8 @@ pub use machine::{
     CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort, TestBoot,
 };
 pub use migration::{
-    Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
+    MemoryStream, Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams,
+    TransferState,
 };
 pub use missing::MissingDriver;
 pub use novacron_model::compute::guest::{Boot, Handle};

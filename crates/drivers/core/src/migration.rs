@@ -8,6 +8,9 @@ use futures::stream::BoxStream;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
+use tokio::io::DuplexStream;
+use tokio::net::UnixStream;
+use tokio_util::either::Either;
 use uuid::Uuid;
 
 use super::{Duplex, Handle};
@@ -41,7 +44,7 @@ pub trait Migration: Send + Sync {
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()>;
 
     /// Opens a connection to the listening target process for the source's next stream.
-    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
+    async fn connect_incoming(&self, handle: &Handle) -> Result<MemoryStream>;
 
     /// Switches to post-copy: pauses the source guest [permanently](super::Phase::PostCopySource),
     /// so that the target can run without the remaining memory. Does nothing if the transfer is no
@@ -67,7 +70,10 @@ pub trait PostCopy: Send + Sync {
 
 /// The memory streams that a hypervisor opens, at any time during a migration. The target
 /// identifies them by their order.
-pub type Streams = BoxStream<'static, Box<dyn Duplex>>;
+pub type Streams = BoxStream<'static, MemoryStream>;
+
+/// The socket of a hypervisor's process, which can be spliced, or the stream of a simulated one.
+pub type MemoryStream = Either<UnixStream, DuplexStream>;
 
 /// A disk mirror to the target host.
 pub struct Mirror {

@@ -23,7 +23,8 @@ use super::run_dir::{Marker, io_failed};
 use super::{QemuHypervisor, oob_monitor};
 use novacron_driver::migration::post_copy_source_cannot_resume;
 use novacron_driver::{
-    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Streams, TransferState,
+    Duplex, Handle, MemoryStream, Migration, MigrationParams, MigrationProgress, Mirror, Streams,
+    TransferState,
 };
 
 /// Effectively unlimited, in bytes per second. QEMU's default is meant for shared links.
@@ -112,7 +113,7 @@ impl Migration for QemuHypervisor {
         guest.call("migrate-incoming", json!({"uri": guest.run.memory_uri()})).await.map(drop)
     }
 
-    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn connect_incoming(&self, handle: &Handle) -> Result<MemoryStream> {
         let guest = self.guest(handle)?;
         let failed = |error| io_failed("connect to QEMU in", guest.run.path(), &error);
         let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
@@ -124,7 +125,7 @@ impl Migration for QemuHypervisor {
                 handle.uid
             )));
         }
-        Ok(Box::new(stream))
+        Ok(MemoryStream::Left(stream))
     }
 
     async fn start_post_copy(&self, handle: &Handle) -> Result<()> {
@@ -175,7 +176,7 @@ impl Guest {
         self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
         // If `accept` fails, the listener and the stream are closed, and QEMU reports the error.
         Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
-            let stream: Box<dyn Duplex> = Box::new(listener.accept().await.ok()?.0);
+            let stream = MemoryStream::Left(listener.accept().await.ok()?.0);
             Some((stream, listener))
         })))
     }

@@ -17,8 +17,8 @@ use uuid::Uuid;
 use super::{SimHypervisor, SimWorld};
 use novacron_driver::migration::post_copy_source_cannot_resume;
 use novacron_driver::{
-    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Phase, PostCopy,
-    Streams, TransferState,
+    Duplex, Handle, MemoryStream, Migration, MigrationParams, MigrationProgress, Mirror, Phase,
+    PostCopy, Streams, TransferState,
 };
 
 const PIPE: usize = 64 << 10;
@@ -105,7 +105,7 @@ impl Migration for SimHypervisor {
         })
     }
 
-    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn connect_incoming(&self, handle: &Handle) -> Result<MemoryStream> {
         self.world.check_incoming(handle)?;
         let (local, remote) = tokio::io::duplex(PIPE);
         let (world, handle) = (self.world.clone(), handle.clone());
@@ -115,7 +115,7 @@ impl Migration for SimHypervisor {
                 world.kill(&handle);
             }
         });
-        Ok(Box::new(local))
+        Ok(MemoryStream::Right(local))
     }
 
     async fn start_post_copy(&self, handle: &Handle) -> Result<()> {
@@ -196,7 +196,7 @@ impl Outgoing {
             let sent = self.send(remote).await;
             self.record_outcome(sent.err());
         });
-        Box::pin(futures::stream::iter([Box::new(local) as Box<dyn Duplex>]))
+        Box::pin(futures::stream::iter([MemoryStream::Right(local)]))
     }
 
     /// Sends memory until the target acknowledges all of it.

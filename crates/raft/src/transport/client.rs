@@ -151,6 +151,13 @@ impl PeerConnections {
         opened.await.map_err(|error| not_sent(to, &error))
     }
 
+    /// Opens a pipe to a member's agent that is authenticated at its start, and not encrypted.
+    /// `None` if the member does not trust the network.
+    pub async fn cleartext_pipe(&self, to: &Peer) -> Result<Option<TcpStream>, CallError> {
+        let pipe = self.pipe(to, Service::CleartextAgent).await?;
+        super::cleartext::connect(pipe).await.map_err(|error| not_sent(to, &error))
+    }
+
     /// Streams the content at a path of another member; a final error means that it is incomplete.
     /// It has its own connection, like [`PeerConnections::tunnel`].
     pub async fn download(

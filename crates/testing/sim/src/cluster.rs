@@ -117,6 +117,7 @@ impl SimNode {
                 remarks: vec!["hosts and guests are simulated; nothing runs".to_owned()],
                 ports: None,
                 data_network: None,
+                trusted_network: None,
                 simulated: true,
             },
             host_commands: None,

@@ -118,7 +118,7 @@ pub(crate) fn send_files(
     files: Vec<DiskFile>,
 ) {
     let guard = TransferGuard::start(node, vm, key);
-    let target = TargetClient::of(node, key, migration);
+    let target = TargetClient::new(node, key, migration);
     node.spawn(async move {
         guard.run(target.task, send_each_file(&guard, &target, &files)).await;
     });

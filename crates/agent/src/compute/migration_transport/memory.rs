@@ -15,24 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, future, stream};
-use novacron_driver::{
-    Duplex as GuestStream, Migration as MigrationCapability, MigrationParams, MigrationProgress,
-    Streams, TransferState,
-};
 use novacron_driver::{Handle, Hypervisor};
+use novacron_driver::{
+    Migration as MigrationCapability, MigrationParams, MigrationProgress, Streams, TransferState,
+};
 use novacron_model::compute::vm::{Migration, MigrationStats};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Code, Error, Name, Result};
 use novacron_store::Key;
-use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::disks::{Mirrors, millis};
+use super::relay::{PeerStream, relay};
 use super::{
-    CHUNK_BYTES, HaltNotice, StreamKind, StreamRequest, TargetClient, TransferGuard, expected_vm,
+    HaltNotice, StreamKind, StreamRequest, TargetClient, TransferGuard, expected_vm,
     incoming_process, respond,
 };
 use crate::cluster::rpc::frame::{read_frame, read_json, write_frame, write_json};
@@ -93,7 +93,7 @@ impl Source {
     fn start(node: &Node, key: &Key, migration: &Migration, handle: Handle) -> Self {
         let guard = TransferGuard::start(node, handle.uid, key);
         let (hypervisor, target) =
-            (node.config.hypervisor.clone(), TargetClient::of(node, key, migration));
+            (node.config.hypervisor.clone(), TargetClient::new(node, key, migration));
         Self { guard, hypervisor, target, handle, closed: Notify::new() }
     }
 
@@ -167,7 +167,7 @@ impl Source {
         loop {
             tokio::select! {
                 Some(stream) = streams.next() => {
-                    match self.target.connect(StreamKind::Memory).await {
+                    match self.target.connect_pipe(StreamKind::Memory).await {
                         Ok(pipe) => drop(pipes.spawn(relay(stream, pipe))),
                         Err(error) => return error,
                     }
@@ -297,7 +297,7 @@ pub(super) async fn receive_stream(
     node: &Node,
     from: &Name,
     request: &StreamRequest,
-    mut pipe: Box<dyn Duplex>,
+    mut pipe: PeerStream,
 ) -> io::Result<()> {
     let admit = async {
         let handle = incoming_process(node, &expected_vm(node, from, request).await?).await?;
@@ -309,24 +309,6 @@ pub(super) async fn receive_stream(
         stop.run_until_cancelled(relay(stream, pipe)).await;
     }
     Ok(())
-}
-
-/// Relays each direction until its own end: a hypervisor may still send its last message after it
-/// has rejected a write.
-async fn relay(stream: Box<dyn GuestStream>, pipe: Box<dyn Duplex>) {
-    let ((from_stream, to_stream), (from_pipe, to_pipe)) = (io::split(stream), io::split(pipe));
-    tokio::join!(copy_stream(from_stream, to_pipe), copy_stream(from_pipe, to_stream));
-}
-
-/// Copies one direction. Errors are ignored, because both hypervisors see how the stream ended.
-async fn copy_stream(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    while let Ok(read @ 1..) = from.read(&mut chunk).await {
-        if to.write_all(&chunk[..read]).await.is_err() || to.flush().await.is_err() {
-            return;
-        }
-    }
-    let _ = to.shutdown().await;
 }
 
 fn migration_capability(hypervisor: &dyn Hypervisor) -> Result<&dyn MigrationCapability> {

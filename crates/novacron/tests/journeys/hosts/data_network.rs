@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::fixture::Hosts;
+use crate::network::encryption::{Capture, contains};
 use crate::network::fixture::words;
 
 fn received_mib(hosts: &mut Hosts, nic: &str) -> u64 {
@@ -37,4 +38,27 @@ fn images_disks_and_memory_cross_the_data_network() {
     assert!(received_mib(&mut hosts, "eth0") - before < 3);
     // A node without the network is still reached.
     api.run(&words("migrate web --to c"));
+}
+
+#[test]
+fn memory_crosses_in_the_clear_only_between_nodes_that_trust_the_network() {
+    const MARKER: &str = "a-secret-in-memory";
+    let settings = "[cluster]\ndata_network = \"10.89.0.0/24\"\ntrust_data_network = true\n";
+    let mut hosts = Hosts::start(settings);
+    std::fs::write(hosts.file("c", "toml"), settings.replace("true", "false")).unwrap();
+    hosts.lab().kill("c").unwrap();
+    hosts.lab().start("c").unwrap();
+    let api = hosts.api("a");
+    api.import_micro();
+    api.run(&words("launch micro web --cpus 1 --memory 128MiB --node a"));
+    api.sh("web", &format!("yes {MARKER} | head -c 100000 > /dev/shm/marker"));
+    let checksum = api.sh("web", "md5sum /dev/shm/marker");
+    // Post-copy never compresses, and uses both directions and two streams.
+    for (target, is_readable) in [("b", true), ("c", false), ("a", false)] {
+        let capture = Capture::start(hosts.lab(), target);
+        api.run(&["migrate", "web", "--to", target, "--mode", "post-copy"]);
+        assert_eq!(contains(&capture.finish(), MARKER), is_readable, "to {target}");
+    }
+    api.run(&words("migrate web --to b --mode pre-copy"));
+    assert_eq!(api.sh("web", "md5sum /dev/shm/marker"), checksum);
 }
