@@ -8,5 +8,5 @@ use novacron_cli::Cli;
 #[tokio::main]
 async fn main() -> ExitCode {
     let Cli { globals, command } = Cli::parse();
-    novacron_cli::run(command, globals, Cli::command()).await
+    novacron_cli::run(command, globals, Cli::command).await
 }

@@ -261,7 +261,7 @@ pub fn command() -> clap::Command {
 
 /// Runs a command. `root` is the clap definition of the whole binary, used for completions. Prints
 /// any failure and returns its exit code.
-pub async fn run(command: Command, globals: Globals, root: clap::Command) -> ExitCode {
+pub async fn run(command: Command, globals: Globals, root: fn() -> clap::Command) -> ExitCode {
     remember_invocation(&globals);
     finish(perform(command, &globals, root).await)
 }
@@ -279,10 +279,10 @@ pub fn finish(result: Result<()>) -> ExitCode {
     }
 }
 
-async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Result<()> {
+async fn perform(command: Command, globals: &Globals, root: fn() -> clap::Command) -> Result<()> {
     match command {
         Command::Completion { shell, is_static } => {
-            completion::print_script(&shell, is_static, root)
+            completion::print_script(&shell, is_static, root())
         }
         Command::Version => version::run(globals).await,
         Command::Context(command) => context::run(globals, command).await,

@@ -32,6 +32,7 @@ mod xen;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use novacron_cli::{ClusterCommand, Format, Globals, StateCommand};
@@ -130,7 +131,7 @@ fn main() -> ExitCode {
         Command::Proxy(args) => return proxy::run(args),
         _ => {}
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("novacron: no runtime: {error}");
@@ -151,7 +152,7 @@ fn main() -> ExitCode {
                 return novacron_cli::finish(runtime.block_on(join::run(&args, &cli.globals)));
             }
             command => {
-                let run = novacron_cli::run(command, cli.globals, help::command());
+                let run = novacron_cli::run(command, cli.globals, help::command);
                 return runtime.block_on(run);
             }
         },
@@ -186,6 +187,13 @@ fn main() -> ExitCode {
             if usage { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    // Idle threads take blocking work in turn. With Tokio's default of 10 s, a few calls per second
+    // keep all the threads of the largest burst alive, each with its own heap.
+    let keep_alive = Duration::from_millis(250);
+    tokio::runtime::Builder::new_multi_thread().thread_keep_alive(keep_alive).enable_all().build()
 }
 
 fn write_man_pages(directory: &Path) -> anyhow::Result<()> {
