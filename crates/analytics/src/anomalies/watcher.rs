@@ -105,7 +105,7 @@ impl Watcher {
         }
         self.learn(range, series).await?;
         self.last = self.last.max(Some(end));
-        self.trackers.retain(|_, tracker| tracker.last().is_some_and(|it| end - it.time < DAY));
+        self.forget_ended(state, end);
 
         let mut txn = Txn::new();
         let mut anomalies = stored(state);
@@ -125,6 +125,14 @@ impl Watcher {
             put(&mut txn, &anomaly.summarized())?;
         }
         Ok(txn)
+    }
+
+    /// A stopped VM keeps what was learned for a day. Deleted ones would use up [`TRACKERS_MAX`].
+    fn forget_ended(&mut self, state: &Snapshot, end: i64) {
+        self.trackers.retain(|id, tracker| {
+            let age = tracker.last().map_or(DAY, |last| end - last.time);
+            age <= self.step || (age < DAY && subject_of(state, id).is_some())
+        });
     }
 
     async fn learn(&mut self, range: Range, series: usize) -> Result<()> {
@@ -266,4 +274,26 @@ fn key_of(anomaly: &Anomaly) -> Key {
 fn put(txn: &mut Txn, anomaly: &Anomaly) -> Result<()> {
     txn.puts.push(Put::json(key_of(anomaly), anomaly)?);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_ml::Sample;
+    use novacron_model::monitoring::query::NoMetrics;
+    use novacron_store::{MemStore, Store};
+
+    use super::*;
+
+    #[test]
+    fn a_deleted_vm_is_forgotten_when_its_series_ends() {
+        let mut watcher = Watcher::new(Arc::new(NoMetrics), Duration::from_secs(15));
+        let mut tracker = Tracker::new(0.1);
+        tracker.observe(Sample { time: DAY, value: 0.5 });
+        watcher.trackers.insert((ResourceMetric::Cpu, "shop".into(), "gone".into()), tracker);
+        let state = MemStore::new().snapshot();
+        watcher.forget_ended(&state, DAY);
+        assert_eq!(watcher.trackers.len(), 1);
+        watcher.forget_ended(&state, DAY + 2 * MINUTE);
+        assert!(watcher.trackers.is_empty());
+    }
 }
