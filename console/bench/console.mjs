@@ -8,6 +8,9 @@ const VMS = Number(process.env.NOVACRON_BENCH_VMS ?? 1000)
 const CHANGES_PER_S = 200
 const SCROLL_MS = 15_000
 const PAINTS = 9
+const SCROLLS = 5
+/** Two frames at 60 Hz. */
+const FRAME_GOAL_MS = 33.4
 
 const report = (result) => console.log(JSON.stringify(result))
 
@@ -26,11 +29,13 @@ async function measureScripts() {
 }
 
 /** Measures the time from navigation, with an empty cache, until the `useful` selector matches. */
-async function paint(server, cookies, name, path, useful) {
+async function paint(server, storageState, name, path, useful) {
   const times = []
   for (let n = 0; n < PAINTS; n++) {
-    const context = await server.browser.newContext({ viewport: { width: 1280, height: 800 } })
-    await context.addCookies(cookies)
+    const context = await server.browser.newContext({
+      viewport: { width: 1280, height: 800 },
+      storageState,
+    })
     await context.addInitScript((selector) => {
       const poll = () => {
         if (!document.querySelector(selector)) return requestAnimationFrame(poll)
@@ -119,16 +124,18 @@ async function measureScrolling(server, page, cookies) {
   await page.locator('tr[data-name]').first().waitFor()
   const stop = churn(server, cookies)
   await scroll(page) // once to warm up
-  const frames = (await scroll(page)).sort((a, b) => a - b)
+  const frames = []
+  for (let n = 0; n < SCROLLS; n++) frames.push(...(await scroll(page)))
+  frames.sort((a, b) => a - b)
   const rate = await stop()
   const at = (share) => frames[Math.min(frames.length - 1, Math.floor(frames.length * share))]
   const details = `median ${at(0.5).toFixed(1)} ms, ${rate.toFixed(0)} changes/s`
   report({
     title: `frame while ${VMS} VMs are scrolled, p99`,
     measured: at(0.99),
-    goal: 50,
+    goal: FRAME_GOAL_MS,
     unit: 'ms',
-    runs: 1,
+    runs: SCROLLS,
     details,
   })
 }
@@ -155,8 +162,11 @@ try {
     const { items } = await server.api(page, 'GET', '/v1/projects/default/vms?limit=1000')
     return items.every((vm) => vm.status.state !== 'pending')
   })
-  await paint(server, cookies, 'overview', '/p/default', 'main [role=meter]')
-  await paint(server, cookies, 'list of VMs', '/p/default/vms', 'tr[data-name]')
+  // With only the cookies, each window would renew the session with the same refresh token. The server takes that for
+  // theft after 30 s, and the next window shows the sign-in page.
+  const signedIn = await page.context().storageState()
+  await paint(server, signedIn, 'overview', '/p/default', 'main [role=meter]')
+  await paint(server, signedIn, 'list of VMs', '/p/default/vms', 'tr[data-name]')
   await measureScrolling(server, page, cookies)
 } finally {
   await server.end()

@@ -11,6 +11,7 @@ import {
   type Listing,
 } from './changes'
 import { Problem, request } from './client'
+import { afterFirstPaint } from './firstPaint'
 import { listPath, objectPath, scopeOf } from './kinds'
 import { projectOf } from './refs'
 import type {
@@ -52,6 +53,7 @@ const NEWEST_TASKS = 500
 
 /** Returns the result of `read` and the changes received meanwhile. Reads again if the stream had a gap in that time. */
 async function readWithChanges<T>(read: () => Promise<T>): Promise<[T, readonly Change[]]> {
+  await afterFirstPaint()
   for (;;) {
     const mark = log.mark
     const result = await read()

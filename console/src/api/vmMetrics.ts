@@ -5,7 +5,7 @@ import { request } from './client'
 import { METRICS_INTERVAL_MS } from './metrics'
 import type { MetricList, MetricSummary } from './types'
 
-/** Rows that scroll into view are fetched together after this delay. */
+/** Rows that scroll into view are fetched together once no more have appeared for this long. */
 const GATHER_MS = 250
 /** The server's limit on names per request. */
 const AT_ONCE = 200
@@ -32,8 +32,8 @@ class VmMetricsPoller {
     this.rows.set(name, row.add(listener))
     this.every ??= setInterval(() => void this.poll([...this.rows.keys()]), METRICS_INTERVAL_MS)
     if (!this.known.has(name)) {
-      this.gathering ??= setTimeout(() => {
-        this.gathering = undefined
+      clearTimeout(this.gathering)
+      this.gathering = setTimeout(() => {
         void this.poll([...this.rows.keys()].filter((item) => !this.known.has(item)))
       }, GATHER_MS)
     }

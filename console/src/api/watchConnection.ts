@@ -11,6 +11,9 @@ export type Report =
   | { type: 'signedOut' }
 
 const SILENCE_MS = 60_000 // the server sends a comment at least every 15 s
+/** Lets the messages of a busy stream collect, unless a read has returned a backlog. */
+const READ_PAUSE_MS = 50
+const BACKLOG_BYTES = 32 << 10
 const KINDS = [...ALL_KINDS.map(plural), 'events'].join(',')
 
 /** The revision from which a stream resumes after `messages`. */
@@ -72,26 +75,28 @@ export class WatchConnection {
 
   private async read(body: ReadableStream<Uint8Array>, silence: AbortController): Promise<void> {
     const parser = new SseParser()
-    const reader = body
-      .pipeThrough(new TextDecoderStream() as TransformStream<Uint8Array, string>)
-      .getReader()
+    const decoder = new TextDecoder()
+    const reader = body.getReader()
     for (;;) {
       const timer = setTimeout(() => silence.abort(), SILENCE_MS)
       const { value, done } = await reader.read().finally(() => clearTimeout(timer))
       if (done) return
-      const messages = parser.push(value)
+      const messages = parser.push(decoder.decode(value, { stream: true }))
       this.revision = revisionAfter(messages, this.revision)
       if (messages.length > 0) this.report({ type: 'messages', messages })
+      if (value.length < BACKLOG_BYTES) await pause(READ_PAUSE_MS, this.signal)
     }
   }
 }
 
 function pause(ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms)
-    signal.addEventListener('abort', () => {
+    const end = () => {
       clearTimeout(timer)
+      signal.removeEventListener('abort', end)
       resolve()
-    })
+    }
+    const timer = setTimeout(end, ms)
+    signal.addEventListener('abort', end)
   })
 }

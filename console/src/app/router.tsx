@@ -10,6 +10,7 @@ import {
 import { withBase, withoutBase } from '../api/base'
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
+import { paintFirst } from '../api/firstPaint'
 import { sessionQuery, systemQuery } from '../api/queries'
 import type { KindName } from '../api/types'
 import { readListSearch } from '../components/table/listState'
@@ -100,15 +101,14 @@ const systemPage = <P extends string>(
 function requestLists(...kinds: KindName[]) {
   return ({ params, preload }: { params: { project: string }; preload: boolean }): void => {
     if (preload) return
-    for (const kind of kinds) {
-      // The page shows the error.
-      queryClient
-        .query({
-          queryKey: keys.list(kind, params.project),
-          queryFn: () => fetchList(kind, params.project),
-        })
-        .catch(() => undefined)
-    }
+    const lists = kinds.map((kind) =>
+      queryClient.query({
+        queryKey: keys.list(kind, params.project),
+        queryFn: () => fetchList(kind, params.project),
+      }),
+    )
+    // The page shows the errors.
+    paintFirst(Promise.allSettled(lists))
   }
 }
 

@@ -36,6 +36,8 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
     getScrollElement: () => box.current,
     estimateSize: () => ROW_PX,
     overscan: 6,
+    // New rows are rendered between frames, and the overscan hides the delay.
+    useFlushSync: false,
   })
   const shown = virtual.getVirtualItems()
   useEffect(() => {

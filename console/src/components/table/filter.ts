@@ -29,11 +29,22 @@ export function shownLabels(labels: Record<string, string> = {}): [string, strin
   return Object.entries(labels).filter(([key]) => !/^novacron\/.*-uid$/.test(key))
 }
 
+/** An update replaces few objects of a list, and a changed one is a new object. */
+const knownLabelTexts = new WeakMap<AnyObject, string[]>()
+
+function labelTexts(object: AnyObject): string[] {
+  let texts = knownLabelTexts.get(object)
+  if (!texts) {
+    texts = shownLabels(object.meta.labels).map((label) => label.join('='))
+    knownLabelTexts.set(object, texts)
+  }
+  return texts
+}
+
 /** All labels in use, the most frequent first. */
 export function labelsInUse(objects: readonly AnyObject[]): string[] {
   const counts = new Map<string, number>()
   for (const object of objects)
-    for (const [key, value] of shownLabels(object.meta.labels))
-      counts.set(`${key}=${value}`, (counts.get(`${key}=${value}`) ?? 0) + 1)
+    for (const label of labelTexts(object)) counts.set(label, (counts.get(label) ?? 0) + 1)
   return [...counts].sort((a, b) => b[1] - a[1] || (a[0] < b[0] ? -1 : 1)).map(([label]) => label)
 }

@@ -1,0 +1,20 @@
+// Gives the lists of the first page a head start. Every request and its render take the browser some milliseconds, and the
+// frame alone sends several.
+
+/** A slow list must not hold back the rest of the page. */
+const HOLD_MAX_MS = 500
+
+let painted: Promise<unknown> | undefined
+
+/** Holds later lists until the frame after `lists` have arrived. Only the first call has an effect. */
+export function paintFirst(lists: Promise<unknown>): void {
+  painted ??= new Promise((resolve) => {
+    setTimeout(resolve, HOLD_MAX_MS)
+    // The cache notifies its components from a timer, and a timer that starts in a frame fires after its paint.
+    void lists.then(() => setTimeout(() => requestAnimationFrame(() => setTimeout(resolve))))
+  })
+}
+
+export async function afterFirstPaint(): Promise<void> {
+  await painted
+}
