@@ -5,6 +5,7 @@ mod cluster;
 mod data;
 mod docs;
 mod guest;
+mod soak;
 mod testing;
 mod tidy;
 mod workspace;
@@ -26,6 +27,9 @@ enum Command {
     Tidy,
     /// Runs the benchmarks, stores their results and updates docs/benchmarks.md.
     Bench(bench::Args),
+    /// Runs all subsystems together for an hour on the release binary, and fails if anything grows
+    /// (needs root).
+    Soak(soak::Args),
     /// Writes the references that are generated from code, and the tables of benchmark results.
     Docs(docs::Args),
     /// Runs a development cluster in network namespaces on this machine (needs root).
@@ -43,6 +47,7 @@ fn main() -> ExitCode {
         Command::Nightly(args) => testing::run_nightly(&args),
         Command::Tidy => tidy::run(),
         Command::Bench(args) => bench::run(&args),
+        Command::Soak(args) => soak::run(&args),
         Command::Docs(args) => docs::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Guest(args) => guest::run(&args),

@@ -107,7 +107,7 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "fuzz",
-        covers: "Damaged images, VM definitions, backups, metrics, series files, NBD and PROXY",
+        covers: "Damaged images, VM definitions, backups, metrics, series files, NBD, HTTP and PROXY",
         packages: &["novacron-fuzz"],
         other_tests: Some("test(/(^|::)fuzz::/)"),
         ..DEFAULTS
@@ -170,7 +170,7 @@ pub const AREAS: &[Area] = &[
         name: "release",
         covers: "Compatibility, upgrades, packages, the README's commands, KVM, the demo, the \
                  container image and licences",
-        packages: &["novacron-lab", "xtask"],
+        packages: &["novacron-bench", "novacron-lab", "xtask"],
         before: &[
             phases::BUILD_OPTIMIZED,
             phases::BUILD_RELEASES,
@@ -199,6 +199,12 @@ pub const AREAS: &[Area] = &[
         packages: &["novacron-control", "novacron-sim"],
         runs_own_tests: true,
         before: &[phases::SIMULATION, phases::SIMULATION_WITH_ASSERTIONS],
+        ..DEFAULTS
+    },
+    Area {
+        name: "soak",
+        covers: "An hour of mixed work with killed daemons, in which nothing may grow",
+        before: &[phases::BUILD_OPTIMIZED, phases::SOAK],
         ..DEFAULTS
     },
     Area {

@@ -150,6 +150,10 @@ pub const SIMULATION_WITH_ASSERTIONS: Phase = Phase::new("simulation, with asser
     simulate(shell, "100", &["-E", filter, "--config", assertions])
 });
 
+pub const SOAK: Phase = Phase::new("soak test", |shell| {
+    shell.run(&[&shell.debug_binary("xtask").display().to_string(), "soak"])
+});
+
 pub const DEMO: Phase = Phase::new("demo", |shell| shell.run(&["setup/test-demo"]));
 
 pub const CARGO_INSTALL: Phase =
