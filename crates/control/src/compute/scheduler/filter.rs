@@ -41,6 +41,18 @@ pub(super) fn check<'a>(
     FILTERS.iter().try_for_each(|filter| filter(candidate, request))
 }
 
+/// A part of [`check`] for the cached rankings, which run it for each shape after every placement.
+/// It leaves out the filters of constraints that a shape does not have, and those that nearly
+/// every node passes.
+pub(super) fn fits_shape(candidate: &CandidateNode, shape: &PlacementRequest<'_>) -> bool {
+    let is_plain_vm = shape.constraints.driver.is_qemu() && shape.features.is_empty();
+    candidate.unschedulable.is_none()
+        && candidate.has_room(shape)
+        && (is_plain_vm || machine::check(candidate, shape).is_ok())
+        && node_selector::check(candidate, shape).is_ok()
+        && (!shape.cells || numa::shares(candidate, shape).is_ok())
+}
+
 /// Whether the VM could restart on the node. Its first node and the source of its disks matter only
 /// for its creation.
 pub(super) fn check_for_failover(

@@ -25,15 +25,20 @@ pub(super) struct Rankings {
 }
 
 #[derive(Debug)]
-struct Ranking {
+struct Shape {
     size: ResourceRequest,
     features: Vec<&'static str>,
     /// Only the constraints that scores depend on.
     constraints: PlacementConstraints,
     cells: bool,
+}
+
+#[derive(Debug)]
+struct Ranking {
+    shape: Shape,
     /// How many entries of `changes` have been applied.
     applied_changes: usize,
-    /// The score of each node that can run a VM of this shape.
+    /// The score of each node that may be able to run a VM of this shape.
     points: Tournament,
 }
 
@@ -43,7 +48,7 @@ impl Rankings {
         self.changes.push(position);
     }
 
-    /// Node indexes from best to worst, excluding nodes that cannot run a VM of this shape.
+    /// Node indexes from best to worst, without most nodes that cannot run a VM of this shape.
     pub fn of(
         &mut self,
         nodes: &[CandidateNode],
@@ -57,7 +62,7 @@ impl Rankings {
         if self.changes.len() > 16 * nodes.len().max(64) {
             *self = Self::default();
         }
-        let known = self.rankings.iter().position(|ranking| ranking.is_for(request));
+        let known = self.rankings.iter().position(|ranking| ranking.shape.matches(request));
         let position = known.unwrap_or_else(|| self.add(nodes, request));
         let ranking = &mut self.rankings[position];
         ranking.refresh(nodes, &self.changes);
@@ -83,6 +88,28 @@ impl Ranking {
         request: &PlacementRequest<'_>,
         applied_changes: usize,
     ) -> Self {
+        let shape = Shape::of(request);
+        let request = shape.request();
+        let points = Tournament::new(nodes.iter().map(|candidate| score_node(candidate, &request)));
+        Self { shape, applied_changes, points }
+    }
+
+    fn refresh(&mut self, nodes: &[CandidateNode], changes: &[usize]) {
+        let request = self.shape.request();
+        // Consecutive changes often affect the same node; score it once.
+        for same in changes[self.applied_changes..].chunk_by(|one, next| one == next) {
+            self.points.set(same[0], score_node(&nodes[same[0]], &request));
+        }
+        self.applied_changes = changes.len();
+    }
+}
+
+fn score_node(candidate: &CandidateNode, shape: &PlacementRequest<'_>) -> Option<u32> {
+    filter::fits_shape(candidate, shape).then(|| score::sum(candidate, shape))
+}
+
+impl Shape {
+    fn of(request: &PlacementRequest<'_>) -> Self {
         let (on, image_nodes) =
             (request.constraints.on.clone(), request.constraints.image_nodes.clone());
         let constraints = PlacementConstraints {
@@ -93,14 +120,10 @@ impl Ranking {
             ..PlacementConstraints::default()
         };
         let (size, features) = (request.size, request.features.clone());
-        let (cells, points) = (request.cells, Tournament::default());
-        let mut ranking = Self { size, features, constraints, cells, applied_changes, points };
-        ranking.points =
-            Tournament::new(nodes.iter().map(|candidate| ranking.score_node(candidate)));
-        ranking
+        Self { size, features, constraints, cells: request.cells }
     }
 
-    fn is_for(&self, request: &PlacementRequest<'_>) -> bool {
+    fn matches(&self, request: &PlacementRequest<'_>) -> bool {
         self.size == request.size
             && self.cells == request.cells
             && self.constraints.driver == request.constraints.driver
@@ -110,17 +133,8 @@ impl Ranking {
             && self.constraints.image_nodes == request.constraints.image_nodes
     }
 
-    fn refresh(&mut self, nodes: &[CandidateNode], changes: &[usize]) {
-        // Consecutive changes often affect the same node; score it once.
-        for same in changes[self.applied_changes..].chunk_by(|one, next| one == next) {
-            let points = self.score_node(&nodes[same[0]]);
-            self.points.set(same[0], points);
-        }
-        self.applied_changes = changes.len();
-    }
-
-    fn score_node(&self, candidate: &CandidateNode) -> Option<u32> {
-        let request = PlacementRequest {
+    fn request(&self) -> PlacementRequest<'_> {
+        PlacementRequest {
             size: self.size,
             constraints: &self.constraints,
             features: self.features.clone(),
@@ -130,7 +144,6 @@ impl Ranking {
             failover: None,
             current_cells: &[],
             cells: self.cells,
-        };
-        filter::check(candidate, &request).is_ok().then(|| score::sum(candidate, &request))
+        }
     }
 }

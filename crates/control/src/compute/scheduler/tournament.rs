@@ -35,13 +35,10 @@ impl Tournament {
 
     pub fn set(&mut self, entry: usize, points: Option<u32>) {
         let mut node = self.leaves() + entry;
-        self.tree[node] = stored(points);
-        while node > 1 {
+        let mut max = stored(points);
+        while std::mem::replace(&mut self.tree[node], max) != max && node > 1 {
+            max = max.max(self.tree[sibling(node)]);
             node /= 2;
-            let max = self.tree[2 * node].max(self.tree[2 * node + 1]);
-            if std::mem::replace(&mut self.tree[node], max) == max {
-                return;
-            }
         }
     }
 
@@ -51,17 +48,22 @@ impl Tournament {
             let first = node << (self.leaves().ilog2() - node.ilog2());
             (self.tree[node], Reverse(first), node)
         };
-        let mut open = BinaryHeap::from([entry(1)]);
+        // The subtrees that have not been visited.
+        let mut open = BinaryHeap::with_capacity(self.leaves().ilog2() as usize + 1);
+        open.push(entry(1));
         std::iter::from_fn(move || {
-            loop {
-                let (_, _, node) = open.pop().filter(|(points, ..)| *points > 0)?;
-                if node >= self.leaves() {
-                    return Some(node - self.leaves());
-                }
-                open.extend([entry(2 * node), entry(2 * node + 1)]);
+            let (best, _, mut node) = open.pop().filter(|(points, ..)| *points > 0)?;
+            while node < self.leaves() {
+                node = 2 * node + usize::from(self.tree[2 * node] != best);
+                open.push(entry(sibling(node)));
             }
+            Some(node - self.leaves())
         })
     }
+}
+
+fn sibling(node: usize) -> usize {
+    node ^ 1
 }
 
 fn stored(points: Option<u32>) -> u32 {
