@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use serde_json::{Value, json};
 
 use super::daemon::Daemon;
@@ -19,13 +19,16 @@ pub fn fill(daemon: &Daemon, count: usize) -> Result<()> {
 
 pub fn overcommit_nodes(daemon: &Daemon) -> Result<()> {
     let mut client = daemon.client()?;
-    let nodes = client.get("/v1/nodes")?;
     let overcommit = json!({"spec": {"cpu_overcommit": 64.0, "memory_overcommit": 64.0}});
-    for node in nodes["items"].as_array().into_iter().flatten() {
-        let name = node["meta"]["name"].as_str().ok_or_else(|| anyhow!("a node has no name"))?;
-        client.patch(&format!("/v1/nodes/{name}"), &overcommit)?;
+    let mut page = client.get("/v1/nodes")?;
+    loop {
+        for node in page["items"].as_array().into_iter().flatten() {
+            let name = node["meta"]["name"].as_str().context("a node has no name")?;
+            client.patch(&format!("/v1/nodes/{name}"), &overcommit)?;
+        }
+        let Some(token) = page["next_page_token"].as_str() else { return Ok(()) };
+        page = client.get(&format!("/v1/nodes?page_token={token}"))?;
     }
-    Ok(())
 }
 
 /// Stores `count` VMs of this spec.
