@@ -10,12 +10,15 @@ export function takenAt(snapshot: Snapshot): string {
   return snapshot.status.data?.taken ?? snapshot.meta.created
 }
 
+/** The fraction of a second has no fixed length in the API, so times do not sort as text. */
+export function oldestFirst(a: Snapshot, b: Snapshot): number {
+  return Date.parse(takenAt(a)) - Date.parse(takenAt(b)) || a.meta.name.localeCompare(b.meta.name)
+}
+
 /** Newest first. */
 export function snapshotsOf(vm: Vm, all: readonly Snapshot[]): Snapshot[] {
   const ofVm = all.filter((snapshot) => snapshot.spec.vm === vm.meta.name)
-  return ofVm.sort(
-    (a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name),
-  )
+  return ofVm.sort(oldestFirst).reverse()
 }
 
 /** Short names of the snapshots that can be restored or cloned, newest first. */
@@ -23,7 +26,7 @@ export function readyOf(vm: string | undefined, all: readonly Snapshot[]): strin
   const ready = all.filter(
     (snapshot) => snapshot.spec.vm === vm && snapshot.status.state === 'ready',
   )
-  return ready.sort((a, b) => takenAt(b).localeCompare(takenAt(a))).map(shortName)
+  return ready.sort(oldestFirst).reverse().map(shortName)
 }
 
 /** `2026-01-31-0915`, and `-2` after it when that is taken: names that sort by time. */

@@ -1,6 +1,6 @@
 // The points in time that can be exported: the current state if no guest is writing, and the snapshots.
 import type { Snapshot, Vm } from '../../api/types'
-import { shortName, takenAt } from '../../components/vm/snapshots'
+import { oldestFirst, shortName } from '../../components/vm/snapshots'
 
 export interface ExportSource {
   label: string
@@ -12,7 +12,7 @@ export interface ExportSource {
 export function exportSources(vm: Vm | undefined, snapshots: readonly Snapshot[]): ExportSource[] {
   const isStopped = !vm || ['stopped', 'failed', 'pending'].includes(vm.status.state)
   const ready = snapshots.filter((item) => item.status.state === 'ready')
-  const newest = [...ready].sort((a, b) => takenAt(b).localeCompare(takenAt(a)))
+  const newest = ready.sort(oldestFirst).reverse()
   const past = newest.map((item) => ({
     label: `Snapshot ${shortName(item)}`,
     snapshot: item.meta.name,

@@ -57,7 +57,7 @@ const COLUMNS: Column<Token>[] = [
     id: 'expires',
     title: 'Expires',
     width: '11rem',
-    sort: (token) => token.spec.expires ?? '~',
+    sort: ({ spec }) => (spec.expires ? Date.parse(spec.expires) : Infinity),
     cell: (token) => (token.spec.expires ? dateTime(token.spec.expires) : 'never'),
   },
   ageColumn(),

@@ -76,7 +76,7 @@ const COLUMNS: Column<User>[] = [
     width: '7rem',
     right: true,
     choice: 'shown',
-    sort: (user) => user.status.sign_in?.at ?? '',
+    sort: ({ status }) => (status.sign_in ? Date.parse(status.sign_in.at) : 0),
     cell: (user) => (user.status.sign_in ? <Age from={user.status.sign_in.at} /> : <Dash />),
   },
   ageColumn(),

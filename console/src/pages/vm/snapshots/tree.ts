@@ -1,6 +1,6 @@
 // Arranges snapshots as a tree by parent.
 import type { Snapshot, Vm } from '../../../api/types'
-import { takenAt } from '../../../components/vm/snapshots'
+import { oldestFirst } from '../../../components/vm/snapshots'
 
 export interface Branch {
   snapshot: Snapshot
@@ -12,9 +12,7 @@ export interface Branch {
 
 /** Depth-first order, with siblings oldest first. `snapshots` belong to one VM. */
 export function treeOf(snapshots: readonly Snapshot[]): Branch[] {
-  const oldest = [...snapshots].sort(
-    (a, b) => takenAt(a).localeCompare(takenAt(b)) || a.meta.name.localeCompare(b.meta.name),
-  )
+  const oldest = snapshots.toSorted(oldestFirst)
   const children = new Map<string, Snapshot[]>()
   const roots: Branch[] = []
   const seen = new Set<string>()
@@ -43,9 +41,12 @@ export function treeOf(snapshots: readonly Snapshot[]): Branch[] {
 /** The snapshot that the disks are based on: the newest, unless another was restored since. */
 export function currentOf(vm: Vm, snapshots: readonly Snapshot[]): string | undefined {
   const { restore_at: at, restore_from: from } = vm.status.orders
+  const created = (snapshot: Snapshot): number => Date.parse(snapshot.meta.created)
   const newest = snapshots.reduce<Snapshot | undefined>(
-    (last, item) => (last && last.meta.created > item.meta.created ? last : item),
+    (last, item) => (last && created(last) > created(item) ? last : item),
     undefined,
   )
-  return newest && (!at || at < newest.meta.created) ? newest.meta.name : (from ?? undefined)
+  return newest && (!at || Date.parse(at) < created(newest))
+    ? newest.meta.name
+    : (from ?? undefined)
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use novacron_model::compute::search::SearchHit;
-use novacron_model::{Object, Vm};
+use novacron_model::{Object, Time, Vm};
 use serde_json::Value;
 
 use super::endpoints::{self, node_of};
@@ -87,7 +87,12 @@ pub async fn list(session: &Session, args: &VmListArgs) -> Result<()> {
 fn sort(vms: &mut [Value], order: Option<&str>) {
     let Some(order) = order else { return };
     let field = order.trim_start_matches('-');
-    vms.sort_by_cached_key(|vm| vm["meta"][field].as_str().map(str::to_owned));
+    if field == "created" {
+        // The fraction of a second has no fixed length, so times do not sort as text.
+        vms.sort_by_cached_key(|vm| vm["meta"][field].as_str()?.parse::<Time>().ok());
+    } else {
+        vms.sort_by_cached_key(|vm| vm["meta"][field].as_str().map(str::to_owned));
+    }
     if field != order {
         vms.reverse();
     }
@@ -108,4 +113,19 @@ pub async fn search(session: &Session, args: &SearchArgs) -> Result<()> {
         output::note(format!("{} more match; raise --limit or add a word", total - hits.len()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn vms_of_the_same_second_sort_by_time() {
+        let vm = |second| json!({"meta": {"created": format!("2026-01-01T10:00:{second}Z")}});
+        let mut vms = ["00.55", "00", "00.5"].map(vm);
+        sort(&mut vms, Some("created"));
+        assert_eq!(vms, ["00", "00.5", "00.55"].map(vm));
+    }
 }
