@@ -107,3 +107,13 @@ pub trait ObjectLock: Send + Sync {
     /// Like [`Storage::put_new`], for an object that is locked from the start.
     async fn put_locked(&self, path: &str, data: Bytes, until: SystemTime) -> Result<bool>;
 }
+
+/// An empty buffer for a read of `length` bytes.
+///
+/// Mimalloc serves sizes between these bounds from pages of 4 MiB, with separate pages for each
+/// size class and thread. The reads of an incremental backup have all those sizes, and the partly
+/// used pages would double the memory of a restore. A larger buffer gets a page of its own size.
+fn read_buffer(length: usize) -> Vec<u8> {
+    const SHARED_PAGES: Range<usize> = (80 << 10)..(513 << 10);
+    Vec::with_capacity(if SHARED_PAGES.contains(&length) { SHARED_PAGES.end } else { length })
+}

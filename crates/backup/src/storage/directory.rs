@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 
-use super::{Object, Storage, TEMPORARY, WHOLE_OBJECT_MAX};
+use super::{Object, Storage, TEMPORARY, WHOLE_OBJECT_MAX, read_buffer};
 use crate::blocking::run_limited;
 use crate::error::optional;
 use crate::key::random_name;
@@ -147,7 +147,9 @@ fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let range = range.unwrap_or(0..size);
-    let mut data = vec![0; range.end.min(size).saturating_sub(range.start) as usize];
+    let length = range.end.min(size).saturating_sub(range.start) as usize;
+    let mut data = read_buffer(length);
+    data.resize(length, 0);
     file.read_exact_at(&mut data, range.start)?;
     Ok(data.into())
 }

@@ -20,7 +20,7 @@ use object_store::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Object, Storage, WHOLE_OBJECT_MAX};
+use super::{Object, Storage, WHOLE_OBJECT_MAX, read_buffer};
 use crate::error::optional;
 use crate::{Error, Result};
 pub(super) use immutable::ImmutableS3;
@@ -191,7 +191,12 @@ impl S3 {
         if is_whole && response.meta.size > WHOLE_OBJECT_MAX {
             return Err(Error::Damaged(format!("{path} (too large)")));
         }
-        response.bytes().await.map_err(classify)
+        let mut data = read_buffer((response.range.end - response.range.start) as usize);
+        let mut body = response.into_stream();
+        while let Some(part) = body.try_next().await.map_err(classify)? {
+            data.extend_from_slice(&part);
+        }
+        Ok(data.into())
     }
 
     fn path(&self, path: &str) -> Path {
