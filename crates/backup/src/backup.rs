@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use crate::chunk::{CHUNK_SIZE, ChunkId, Encoder, is_zero};
@@ -191,14 +192,9 @@ async fn store_disk(
     transfer: &Transfer,
 ) -> Result<ChunkMap> {
     let DiskPlan { source, inherited: mut map, reads } = plan;
-    let step = BATCH as u64 * CHUNK_SIZE;
-    let pieces = reads.into_iter().flat_map(move |range| {
-        let end = range.end;
-        range.step_by(step as usize).map(move |start| start..end.min(start + step))
-    });
     let chunker = chunker.clone();
-    let mut batches = stream::iter(pieces)
-        .map(move |range| read_batch(source.clone(), chunker.clone(), range))
+    let mut batches = stream::iter(in_batches(reads))
+        .map(move |ranges| read_batch(source.clone(), chunker.clone(), ranges))
         .buffered(PARALLEL_BATCHES)
         .boxed();
     while let Some(batch) = batches.next().await {
@@ -215,17 +211,39 @@ async fn store_disk(
     Ok(map)
 }
 
+/// Splits long ranges and groups short ones, so that a batch has at most [`BATCH`] chunks.
+fn in_batches(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>> + Send {
+    let step = BATCH as u64 * CHUNK_SIZE;
+    let pieces = reads.into_iter().flat_map(move |range| {
+        let end = range.end;
+        range.step_by(step as usize).map(move |start| start..end.min(start + step))
+    });
+    let mut pieces = pieces.peekable();
+    std::iter::from_fn(move || {
+        let (mut batch, mut free) = (Vec::new(), step);
+        while let Some(piece) = pieces.next_if(|piece| piece.end - piece.start <= free) {
+            free -= piece.end - piece.start;
+            batch.push(piece);
+        }
+        (!batch.is_empty()).then_some(batch)
+    })
+}
+
 async fn read_batch(
     source: Arc<dyn BlockSource>,
     chunker: Arc<Chunker>,
-    range: Range<u64>,
+    ranges: Vec<Range<u64>>,
 ) -> Result<Batch> {
-    let length = (range.end - range.start) as usize;
-    let data = source.read_at(range.start, length).await?;
-    if data.len() != length {
-        return Err(Error::Disk(format!("a read of {length} bytes returned {}", data.len())));
+    let mut pieces = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        let length = (range.end - range.start) as usize;
+        let data = source.read_at(range.start, length).await?;
+        if data.len() != length {
+            return Err(Error::Disk(format!("a read of {length} bytes returned {}", data.len())));
+        }
+        pieces.push((range.start / CHUNK_SIZE, data));
     }
-    tokio::task::spawn_blocking(move || chunker.split(range.start / CHUNK_SIZE, &data)).await?
+    tokio::task::spawn_blocking(move || chunker.split(&pieces)).await?
 }
 
 #[derive(Default)]
@@ -245,10 +263,14 @@ struct Chunker {
 }
 
 impl Chunker {
-    fn split(&self, first: u64, data: &[u8]) -> Result<Batch> {
+    /// Each piece comes with the number of its first chunk.
+    fn split(&self, pieces: &[(u64, Bytes)]) -> Result<Batch> {
         let mut encoder = Encoder::new(&self.cipher)?;
-        let mut batch = Batch { read_bytes: data.len() as u64, ..Batch::default() };
-        for (chunk, number) in data.chunks(CHUNK_SIZE as usize).zip(first..) {
+        let mut batch = Batch::default();
+        let chunks =
+            pieces.iter().flat_map(|(first, data)| data.chunks(CHUNK_SIZE as usize).zip(*first..));
+        for (chunk, number) in chunks {
+            batch.read_bytes += chunk.len() as u64;
             if is_zero(chunk) {
                 continue;
             }
@@ -262,5 +284,26 @@ impl Chunker {
             }
         }
         Ok(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_cover_every_range_once_and_are_bounded() {
+        let bytes = |chunks: &[(u64, u64)]| -> Vec<Range<u64>> {
+            chunks.iter().map(|(start, end)| start * CHUNK_SIZE..end * CHUNK_SIZE).collect()
+        };
+        let batches: Vec<_> =
+            in_batches(bytes(&[(0, 1), (3, 5), (10, 50), (60, 84), (90, 91)])).collect();
+        let expected = [
+            bytes(&[(0, 1), (3, 5)]),
+            bytes(&[(10, 42)]),
+            bytes(&[(42, 50), (60, 84)]),
+            bytes(&[(90, 91)]),
+        ];
+        assert_eq!(batches, expected);
     }
 }
