@@ -58,6 +58,8 @@ impl ViewBuilder for NodeViewBuilder {
             self.add_object(state, &mut view, object_key.as_str());
         }
         let mut cache = BTreeMap::new();
+        // Most VMs of a node refer to the same project, network and image.
+        let mut added = BTreeSet::new();
         while let Some(object_key) = pending.pop() {
             if cache.contains_key(&object_key) {
                 continue;
@@ -77,7 +79,9 @@ impl ViewBuilder for NodeViewBuilder {
                 }
             }
             for referenced in &cached.references.objects {
-                self.add_object(state, &mut view, referenced.as_str());
+                if added.insert(referenced.clone()) {
+                    self.add_object(state, &mut view, referenced.as_str());
+                }
             }
             pending.extend(cached.references.followed.iter().cloned());
             cache.insert(object_key, cached);
