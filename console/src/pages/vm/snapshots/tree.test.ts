@@ -51,8 +51,8 @@ test.each([
 ])('a time of %s seconds precedes one of %s', (earlier, later) => {
   const time = (seconds: string) => `2026-01-01T10:05:${seconds}Z`
   const [parent, child] = [snapshot('b', 5), snapshot('a', 5, 'b')]
-  parent.meta.created = time(earlier)
-  child.meta.created = time(later)
+  Object.assign(parent.meta, { created: time(earlier) })
+  Object.assign(child.meta, { created: time(later) })
   const orders = { restore_at: time(earlier), restore_from: 'web.b' }
   expect(currentOf({ status: { orders } } as unknown as Vm, [child, parent])).toBe('web.a')
   expect(lines([child, parent])).toEqual(['b', '>a'])
