@@ -43,10 +43,7 @@ before(async () => {
   }
   await page.bringToFront()
 })
-after(async () => {
-  await joined?.end()
-  await server?.end()
-})
+after(() => Promise.all([joined?.end(), server?.end()]))
 afterEach(() => server.checkConsoleErrors())
 
 const main = () => page.getByRole('main')
@@ -400,6 +397,11 @@ job('drain a node', async () => {
 })
 
 job('add a node', async () => {
+  // The new node is real, and would set up this machine's firewall for a managed network.
+  await server.cli('delete', 'legacy', '--force', '--yes')
+  await server.cli('network', 'delete', 'app', '--yes')
+  await server.cli('--project', 'lab', 'delete', 'probe', '--force', '--yes')
+  await server.cli('--project', 'lab', 'network', 'delete', 'bench', '--yes')
   server.expectedErrors = [/status of 409/]
   await navigate(page, 'Nodes', 'Quorum')
   await click('Add a node')

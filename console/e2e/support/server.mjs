@@ -2,6 +2,7 @@
 // ID. Any error or warning on the browser console, including content security policy violations, fails the current test.
 import assert from 'node:assert/strict'
 import { spawn, execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { mkdtemp, rm, mkdir, open, readFile, writeFile } from 'node:fs/promises'
 import net from 'node:net'
 import os from 'node:os'
@@ -169,7 +170,9 @@ export class TestServer {
       ])
       if (this.process.exitCode === null) this.process.kill('SIGKILL')
     }
+    const hasTable = existsSync(path.join(this.data, 'networks/host'))
     await rm(this.data, { recursive: true, force: true })
+    assert.ok(!hasTable, 'the server left an nftables table on this machine')
   }
 }
 
