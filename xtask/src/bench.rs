@@ -147,7 +147,6 @@ pub fn run(args: &Args) -> Result<()> {
     for (name, measure) in selected {
         let provenance = Provenance {
             commit: commit.clone(),
-            published_in: None,
             // That of `daemon::binary`, and of the programs that contain the measured code.
             profile: Profile::Release,
             machine: provenance::machine()?,

@@ -164,10 +164,9 @@ fn note_number<'a>(notes: &mut Vec<&'a str>, note: &'a str) -> usize {
 }
 
 fn build_label(measured: &Provenance) -> String {
-    let commit = match (&measured.commit, &measured.published_in) {
-        (Some(commit), _) => format!("`{commit}`"),
-        (None, Some(commit)) => format!("≤ `{commit}`"),
-        (None, None) => "unknown commit".to_owned(),
+    let commit = match &measured.commit {
+        Some(commit) => format!("`{commit}`"),
+        None => "unknown commit".to_owned(),
     };
     format!("{}, {commit}", profile_label(measured.profile))
 }
@@ -188,12 +187,8 @@ mod tests {
     #[test]
     fn a_table_is_replaced_and_labels_each_build() {
         let mut old = Entry { runs: None, note: Some("Under load.".to_owned()), ..entry("b", 2.0) };
-        old.measured = Provenance {
-            commit: None,
-            published_in: Some("4567cdef".to_owned()),
-            profile: Profile::Debug,
-            machine: "4 cores".to_owned(),
-        };
+        old.measured =
+            Provenance { commit: None, profile: Profile::Debug, machine: "4 cores".to_owned() };
         let results = Results { entries: vec![entry("a", 0.934), old] };
         let page = "Before\n<!-- results: create -->\nstale\n<!-- end -->\nAfter\n";
         let filled = fill_tables(page, &results).unwrap();
@@ -201,7 +196,7 @@ mod tests {
             | Benchmark | Result | Goal | Runs | Build |\n|---|---|---|---|---|\n\
             | a | 0.93 × (details) | ≤ 1.1 × | 9 | release, `0123abcd` |\n\
             | b | 2 × (details) <sup>1</sup> | ≤ 1.1 ×, **missed** | unknown \
-            | **debug**, ≤ `4567cdef`, on 4 cores |\n\n\
+            | **debug**, unknown commit, on 4 cores |\n\n\
             Command: `cargo xtask bench create`. Machine: 2 cores.\n<sup>1</sup> Under load.\n\n\
             <!-- end -->\nAfter\n";
         assert_eq!(filled, expected);

@@ -107,8 +107,7 @@ mod tests {
     #[test]
     fn a_repeated_result_is_its_median_and_a_failure_is_never_hidden() {
         let machine = String::new();
-        let provenance =
-            Provenance { commit: None, published_in: None, profile: Profile::Release, machine };
+        let provenance = Provenance { commit: None, profile: Profile::Release, machine };
         let mut report = Report::new("test", provenance);
         let values = RefCell::new(vec![(9.0, 0.0), (1.0, 2.0), (7.0, 0.0), (3.0, 0.0), (2.0, 0.0)]);
         let measure = |report: &mut Report| {

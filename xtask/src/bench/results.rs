@@ -53,8 +53,6 @@ pub enum Goal {
 pub struct Provenance {
     /// The measured commit, with `-dirty` if the checkout had changes.
     pub commit: Option<String>,
-    /// The commit that published the figure, if the measured one is unknown.
-    pub published_in: Option<String>,
     pub profile: Profile,
     pub machine: String,
 }
@@ -138,7 +136,6 @@ pub mod tests {
     pub fn entry(title: &str, value: f64) -> Entry {
         let provenance = Provenance {
             commit: Some("0123abcd".to_owned()),
-            published_in: None,
             profile: Profile::Release,
             machine: "2 cores".to_owned(),
         };
