@@ -193,7 +193,7 @@ async fn store_disk(
 ) -> Result<ChunkMap> {
     let DiskPlan { source, inherited: mut map, reads } = plan;
     let chunker = chunker.clone();
-    let mut batches = stream::iter(in_batches(reads))
+    let mut batches = stream::iter(batch_ranges(reads))
         .map(move |ranges| read_batch(source.clone(), chunker.clone(), ranges))
         .buffered(PARALLEL_BATCHES)
         .boxed();
@@ -212,7 +212,7 @@ async fn store_disk(
 }
 
 /// Splits long ranges and groups short ones, so that a batch has at most [`BATCH`] chunks.
-fn in_batches(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>> + Send {
+fn batch_ranges(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>> + Send {
     let step = BATCH as u64 * CHUNK_SIZE;
     let pieces = reads.into_iter().flat_map(move |range| {
         let end = range.end;
@@ -220,9 +220,10 @@ fn in_batches(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>> +
     });
     let mut pieces = pieces.peekable();
     std::iter::from_fn(move || {
-        let (mut batch, mut free) = (Vec::new(), step);
-        while let Some(piece) = pieces.next_if(|piece| piece.end - piece.start <= free) {
-            free -= piece.end - piece.start;
+        let mut batch = Vec::new();
+        let mut free_bytes = step;
+        while let Some(piece) = pieces.next_if(|piece| piece.end - piece.start <= free_bytes) {
+            free_bytes -= piece.end - piece.start;
             batch.push(piece);
         }
         (!batch.is_empty()).then_some(batch)
@@ -263,7 +264,7 @@ struct Chunker {
 }
 
 impl Chunker {
-    /// Each piece comes with the number of its first chunk.
+    /// Splits pieces of the disk into chunks. Each piece comes with the number of its first chunk.
     fn split(&self, pieces: &[(u64, Bytes)]) -> Result<Batch> {
         let mut encoder = Encoder::new(&self.cipher)?;
         let mut batch = Batch::default();
@@ -297,7 +298,7 @@ mod tests {
             chunks.iter().map(|(start, end)| start * CHUNK_SIZE..end * CHUNK_SIZE).collect()
         };
         let batches: Vec<_> =
-            in_batches(bytes(&[(0, 1), (3, 5), (10, 50), (60, 84), (90, 91)])).collect();
+            batch_ranges(bytes(&[(0, 1), (3, 5), (10, 50), (60, 84), (90, 91)])).collect();
         let expected = [
             bytes(&[(0, 1), (3, 5)]),
             bytes(&[(10, 42)]),

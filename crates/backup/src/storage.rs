@@ -110,10 +110,11 @@ pub trait ObjectLock: Send + Sync {
 
 /// An empty buffer for a read of `length` bytes.
 ///
-/// Mimalloc serves sizes between these bounds from pages of 4 MiB, with separate pages for each
-/// size class and thread. The reads of an incremental backup have all those sizes, and the partly
-/// used pages would double the memory of a restore. A larger buffer gets a page of its own size.
+/// A capacity of 80 to 512 KiB is rounded up, so that mimalloc gives the buffer a page of its own
+/// size. Otherwise it uses pages of 4 MiB, separate ones for each size class and thread. Restoring
+/// an incremental backup reads all those sizes, and the partly used pages would double its memory.
 fn read_buffer(length: usize) -> Vec<u8> {
-    const SHARED_PAGES: Range<usize> = (80 << 10)..(513 << 10);
-    Vec::with_capacity(if SHARED_PAGES.contains(&length) { SHARED_PAGES.end } else { length })
+    const LARGE_OBJECT_BYTES: Range<usize> = (80 << 10)..(513 << 10);
+    let is_large = LARGE_OBJECT_BYTES.contains(&length);
+    Vec::with_capacity(if is_large { LARGE_OBJECT_BYTES.end } else { length })
 }

@@ -10,7 +10,7 @@ export function takenAt(snapshot: Snapshot): string {
   return snapshot.status.data?.taken ?? snapshot.meta.created
 }
 
-/** The fraction of a second has no fixed length in the API, so times do not sort as text. */
+/** Orders by the time taken, then by name. The API's times vary in length, so they do not sort as text. */
 export function oldestFirst(a: Snapshot, b: Snapshot): number {
   return Date.parse(takenAt(a)) - Date.parse(takenAt(b)) || a.meta.name.localeCompare(b.meta.name)
 }
