@@ -6,5 +6,6 @@ mod example;
 mod interruptions;
 mod prune;
 mod python;
+mod released;
 mod tools;
 mod vms;

@@ -2,6 +2,7 @@
 //!
 //! The fixtures were written by those releases; see `tests/data/record-release`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,7 +15,8 @@ use crate::support::daemon::{Daemon, novacron, run_on_host, state_of};
 
 pub const V0_1: Release = Release("a6c3975");
 pub const V0_2: Release = Release("c8a99f56");
-pub const RELEASES: [Release; 2] = [V0_1, V0_2];
+pub const V0_3: Release = Release("e0785e07");
+pub const RELEASES: [Release; 3] = [V0_1, V0_2, V0_3];
 
 /// The start of the fixtures' disks.
 const DISK_CONTENT: &[u8] = b"written by the release";
@@ -32,6 +34,17 @@ impl Release {
         serde_json::from_slice(&fs::read(self.fixture(name)).unwrap()).unwrap()
     }
 
+    /// Fails unless `current` has every line of a compressed fixture.
+    pub fn assert_lines_are_kept(self, name: &str, current: &str) {
+        let unpacked = Command::new("gzip").arg("-dc").arg(self.fixture(name)).output().unwrap();
+        let released = String::from_utf8(unpacked.stdout).unwrap();
+        assert!(!released.is_empty(), "{name} cannot be read");
+
+        let current: BTreeSet<&str> = current.lines().collect();
+        let missing: Vec<&str> = released.lines().filter(|line| !current.contains(line)).collect();
+        assert!(missing.is_empty(), "keep these working, with an alias if need be: {missing:#?}");
+    }
+
     fn unpack(self, archive: &str, dir: &Path) {
         let archive = self.fixture(archive);
         run_on_host("tar", &["-xzf", archive.to_str().unwrap(), "-C", dir.to_str().unwrap()]);
@@ -39,8 +52,8 @@ impl Release {
 }
 
 /// A daemon under the name in the fixtures. Their managed network needs a namespace.
-struct Node {
-    daemon: Daemon,
+pub struct Node {
+    pub daemon: Daemon,
     netns: Netns,
     dir: tempfile::TempDir,
 }
@@ -58,7 +71,7 @@ impl Node {
         Self { daemon, netns, dir }
     }
 
-    fn with_data_of(release: Release) -> Self {
+    pub fn with_data_of(release: Release) -> Self {
         let mut node = Self::stopped();
         release.unpack("data.tar.gz", node.dir.path());
         node.daemon.up();
@@ -70,7 +83,7 @@ impl Node {
         for (noun, recorded) in release.json("objects.json").as_object().unwrap() {
             let list: Vec<&str> = noun.split(' ').chain(["list"]).collect();
             let mut listed = self.daemon.json(&list);
-            // Cluster version 5 adds built-in rules.
+            // Newer cluster versions add built-in rules.
             let is_recorded = |object: &Value| {
                 recorded
                     .as_array()
@@ -130,6 +143,11 @@ fn every_released_setting_is_read() {
             assert_eq!(size.take(), "2GiB");
             *size = (2_u64 << 30).into();
         }
+        // Single ports are shown as text, like ranges.
+        let ports = written.pointer_mut("/network/tenant_ports").and_then(Value::as_array_mut);
+        for port in ports.into_iter().flatten().filter(|port| port.is_number()) {
+            *port = port.to_string().into();
+        }
         assert_contains(&shown, &written, "settings");
     }
 }
@@ -152,34 +170,48 @@ fn a_released_data_directory_opens_with_its_disks_secrets_and_history() {
 
 #[test]
 fn a_released_metrics_store_returns_its_samples() {
-    let recorded = V0_2.json("metrics.json");
-    let command = recorded["command"].as_array().unwrap();
-    let command: Vec<&str> = command.iter().map(|word| word.as_str().unwrap()).collect();
-    assert!(recorded["result"]["series"][0]["points"][5].is_object());
-    assert_contains(
-        &Node::with_data_of(V0_2).daemon.json(&command),
-        &recorded["result"],
-        "metrics",
-    );
+    for release in [V0_2, V0_3] {
+        let recorded = release.json("metrics.json");
+        let command = recorded["command"].as_array().unwrap();
+        let command: Vec<&str> = command.iter().map(|word| word.as_str().unwrap()).collect();
+        assert!(recorded["result"]["series"][0]["points"][5].is_object());
+
+        let result = Node::with_data_of(release).daemon.json(&command);
+        assert_contains(&result, &recorded["result"], "metrics");
+    }
 }
 
 #[test]
 fn a_released_backup_repository_is_restored_with_its_key() {
-    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    V0_2.unpack("repository.tar.gz", dir.path());
-    daemon.run(&[
-        "repository",
-        "create",
-        "vault",
-        "--path",
-        dir.path().join("vault").to_str().unwrap(),
-    ]);
-    daemon.run(&["backup", "key", "import", V0_2.fixture("backup.key").to_str().unwrap()]);
-    daemon.run(&["backup", "scan"]);
-    daemon.run(&["backup", "verify"]);
-    daemon.run(&["group", "create", "web", "--policy", "anti-affinity"]);
-    daemon.run(&["backup", "restore", "monday", "--as", "copy"]);
-    assert_root_disk_is_kept(&daemon, "copy");
+    for release in [V0_2, V0_3] {
+        let daemon = Daemon::start();
+        let dir = tempfile::tempdir().unwrap();
+        release.unpack("repository.tar.gz", dir.path());
+        let vault = dir.path().join("vault");
+        daemon.run(&["repository", "create", "vault", "--path", vault.to_str().unwrap()]);
+        daemon.run(&["backup", "key", "import", release.fixture("backup.key").to_str().unwrap()]);
+        daemon.run(&["backup", "scan"]);
+        daemon.run(&["backup", "verify"]);
+
+        daemon.run(&["group", "create", "web", "--policy", "anti-affinity"]);
+        daemon.run(&["backup", "restore", "monday", "--as", "copy"]);
+        assert_root_disk_is_kept(&daemon, "copy");
+    }
+}
+
+#[test]
+fn a_released_encrypted_volume_and_saved_memory_open() {
+    let node = Node::with_data_of(V0_3);
+    let daemon = &node.daemon;
+    daemon.run(&["start", "encrypted"]);
+    daemon.run(&["stop", "encrypted", "--force", "--timeout", "1s"]);
+    daemon.run(&["volume", "clone", "encrypted-root", "plain", "--encrypted=false"]);
+    assert_volume_is_kept(daemon, "plain");
+
+    daemon.run(&["snapshot", "restore", "suspended", "live", "--yes"]);
+    assert_eq!(state_of(&daemon.vm("suspended")), "running");
+    let log = daemon.run(&["logs", "suspended", "--source", "agent"]);
+    assert!(log.contains("restore snapshot suspended.live with memory"), "{log}");
 }
 
 #[test]
@@ -223,7 +255,10 @@ fn a_released_vm_export_is_imported() {
 
 fn assert_root_disk_is_kept(daemon: &Daemon, vm: &str) {
     let vm = daemon.vm(vm);
-    let volume = vm["spec"]["disks"][0]["volume"].as_str().unwrap();
+    assert_volume_is_kept(daemon, vm["spec"]["disks"][0]["volume"].as_str().unwrap());
+}
+
+fn assert_volume_is_kept(daemon: &Daemon, volume: &str) {
     let output = daemon.cli(&["volume", "export", volume, "-", "--format", "raw"]);
     assert!(output.stdout.starts_with(DISK_CONTENT), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -8,7 +8,7 @@ use novacron_store::version::KNOWN;
 
 use crate::cluster::membership::{server, token};
 use crate::migration::live::{assert_counts_beyond, count, node_of, ticks};
-use crate::release::compatibility::{Release, V0_1, V0_2};
+use crate::release::compatibility::{Release, V0_1, V0_2, V0_3};
 use crate::release::interface;
 use crate::support::daemon::{Daemon, checkout, pid_of, state_of};
 
@@ -39,6 +39,11 @@ fn the_recorded_interface_is_that_of_release_0_1() {
 #[test]
 fn the_recorded_interface_is_that_of_release_0_2() {
     check_recorded_interface(V0_2);
+}
+
+#[test]
+fn the_recorded_interface_is_that_of_release_0_3() {
+    check_recorded_interface(V0_3);
 }
 
 #[test]
