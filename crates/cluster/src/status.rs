@@ -24,13 +24,15 @@ impl Cluster for ReplicaClusterApi {
     async fn view(&self) -> ClusterView {
         let Ok(store) = self.member.store() else { return ClusterView::of(None, 0, Vec::new()) };
         let raft_members = store.members().await;
+        let full = store.full_members(&raft_members).await;
         let state = store.snapshot();
         let listed = object::list::<MemberKind>(&state, None);
         let voters = store.known_voters();
         let members = listed.iter().map(|member| {
             let number = member.spec.number;
             let raft_member = raft_members.iter().find(|raft_member| raft_member.number == number);
-            member_view(&state, member, raft_member, voters.contains(&number))
+            let view = member_view(&state, member, raft_member, voters.contains(&number));
+            MemberView { disk_full: full.contains(&number), ..view }
         });
         let version = Some(version::of(&state, &listed));
         ClusterView { version, ..ClusterView::of(None, store.term(), members.collect()) }
@@ -80,6 +82,7 @@ fn member_view(
         reachable: raft_member.map(|raft_member| raft_member.reachable).or(worker),
         lag: raft_member.and_then(|raft_member| raft_member.lag),
         awaited: member.status.awaited.is_some(),
+        disk_full: false,
     }
 }
 

@@ -95,6 +95,9 @@ pub struct MemberView {
     /// The member has not rejoined since the cluster was recovered, which blocks all VM starts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaited: bool,
+    /// The disk of the member's store is full, so it accepts only deletions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_full: bool,
 }
 
 impl ClusterView {
@@ -162,6 +165,9 @@ impl<'a> Quorum<'a> {
 pub fn summary(members: &[MemberView]) -> String {
     let quorum = Quorum::of(members);
     let Some(tolerated) = quorum.tolerated() else { return no_quorum_summary(&quorum) };
+    if let Some(summary) = full_disk_summary(members) {
+        return summary;
+    }
     if let [_] = members {
         return "one node; add two more (or one and a witness) to survive the loss of one".into();
     }
@@ -192,6 +198,25 @@ pub fn summary(members: &[MemberView]) -> String {
             format!("{text}; non-voting {} cannot be reached", nodes(unreachable, "and"))
         }
     }
+}
+
+/// The summary while a voter's disk is full.
+fn full_disk_summary(members: &[MemberView]) -> Option<String> {
+    let full = members.iter().filter(|member| member.voter && member.disk_full);
+    let names: Vec<&str> = full.clone().map(|member| member.name.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+
+    let effect = if full.clone().any(|member| member.leader) {
+        "the cluster accepts only deletions, and no VM fails over"
+    } else {
+        "a voter stops once its reserve is used up"
+    };
+    Some(format!(
+        "the data directory is full on {}: {effect}; free space there",
+        nodes(&names, "and")
+    ))
 }
 
 /// The summary when quorum is lost.
@@ -303,6 +328,15 @@ mod tests {
         ] {
             assert_eq!(summary(&members(cluster)), expected, "{cluster}");
         }
+    }
+
+    #[test]
+    fn a_cluster_with_a_full_voter_is_not_called_healthy() {
+        let mut three = members("ABC");
+        three[0].disk_full = true;
+        assert!(summary(&three).starts_with(r#"the data directory is full on node "a": a voter"#));
+        three[0].leader = true;
+        assert!(summary(&three).contains("no VM fails over"));
     }
 
     #[test]

@@ -17,8 +17,9 @@
 //! Members communicate through the [`Peers`] trait. `network` turns openraft's RPCs into messages
 //! (`message`), and `commit_notify` piggybacks commit notifications. [`transport`] is the
 //! transport, [`RaftStore::handle_request`] handles requests, and `snapshot_receive` receives
-//! snapshots. `read_index` confirms leadership, and `failover` starts an early election when the
-//! leader's process exits. `members` reports the membership and changes it step by step.
+//! snapshots. `read_index` confirms leadership, `election` decides when to campaign, and
+//! `failover` starts an early election when the leader's process exits. `members` reports the
+//! membership and changes it step by step.
 //!
 //! This crate does not interpret transactions, and does not decide who should be a member.
 
@@ -31,8 +32,10 @@ pub mod upgrade;
 mod batch;
 mod chunks;
 mod commit_notify;
+mod election;
 mod error;
 mod failover;
+mod leadership;
 mod log;
 mod machine;
 mod members;

@@ -7,6 +7,7 @@ use openraft::{BasicNode, ChangeMembers, RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};
 
 use crate::network::LastContact;
+use crate::peers::Peer;
 use crate::types::Raft;
 
 /// A member that has not responded for this long is considered unreachable.
@@ -35,6 +36,37 @@ pub struct DesiredMembership {
     pub members: BTreeMap<u64, String>,
     /// The members that should vote.
     pub voters: BTreeSet<u64>,
+}
+
+/// The voters, as one member knows them.
+pub struct Voters {
+    /// The sets that each need a majority: two during a change of the voters, and otherwise one.
+    pub sets: Vec<BTreeSet<u64>>,
+    /// All voters except that member.
+    pub others: Vec<Peer>,
+    pub includes_self: bool,
+}
+
+impl Voters {
+    pub fn known_to(raft: &Raft) -> Self {
+        let metrics = raft.metrics();
+        let current = metrics.borrow();
+        let membership = current.membership_config.membership();
+        let others = membership.voter_ids().filter(|number| *number != current.id);
+        let peer = |number| {
+            let node: &BasicNode = membership.get_node(&number)?;
+            Some(Peer { number, address: node.addr.clone() })
+        };
+        Self {
+            sets: membership.get_joint_config().clone(),
+            others: others.filter_map(peer).collect(),
+            includes_self: membership.voter_ids().any(|number| number == current.id),
+        }
+    }
+
+    pub fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {
+        self.sets.iter().all(|voters| voters.intersection(members).count() * 2 > voters.len())
+    }
 }
 
 /// The members, if this node is the leader.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::log;
 use crate::members::Member;
-use crate::types::{Proposal, TypeConfig, Vote};
+use crate::types::{LogId, Proposal, TypeConfig, Vote};
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
@@ -34,6 +34,10 @@ pub enum Request {
     Confirm(Vote),
     /// Asks for the read index: the entry that a member must apply to see all current commits.
     ReadIndex,
+    /// Asks whether the receiver would vote for a candidate whose log ends with this entry.
+    PreVote(Option<LogId>),
+    /// Asks whether the receiver's disk is full.
+    IsFull,
 }
 
 impl Request {

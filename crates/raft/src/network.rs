@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::commit_notify::{CommitNotifier, RemoteWaiters};
+use crate::leadership::Leadership;
 use crate::log::Durable;
 use crate::message::{PartResponse, Request, SnapshotPart, decode, encode_into};
 use crate::peers::{CallError, Peer, Peers};
@@ -54,6 +55,7 @@ pub struct Network {
     pub last_contact: Arc<LastContact>,
     pub remote_waiters: Arc<RemoteWaiters>,
     pub log: Durable,
+    pub leadership: Arc<Leadership>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -69,7 +71,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             self.remote_waiters.clone(),
             peer.clone(),
         );
-        Connection { peers, last_contact, log, notifier, peer }
+        let leadership = self.leadership.clone();
+        Connection { peers, last_contact, log, leadership, notifier, peer }
     }
 }
 
@@ -77,6 +80,7 @@ pub struct Connection {
     peers: Arc<dyn Peers>,
     last_contact: Arc<LastContact>,
     log: Durable,
+    leadership: Arc<Leadership>,
     notifier: Arc<CommitNotifier>,
     peer: Peer,
 }
@@ -149,6 +153,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<u64>> {
+        if self.leadership.is_resigning() {
+            return Err(unreachable(&CallError::NotSent("this leader is resigning".to_owned())));
+        }
         if let Some(committed) = rpc.leader_commit {
             let durable = self.log.wait_durable(committed.index).await;
             durable.map_err(|error| Unreachable::new(&error))?;

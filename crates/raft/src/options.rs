@@ -14,9 +14,9 @@ pub struct Options {
     pub heartbeat: Duration,
     /// The minimum election timeout: how long a follower waits without hearing from a leader.
     pub election: Duration,
-    /// The maximum random time added to `election`, to avoid split votes. Openraft first waits for
-    /// the sum of both, during which the previous leader may still be followed. Nodes must find the
-    /// next leader before their leases expire.
+    /// The maximum random time added to `election`, to avoid split votes. A follower first waits
+    /// for the sum of both, during which the previous leader may still be followed. Nodes must find
+    /// the next leader before their leases expire.
     pub election_spread: Duration,
     /// Size of a log segment in bytes; segments are zero-filled in advance.
     pub segment_bytes: u64,

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::BasicNode;
 use tokio::sync::oneshot;
 
 use crate::log::Durable;
+use crate::members::Voters;
 use crate::message::{ConfirmResponse, Request, decode, encode};
 use crate::network::LastContact;
 use crate::peers::{Peer, Peers};
@@ -93,17 +93,18 @@ impl Reads {
 
     async fn round(&self) -> Option<Vote> {
         let vote = self.log.leading()?;
-        let (voters, mut peers) = self.voters();
-        peers.sort_by_key(|peer| !self.last_contact.within(peer.number, RECENT));
+        let mut voters = Voters::known_to(&self.raft);
+        voters.others.sort_by_key(|peer| !self.last_contact.within(peer.number, RECENT));
+        let peers = &voters.others;
         let mut granted = BTreeSet::from([vote.leader_id.node_id]);
         let request = encode(&Request::Confirm(vote), &[]).ok()?;
         let first_batch =
-            voters.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
+            voters.sets.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
         let (first_batch, mut others) = peers.split_at(first_batch);
         let mut responses: FuturesUnordered<_> =
             first_batch.iter().map(|peer| self.holds_vote(peer, &request)).collect();
         let mut fallback_delay = std::pin::pin!(tokio::time::sleep(FALLBACK_DELAY));
-        while !is_quorum(&voters, &granted) {
+        while !voters.is_quorum(&granted) {
             let response = tokio::select! {
                 Some(response) = responses.next() => response,
                 () = &mut fallback_delay, if !others.is_empty() => None,
@@ -125,24 +126,7 @@ impl Reads {
         holds_vote.then_some(peer.number)
     }
 
-    /// The voter sets that each need a majority, and all their members except this one.
-    fn voters(&self) -> (Vec<BTreeSet<u64>>, Vec<Peer>) {
-        let metrics = self.raft.metrics();
-        let current = metrics.borrow();
-        let membership = current.membership_config.membership();
-        let others = membership.voter_ids().filter(|number| *number != current.id);
-        let peer = |number| {
-            let node: &BasicNode = membership.get_node(&number)?;
-            Some(Peer { number, address: node.addr.clone() })
-        };
-        (membership.get_joint_config().clone(), others.filter_map(peer).collect())
-    }
-
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn is_quorum(voters: &[BTreeSet<u64>], granted: &BTreeSet<u64>) -> bool {
-    voters.iter().all(|voters| voters.intersection(granted).count() * 2 > voters.len())
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use novacron_store::{CommitError, Revision, Selection, Snapshot, Store, Txn, Watch};
+use openraft::raft::AppendEntriesResponse;
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -17,7 +18,9 @@ use tokio::task::AbortHandle;
 use crate::batch::{self, Pipeline};
 use crate::commit_notify::RemoteWaiters;
 use crate::disk::{Disk, RealDisk};
+use crate::election::Elections;
 use crate::failover::take_over_leadership;
+use crate::leadership::Leadership;
 use crate::log::{Durable, Log, META, Recovered, Writer, recover};
 use crate::machine::{Machine, Shared};
 use crate::members::{self, DesiredMembership, Member};
@@ -46,14 +49,15 @@ pub struct RaftStore {
     shared: Arc<Shared>,
     log: Durable,
     reads: Arc<Reads>,
+    elections: Arc<Elections>,
     peers: Arc<dyn Peers>,
     last_contact: Arc<LastContact>,
     remote_waiters: Arc<RemoteWaiters>,
     incoming: Arc<Incoming>,
     leader: watch::Sender<Option<u64>>,
-    /// Background tasks: trigger snapshots, publish the leader, stop Raft when the log fails, and
-    /// watch the leader's process.
-    tasks: [AbortHandle; 4],
+    /// Background tasks: trigger snapshots, publish the leader, stop Raft when the log fails,
+    /// watch the leader's process, and time elections.
+    tasks: [AbortHandle; 5],
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -98,41 +102,46 @@ impl RaftStore {
         };
         let io = |error| OpenError::io(disk.path(""), error);
         let pipeline = Pipeline::new();
-        let failing = Arc::downgrade(&pipeline);
-        let failed = move |why: &str| {
-            tracing::error!(why, "the store has failed");
-            if let Some(pipeline) = failing.upgrade() {
-                pipeline.fail(why);
-            }
-        };
+        let on_failure = fail_pipeline(&pipeline);
         let (writer, index, log_thread) =
-            Writer::start(disk.clone(), space.clone(), recovered, failed).map_err(io)?;
+            Writer::start(disk.clone(), space.clone(), recovered, on_failure).map_err(io)?;
         let log = Log::new(disk.clone(), index, writer);
         let durable = log.durable();
         let (machine, shared) =
             Machine::new(disk.clone(), space.clone(), &options, loaded, durable.clone());
         let last_contact = Arc::<LastContact>::default();
         let remote_waiters = Arc::<RemoteWaiters>::default();
+        let leadership = Arc::new(Leadership::new());
         let network = Network {
             peers: peers.clone(),
             last_contact: last_contact.clone(),
             remote_waiters: remote_waiters.clone(),
             log: durable.clone(),
+            leadership: leadership.clone(),
         };
         let raft =
             start(&options, network, log.with_purge_limit(machine.purge_limit()), machine).await?;
         pipeline.start(raft.clone());
         let space_thread = space.start_maintenance().map_err(io)?;
         let leader = watch::Sender::new(None);
+        let elections = Arc::new(Elections {
+            raft: raft.clone(),
+            log: durable.clone(),
+            shared: shared.clone(),
+            peers: peers.clone(),
+            leadership,
+            timeout: options.election,
+            spread: options.election_spread,
+        });
         let tasks = [
             tokio::spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
             tokio::spawn(publish_leader(raft.clone(), leader.clone(), durable.clone()))
                 .abort_handle(),
             tokio::spawn(stop_on_log_failure(raft.clone(), durable.clone())).abort_handle(),
             tokio::spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
+            tokio::spawn(elections.clone().run()).abort_handle(),
         ];
         let threads = Mutex::new(log_thread.into_iter().chain(space_thread).collect());
-        let incoming = Arc::<Incoming>::default();
         let reads = Reads::new(raft.clone(), durable.clone(), peers.clone(), last_contact.clone());
         Ok(Arc::new(Self {
             raft,
@@ -140,10 +149,11 @@ impl RaftStore {
             shared,
             log: durable,
             reads,
+            elections,
             peers,
             last_contact,
             remote_waiters,
-            incoming,
+            incoming: Arc::default(),
             leader,
             tasks,
             threads,
@@ -195,6 +205,9 @@ impl RaftStore {
             Request::Append(rpc) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
                 let response: message::AppendResponse = self.raft.append_entries(rpc).await;
+                if !matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
+                    self.elections.leadership.record_leader_message();
+                }
                 if let Some(last) = last {
                     // This member may have appended these entries as leader, and not synced them
                     // yet.
@@ -204,6 +217,9 @@ impl RaftStore {
             }
             Request::Vote(rpc) => {
                 let response: message::VoteReply = self.raft.vote(rpc).await;
+                if response.as_ref().is_ok_and(|response| response.vote_granted) {
+                    self.elections.leadership.record_vote();
+                }
                 encode(&response, &[])
             }
             Request::Snapshot(part) => {
@@ -231,6 +247,10 @@ impl RaftStore {
                 let leader_view: message::MembersResponse = self.leader_view();
                 encode(&leader_view, &[])
             }
+            Request::PreVote(last_log_id) => {
+                encode(&self.elections.grants_pre_vote(last_log_id), &[])
+            }
+            Request::IsFull => encode(&self.shared.space.is_full(), &[]),
         }
     }
 
@@ -284,6 +304,22 @@ impl RaftStore {
             Some(leader_view) => leader_view,
             None => self.probe_members().await,
         }
+    }
+
+    /// The numbers of the reachable members whose disks are full.
+    pub async fn full_members(&self, members: &[Member]) -> BTreeSet<u64> {
+        let answers = join_all(members.iter().map(|member| self.is_full(member))).await;
+        let full = members.iter().zip(answers).filter(|(_, is_full)| *is_full);
+        full.map(|(member, _)| member.number).collect()
+    }
+
+    async fn is_full(&self, member: &Member) -> bool {
+        if member.number == self.number() {
+            return self.shared.space.is_full();
+        }
+        let peer = Peer { number: member.number, address: member.address.clone() };
+        let can_ask = member.reachable && self.elections.is_supported();
+        can_ask && self.elections.is_full(&peer).await == Some(true)
     }
 
     async fn probe_members(&self) -> Vec<Member> {
@@ -371,10 +407,17 @@ impl RaftStore {
         self.read_index().await.is_some()
     }
 
+    /// How long ago a loss of quorum ended, if this member has been the leader ever since. It is
+    /// accurate only if [`Self::confirm_leading`] is called at least every second.
+    pub fn time_since_quorum_loss(&self) -> Option<Duration> {
+        self.elections.leadership.time_since_quorum_loss()
+    }
+
     /// The commit index, confirmed by a majority to be the newest. `None` if this node is not the
     /// leader; `Some(None)` if nothing is committed.
     async fn read_index(&self) -> message::ReadIndexResponse {
         let vote = self.reads.confirm().await?;
+        self.elections.leadership.record_confirmation();
         let applied = self.shared.applied();
         if let Some(applied) = applied.filter(|applied| applied.leader_id == vote.leader_id) {
             // Other members may have applied and served entries that are still pending here.
@@ -439,6 +482,17 @@ impl Store for RaftStore {
             span.finish(self.route().commit(proposal).await)
         }
         .boxed()
+    }
+}
+
+/// The log's callback for a write that has failed.
+fn fail_pipeline(pipeline: &Arc<Pipeline>) -> impl Fn(&str) + Send + Sync + 'static {
+    let pipeline = Arc::downgrade(pipeline);
+    move |why: &str| {
+        tracing::error!(why, "the store has failed");
+        if let Some(pipeline) = pipeline.upgrade() {
+            pipeline.fail(why);
+        }
     }
 }
 

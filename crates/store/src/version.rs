@@ -7,7 +7,7 @@ use crate::state::State;
 pub const FIRST: u32 = 1;
 /// The newest version that this binary supports. `docs/cluster/cluster.md` lists what each one
 /// added.
-pub const KNOWN: u32 = 5;
+pub const KNOWN: u32 = 6;
 /// Added identity providers, data key rotation, and quotas of users and grants.
 pub const SSO_AND_KEY_ROTATION: u32 = 3;
 /// Added the promotion of a worker to a replica.
@@ -125,6 +125,8 @@ pub const CA_ROTATION: u32 = 5;
 pub const ENCRYPTED_OVERLAY: u32 = 5;
 /// Added encrypted volumes and their keys.
 pub const ENCRYPTED_VOLUMES: u32 = 5;
+/// Added Raft's pre-vote, and the resignation of a leader whose disk is full.
+pub const PRE_VOTE: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

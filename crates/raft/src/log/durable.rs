@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::index::{self, Index};
-use crate::types::Vote;
+use crate::types::{LogId, Vote};
 
 /// A handle to the log's durability state; clones share it.
 #[derive(Clone)]
@@ -36,6 +36,10 @@ impl Durable {
     /// The highest commit index that this member has sent to others.
     pub fn announced_commit(&self) -> u64 {
         index::lock(&self.0).announced_commit
+    }
+
+    pub fn last_log_id(&self) -> Option<LogId> {
+        index::lock(&self.0).last()
     }
 
     /// The newest vote that is on the disk.

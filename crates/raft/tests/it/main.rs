@@ -3,6 +3,7 @@
 mod backup;
 mod contract;
 mod damage;
+mod elections;
 mod failover;
 mod full_disk;
 mod kill;

@@ -149,6 +149,12 @@ impl Cluster {
         }
     }
 
+    /// The simulated disk of a member.
+    pub fn disk(&self, number: u64) -> &SimDisk {
+        let Storage::Memory(disk) = &self.storage[&number] else { panic!("it has a real disk") };
+        disk
+    }
+
     /// Recovers a stopped member as the only voter, from its own store.
     pub fn recover(&mut self, number: u64) -> BTreeSet<u64> {
         let Storage::Directory(old) = &self.storage[&number] else { panic!("it has no folder") };

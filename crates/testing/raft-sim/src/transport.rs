@@ -130,11 +130,14 @@ impl Peers for SimTransport {
 fn granted(request: &[u8], response: Vec<u8>) -> Vec<u8> {
     let head = |message: &[u8]| serde_json::from_slice::<Value>(&message[4..]).ok();
     let (Some(call), Some(mut reply)) = (head(request), head(&response)) else { return response };
-    let (Some(vote), Some(reply_ok)) = (call.pointer("/Vote/vote"), reply.get_mut("Ok")) else {
+    if let (Some(vote), Some(reply_ok)) = (call.pointer("/Vote/vote"), reply.get_mut("Ok")) {
+        reply_ok["vote"] = vote.clone();
+        reply_ok["vote_granted"] = Value::Bool(true);
+    } else if call.get("PreVote").is_some() {
+        reply = Value::Bool(true);
+    } else {
         return response;
-    };
-    reply_ok["vote"] = vote.clone();
-    reply_ok["vote_granted"] = Value::Bool(true);
+    }
     let text = reply.to_string();
     let length = u32::try_from(text.len()).expect("fits");
     [&length.to_le_bytes(), text.as_bytes()].concat()

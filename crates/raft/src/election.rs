@@ -1,0 +1,178 @@
+//! Decides when this member campaigns, and when a leader resigns.
+//!
+//! Openraft's own timer lets a voter that is cut off campaign again and again. When the voter
+//! returns, its higher term deposes the leader. If its log was short, openraft also remembers that,
+//! and delays its next campaign, which may be the one that replaces a dead leader. So a member
+//! first asks for a *pre-vote*, and campaigns only if a majority would elect it (Ongaro, 2014,
+//! section 9.6).
+//!
+//! A leader whose disk is full cannot record a lost node. It stops replicating until another voter
+//! has won an election.
+//!
+//! Older members know neither request, so openraft's timer stays on until the cluster version
+//! allows them.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use novacron_store::version;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{info, warn};
+
+use crate::leadership::Leadership;
+use crate::log::Durable;
+use crate::machine::Shared;
+use crate::members::Voters;
+use crate::message::{Request, decode, encode};
+use crate::peers::{Peer, Peers};
+use crate::types::{LogId, Raft};
+
+/// How long a member with a full disk leaves an election to the others, in leader leases.
+const FULL_DISK_DELAY: u32 = 3;
+/// How long a leader that has resigned waits for a successor, in leader leases.
+const RESIGNATION_TIMEOUT: u32 = 4;
+
+pub struct Elections {
+    pub raft: Raft,
+    pub log: Durable,
+    pub shared: Arc<Shared>,
+    pub peers: Arc<dyn Peers>,
+    pub leadership: Arc<Leadership>,
+    /// The shortest time between two campaigns.
+    pub timeout: Duration,
+    /// The longest random time that is added to it.
+    pub spread: Duration,
+}
+
+impl Elections {
+    /// Runs for as long as the store is open.
+    pub async fn run(self: Arc<Self>) {
+        let mut last_round = Instant::now();
+        loop {
+            self.choose_timer();
+            let delay = self.timeout + self.spread.mul_f64(random_fraction());
+            let due = self.earliest_campaign().max(last_round) + delay;
+            sleep_until(due).await;
+
+            // A leader or a candidate was heard from in the meantime.
+            if self.earliest_campaign() + delay > due {
+                continue;
+            }
+            if let Some(voters) = self.choose_timer() {
+                self.campaign_or_resign(&voters).await;
+            }
+            last_round = Instant::now();
+        }
+    }
+
+    /// Turns openraft's timer on or off. Returns the voters if this module times the campaigns.
+    fn choose_timer(&self) -> Option<Voters> {
+        // A single voter needs nobody's vote.
+        let voters = Voters::known_to(&self.raft);
+        let uses_pre_vote = self.is_supported() && !voters.others.is_empty();
+        self.raft.runtime_config().elect(!uses_pre_vote);
+        (uses_pre_vote && voters.includes_self).then_some(voters)
+    }
+
+    /// Whether every member knows the requests of this module.
+    pub fn is_supported(&self) -> bool {
+        version::active(&self.shared.state()) >= version::PRE_VOTE
+    }
+
+    /// Whether this member would vote for a candidate whose log ends with this entry.
+    pub fn grants_pre_vote(&self, candidate_log: Option<LogId>) -> bool {
+        let has_leader = if self.log.leading().is_some() {
+            let silence = self.raft.metrics().borrow().millis_since_quorum_ack;
+            let has_quorum = silence.is_some_and(|ms| Duration::from_millis(ms) < self.lease());
+            has_quorum && !self.leadership.is_resigning()
+        } else {
+            self.leadership.followed_at().elapsed() < self.lease()
+        };
+        !has_leader && candidate_log >= self.log.last_log_id()
+    }
+
+    /// Whether a member responds that its disk is full; `None` if it does not respond.
+    pub async fn is_full(&self, peer: &Peer) -> Option<bool> {
+        self.ask(peer, &Request::IsFull).await
+    }
+
+    /// For this long after its last message, openraft refuses to vote against a leader.
+    fn lease(&self) -> Duration {
+        self.timeout + self.spread
+    }
+
+    fn earliest_campaign(&self) -> Instant {
+        let leases = if self.shared.space.is_full() { 1 + FULL_DISK_DELAY } else { 1 };
+        let after_leader = self.leadership.followed_at() + self.lease() * leases;
+        after_leader.max(self.leadership.voted_at())
+    }
+
+    async fn campaign_or_resign(&self, voters: &Voters) {
+        if self.log.leading().is_some() {
+            if self.shared.space.is_full() && self.has_successor(voters).await {
+                self.resign().await;
+            }
+            return;
+        }
+
+        if self.wins_pre_vote(voters).await {
+            info!("the voters have no leader; starting an election");
+            // This fails only while the store stops.
+            let _ = self.raft.trigger().elect().await;
+        }
+    }
+
+    async fn wins_pre_vote(&self, voters: &Voters) -> bool {
+        let request = &Request::PreVote(self.log.last_log_id());
+        let ask = |peer| async move { (peer, self.ask(peer, request).await) };
+        let mut responses: FuturesUnordered<_> = voters.others.iter().map(ask).collect();
+
+        let mut granted = BTreeSet::from([self.raft.metrics().borrow().id]);
+        while let Some((peer, response)) = responses.next().await {
+            if response == Some(true) {
+                granted.insert(peer.number);
+            }
+            if voters.is_quorum(&granted) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn has_successor(&self, voters: &Voters) -> bool {
+        let responses = voters.others.iter().map(|peer| self.is_full(peer));
+        futures::future::join_all(responses).await.contains(&Some(false))
+    }
+
+    async fn resign(&self) {
+        warn!("the store's disk is full; handing leadership to another voter");
+        let patience = self.lease() * RESIGNATION_TIMEOUT;
+        let mut metrics = self.raft.server_metrics();
+
+        self.leadership.set_resigning(true);
+        let deposed = metrics.wait_for(|metrics| metrics.current_leader != Some(metrics.id));
+        let has_timed_out = timeout(patience, deposed).await.is_err();
+        self.leadership.set_resigning(false);
+
+        // The others may lack entries, which they must receive before the next attempt.
+        if has_timed_out {
+            sleep(patience).await;
+        }
+    }
+
+    async fn ask(&self, peer: &Peer, request: &Request) -> Option<bool> {
+        let request = encode(request, &[]).ok()?;
+        let response = self.peers.call(peer, request, self.timeout).await.ok()?;
+        decode(&response).ok().map(|(answer, _)| answer)
+    }
+}
+
+/// A number from zero to one that differs between members and calls.
+fn random_fraction() -> f64 {
+    let [random, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    f64::from(random) / f64::from(u8::MAX)
+}
