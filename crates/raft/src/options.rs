@@ -27,7 +27,10 @@ pub struct Options {
     pub snapshot_bytes: u64,
     /// Size in bytes of the file that reserves space for deletions.
     pub reserve_bytes: u64,
-    /// The disk counts as full when fewer bytes than this are free, excluding the reserve.
+    /// Bytes that are reserved in addition, so that writes continue on a disk that others have
+    /// filled.
+    pub headroom_bytes: u64,
+    /// The disk counts as full when its free space and the headroom are less than this.
     pub low_water_bytes: u64,
 }
 
@@ -43,6 +46,7 @@ impl Default for Options {
             snapshot_entries: 10_000,
             snapshot_bytes: 16 << 20,
             reserve_bytes: 64 << 20,
+            headroom_bytes: 256 << 20,
             low_water_bytes: 16 << 20,
         }
     }

@@ -1,8 +1,11 @@
 //! Disk space management: preallocates the next segment, keeps a reserve for a full disk, and
 //! monitors free space.
 //!
+//! The reserve has two parts. Its *headroom* is space that the store keeps from guests' disks on
+//! the same file system, and uses for all writes. The rest is only for deletions.
+//!
 //! ```text
-//!  normal ──below low water, or ENOSPC──▶ full: only deletions are accepted,
+//!  normal ──free space and headroom used up──▶ full: only deletions are accepted,
 //!    ▲                                          the reserve shrinks as they need space
 //!    └──────space freed, reserve refilled───────┘
 //! ```
@@ -22,6 +25,8 @@ const SPARE_TEMPORARY: &str = "log-spare.new";
 const RESERVE: &str = "reserve";
 /// The smallest amount of the reserve that is released, in bytes.
 const STEP: u64 = 16 << 10;
+/// Headroom is taken only from a disk with this many times as much free space.
+const HEADROOM_DIVISOR: u64 = 16;
 /// How often free space is checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -30,6 +35,7 @@ pub struct Space {
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
     reserve_bytes: u64,
+    headroom_bytes: u64,
     low_water_bytes: u64,
     files: Mutex<Files>,
     full: AtomicBool,
@@ -41,6 +47,8 @@ struct Files {
     spare: bool,
     /// The reserve's current size in bytes.
     reserve: u64,
+    /// The largest size that the reserve has had.
+    largest_reserve: u64,
     wake: Option<Sender<()>>,
 }
 
@@ -56,12 +64,18 @@ impl Space {
             disk,
             segment_bytes: options.segment_bytes,
             reserve_bytes: options.reserve_bytes,
+            headroom_bytes: options.headroom_bytes,
             low_water_bytes: options.low_water_bytes,
-            files: Mutex::new(Files { spare: has_spare, reserve, wake: None }),
+            files: Mutex::new(Files {
+                spare: has_spare,
+                reserve,
+                largest_reserve: reserve,
+                wake: None,
+            }),
             full: AtomicBool::new(false),
             free: AtomicU64::new(0),
         };
-        space.measure(&mut space.lock())?;
+        space.measure(&mut space.lock(), space.reserve_bytes)?;
         Ok(Arc::new(space))
     }
 
@@ -147,11 +161,11 @@ impl Space {
         self.shrink(&mut files, self.segment_bytes, keep)
     }
 
-    /// Measures free space again, after files were removed.
+    /// Takes back the space of files that the store has removed, before guests can use it.
     pub fn refresh(&self) {
-        if let Err(error) = self.measure(&mut self.lock()) {
-            tracing::warn!(%error, "the store cannot measure free disk space");
-        }
+        let mut files = self.lock();
+        let target = files.largest_reserve.max(self.reserve_bytes);
+        self.measure_or_warn(&mut files, target);
     }
 
     fn maintain(&self) {
@@ -161,24 +175,35 @@ impl Space {
         {
             tracing::warn!(%error, "the store cannot create its next log segment");
         }
-        drop(files);
-        self.refresh();
+
+        // Space that an operator has freed goes to the paused guests first.
+        self.measure_or_warn(&mut files, self.reserve_bytes);
     }
 
-    /// Measures free space, refills the reserve, and updates the full flag.
-    fn measure(&self, files: &mut Files) -> io::Result<()> {
+    fn measure_or_warn(&self, files: &mut Files, target: u64) {
+        if let Err(error) = self.measure(files, target) {
+            tracing::warn!(%error, "the store cannot measure free disk space");
+        }
+    }
+
+    /// Measures free space, refills the reserve to at least `target`, and updates the full flag.
+    fn measure(&self, files: &mut Files, target: u64) -> io::Result<()> {
         let free = self.disk.free_bytes()?;
-        let taken = self.refill(files, free)?;
-        let free = free.saturating_sub(taken);
+        let has_plenty = free / HEADROOM_DIVISOR >= self.headroom_bytes;
+        let target = if has_plenty { self.reserve_bytes + self.headroom_bytes } else { target };
+        let free = free.saturating_sub(self.refill(files, target, free)?);
         self.free.store(free, Ordering::Relaxed);
-        let full = free < self.low_water_bytes || files.reserve < self.reserve_bytes;
+
+        let headroom = files.reserve.checked_sub(self.reserve_bytes);
+        let full =
+            headroom.is_none_or(|headroom| free.saturating_add(headroom) < self.low_water_bytes);
         self.set_full(full, free);
         Ok(())
     }
 
     /// Refills the reserve as far as space allows; returns the bytes added.
-    fn refill(&self, files: &mut Files, free: u64) -> io::Result<u64> {
-        let missing = self.reserve_bytes.saturating_sub(files.reserve);
+    fn refill(&self, files: &mut Files, target: u64, free: u64) -> io::Result<u64> {
+        let missing = target.saturating_sub(files.reserve);
         let more = if missing <= free { missing } else { free / STEP * STEP };
         if more == 0 {
             return Ok(0);
@@ -192,6 +217,7 @@ impl Space {
             other => other?,
         }
         files.reserve += more;
+        files.largest_reserve = files.largest_reserve.max(files.reserve);
         Ok(more)
     }
 
@@ -213,8 +239,8 @@ impl Space {
                     return Ok(());
                 }
                 Err(error) if is_full(&error) => {
-                    self.set_full(true, 0);
                     if !self.shrink(files, bytes, 0) {
+                        self.set_full(true, 0);
                         return Err(error);
                     }
                 }
@@ -234,7 +260,9 @@ impl Space {
             return false;
         }
         files.reserve = left;
-        self.set_full(true, 0);
+        if left < self.reserve_bytes {
+            self.set_full(true, 0);
+        }
         true
     }
 

@@ -13,6 +13,7 @@ fn options() -> Options {
         segment_bytes: 8 << 10,
         snapshot_entries: 25,
         reserve_bytes: 64 << 10,
+        headroom_bytes: 0,
         ..Options::default()
     }
 }

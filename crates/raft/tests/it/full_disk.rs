@@ -106,3 +106,17 @@ async fn a_disk_too_small_for_the_reserve_starts_full() {
     assert_eq!(store.commit(set_writer(0, 1)).await, Err(CommitError::StorageFull));
     store.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_continue_from_the_headroom_while_guests_take_all_free_space() {
+    let disk = SimDisk::new(1);
+    let options = Options { headroom_bytes: 4 << 20, low_water_bytes: 64 << 10, ..small() };
+    let opened = RaftStore::open_on(Arc::new(disk.clone()), options, Arc::new(NoPeers)).await;
+    let store = opened.expect("opens");
+
+    disk.set_capacity(disk.used_bytes());
+    until("no space is left", || store.health().free_bytes < 1 << 20).await;
+    assert_eq!(Ledger::new(4).write(&store, 200).await, []);
+    assert!(!store.health().full);
+    store.shutdown().await;
+}

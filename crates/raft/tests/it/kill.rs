@@ -20,6 +20,7 @@ fn options() -> Options {
         segment_bytes: 128 << 10,
         snapshot_entries: 100,
         reserve_bytes: 1 << 20,
+        headroom_bytes: 0,
         ..Options::default()
     }
 }

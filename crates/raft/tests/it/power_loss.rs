@@ -20,6 +20,7 @@ pub fn small() -> Options {
         snapshot_entries: 15,
         snapshot_bytes: 64 << 10,
         reserve_bytes: 64 << 10,
+        headroom_bytes: 0,
         low_water_bytes: 32 << 10,
         ..Options::default()
     }

@@ -43,6 +43,7 @@ async fn a_restart_after_many_snapshots_keeps_everything() {
         segment_bytes: 16 << 10,
         snapshot_entries: 50,
         reserve_bytes: 1 << 20,
+        headroom_bytes: 0,
         ..Options::default()
     };
     let mut before = String::new();

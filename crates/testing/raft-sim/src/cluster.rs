@@ -37,6 +37,7 @@ pub fn fast_options() -> Options {
         election_spread: Duration::from_millis(400),
         segment_bytes: 64 << 10,
         reserve_bytes: 64 << 10,
+        headroom_bytes: 0,
         low_water_bytes: 64 << 10,
         ..Options::default()
     }
