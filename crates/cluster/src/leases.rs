@@ -44,7 +44,7 @@ pub async fn request_renewal(
 ) -> Option<LeaseResponse> {
     let uri = format!("https://{}{LEASE}", member_name(peer.number));
     let request = Request::post(uri).body(full(node.to_owned())).ok()?;
-    let response = connections.request(peer, request).await.ok()?;
+    let response = connections.request_promptly(peer, request).await.ok()?;
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?;
     // A plain-text error does not parse, and counts as no response.
     serde_json::from_slice(&body.to_bytes()).ok()

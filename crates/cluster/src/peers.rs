@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
 use futures::StreamExt;
@@ -36,7 +36,12 @@ pub struct PeerDirectory {
 
 impl PeerDirectory {
     pub fn new(connections: Arc<PeerConnections>) -> Arc<Self> {
-        Arc::new(Self { connections, store: OnceLock::new(), node: OnceLock::new() })
+        Arc::new_cyclic(|directory: &Weak<Self>| {
+            let directory = directory.clone();
+            let data_address = move |number| directory.upgrade()?.data_address(number);
+            connections.fall_back_to(Box::new(data_address));
+            Self { connections, store: OnceLock::new(), node: OnceLock::new() }
+        })
     }
 
     /// Sets the store in which members are looked up.
@@ -47,7 +52,7 @@ impl PeerDirectory {
 
     /// Sets the node whose data network carries bulk data.
     pub fn set_node(&self, node: Name) {
-        // Set once, when the node's agent starts.
+        // Set once, by the server that opened the store.
         let _ = self.node.set(node);
     }
 
@@ -71,6 +76,16 @@ impl PeerDirectory {
         let own = self.node.get().and_then(|own| member(own).ok());
         let address = own.map_or_else(|| to.spec.address.clone(), |own| data_endpoint(&own, &to));
         Ok(Peer { number: to.spec.number, address })
+    }
+
+    /// A member's address on the data network, if this node is on that network too.
+    fn data_address(&self, number: u64) -> Option<String> {
+        let own = self.node.get()?;
+        let own = object::get::<MemberKind>(&self.snapshot().ok()?, None, own.as_str()).ok()??;
+        own.status.data_address?;
+
+        let member = self.member(number)?;
+        Some(data_endpoint(&own, &member)).filter(|address| *address != member.spec.address)
     }
 
     /// The member with this number, unless it has been removed.

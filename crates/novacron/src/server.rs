@@ -149,6 +149,7 @@ impl Node {
         }
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
+        role.peers().set_node(role.agent_deps().node);
         let settings = config.metrics.settings();
         let metrics = NodeMetrics::open(settings, data.path(), role.store(), role.member())?;
         Ok(Self {
@@ -191,7 +192,7 @@ impl Node {
         let server = api::start(self).await?;
         api::announce(&server);
         notify::ready();
-        let promotion = self.role.run_until_promoted();
+        let promotion = Box::pin(self.role.run_until_promoted());
         let exit = if self.shutdown.run_until_cancelled(promotion).await.is_some() {
             info!("restarting as a replica; guests keep running");
             Exit::Restart
@@ -247,7 +248,6 @@ impl Node {
             register_node(&*store, &member.name).await?;
         }
         let deps = self.role.agent_deps();
-        self.role.peers().set_node(deps.node.clone());
         let agent = nodes::start_agent(&self.config, &self.data, deps, connector, &store).await?;
         self.role.peer_services().serve_agent(agent.clone());
         Ok(vec![agent])

@@ -11,6 +11,7 @@
 
 mod cleartext;
 mod client;
+mod fallback;
 mod guarded;
 mod redirects;
 mod rpc;

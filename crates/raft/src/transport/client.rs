@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::fallback::{Fallback, SecondAddress};
 use super::redirects::Redirects;
 use super::rpc::{self, Failure, RpcConnection};
 use super::{Body, BoxError, PIPE, Service, full};
@@ -63,6 +64,7 @@ pub struct PeerConnections {
     /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
     redirects: Redirects,
+    fallback: Fallback,
 }
 
 /// A connection and its remote address.
@@ -92,12 +94,18 @@ impl PeerConnections {
             rpc_connections,
             connecting,
             redirects: Redirects::default(),
+            fallback: Fallback::default(),
         }
     }
 
     /// For a short time, connects to a member at this address instead of its recorded one.
     pub fn redirect(&self, to: Peer) {
         self.redirects.set(to);
+    }
+
+    /// Sends calls and requests to a member's second address while it is silent at its first.
+    pub fn fall_back_to(&self, second_address: SecondAddress) {
+        self.fallback.set_lookup(second_address);
     }
 
     fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
@@ -107,6 +115,27 @@ impl PeerConnections {
 
     /// Sends a request to another member; the response body is streamed.
     pub async fn request(
+        &self,
+        to: &Peer,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, CallError> {
+        self.send(&self.fallback.route(to), request).await
+    }
+
+    /// Like [`Self::request`], for one that a healthy member answers at once. If it does not, later
+    /// requests go to its other address.
+    pub async fn request_promptly(
+        &self,
+        to: &Peer,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, CallError> {
+        let to = self.fallback.route_probe(to);
+        let response = self.send(&to, request).await?;
+        self.fallback.record_response(&to);
+        Ok(response)
+    }
+
+    async fn send(
         &self,
         to: &Peer,
         request: Request<Body>,
@@ -227,11 +256,14 @@ impl Peers for PeerConnections {
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         let call = async move {
+            let to = &self.fallback.route_probe(to);
             let connection = self.rpc_connection(to).await.map_err(|error| not_sent(to, &error))?;
-            connection.call(&request).await.map_err(|failure| match failure {
+            let response = connection.call(&request).await.map_err(|failure| match failure {
                 Failure::NotSent => not_sent(to, &"the connection is closed"),
                 Failure::NoResponse => CallError::NoResponse(format!("{to} has not responded")),
-            })
+            })?;
+            self.fallback.record_response(to);
+            Ok(response)
         };
         async move {
             let timed_out = |_| CallError::NoResponse(format!("{to} has not responded in time"));
@@ -247,6 +279,7 @@ impl Peers for PeerConnections {
             let mut was_connected = false;
             loop {
                 let since = Instant::now();
+                let peer = &self.fallback.route(peer);
                 if let Ok(connection) = self.rpc_connection(peer).await {
                     was_connected = true;
                     connection.closed.cancelled().await;
