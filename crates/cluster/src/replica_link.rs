@@ -15,6 +15,7 @@ use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_api::{Upstream, agents};
+use novacron_leader::LeaderSearch;
 use novacron_model::{Code, Error, Name, Result, Secret};
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, Service, full};
@@ -72,10 +73,7 @@ pub struct ReplicaLink {
 struct Replicas {
     /// The replica in use comes first.
     known: VecDeque<Peer>,
-    /// The leader's member number, if known.
-    leader: Option<u64>,
-    /// Round-robin counter for lease requests while the leader is unknown.
-    next_index: usize,
+    leader: LeaderSearch,
 }
 
 impl Replicas {
@@ -85,16 +83,9 @@ impl Replicas {
         }
     }
 
-    /// The replica to ask for a lease: the leader if known, otherwise each in turn. The leader is
-    /// forgotten until a response confirms it again.
+    /// The replica to ask for a lease.
     fn lease_target(&mut self) -> Option<Peer> {
-        let leader = self.leader.take();
-        let known = self.known.iter().find(|peer| Some(peer.number) == leader);
-        if known.is_some() {
-            return known.cloned();
-        }
-        self.next_index += 1;
-        self.known.get(self.next_index % self.known.len().max(1)).cloned()
+        self.leader.next(&self.known)
     }
 }
 
@@ -304,10 +295,7 @@ impl LeaseClient for ReplicaLink {
     async fn renew(&self) -> RenewResponse {
         let Some(peer) = self.lock().lease_target() else { return RenewResponse::Refused };
         let response = leases::request_renewal(&self.connections, &peer, self.node.as_str()).await;
-        let granted = response.as_ref().and_then(|response| response.granted);
-        self.lock().leader =
-            granted.map(|_| peer.number).or(response.and_then(|response| response.leader));
-        granted.map_or(RenewResponse::Refused, RenewResponse::Granted)
+        self.lock().leader.record(&peer, response.as_ref())
     }
 }
 

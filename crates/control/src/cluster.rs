@@ -5,6 +5,7 @@ pub mod bootstrap;
 pub mod ca_rotation;
 pub mod data_key;
 pub mod fence;
+pub mod ha_suspension;
 pub mod health;
 pub mod host_operation;
 pub mod join_token;

@@ -8,18 +8,21 @@ use futures::future::join_all;
 use novacron_agent::Clock;
 use novacron_agent::cluster::lease::RenewResponse;
 use novacron_control::cluster::health::{self, HealthChange, LeaseTable};
-use novacron_model::Name;
+use novacron_model::cluster::lease::{Grant, UNSTATED_LENGTH};
+use novacron_model::{Error, Name, Result, Seconds};
 use novacron_raft::{Peer, RaftStore};
-use novacron_store::{CommitError, Revision, Store};
+use novacron_store::{CommitError, Revision, Store, Txn};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// How often the leader checks for nodes that have stopped renewing.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often it checks that it has a quorum, at the least.
+const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The response to a lease renewal request.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LeaseResponse {
     /// The number that the lease is granted under (the node's loss count). `None` if the renewal is
     /// denied or this member cannot grant it.
@@ -27,6 +30,69 @@ pub struct LeaseResponse {
     /// The current leader, as far as the responding member knows.
     #[serde(default)]
     pub leader: Option<u64>,
+    /// Absent for [`UNSTATED_LENGTH`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub length_seconds: Option<Seconds>,
+    /// See [`Grant::suspension`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspension_seconds: Option<Seconds>,
+}
+
+impl LeaseResponse {
+    fn new(grant: Option<Grant>, leader: Option<u64>) -> Self {
+        let length = grant.map(|grant| grant.length);
+        Self {
+            granted: grant.map(|grant| grant.number),
+            leader,
+            length_seconds: length.filter(|length| *length != UNSTATED_LENGTH),
+            suspension_seconds: grant.and_then(|grant| grant.suspension),
+        }
+    }
+
+    pub fn grant(&self) -> Option<Grant> {
+        let length = self.length_seconds.unwrap_or(UNSTATED_LENGTH);
+        Some(Grant { number: self.granted?, length, suspension: self.suspension_seconds })
+    }
+}
+
+/// Finds the member that grants leases. It relies on no single member's word, since one with a
+/// stalled disk goes on naming a leader that has been replaced, often itself.
+#[derive(Debug, Default)]
+pub struct LeaderSearch {
+    /// The member to ask next, if there is a reason to prefer one.
+    candidate: Option<u64>,
+    /// The last request went to a member that was chosen in turn.
+    is_guessing: bool,
+    turn: usize,
+}
+
+impl LeaderSearch {
+    /// The member to ask. It is forgotten unless [`Self::record`] confirms it.
+    pub fn next<'a>(&mut self, members: impl IntoIterator<Item = &'a Peer>) -> Option<Peer> {
+        let members: Vec<&Peer> = members.into_iter().collect();
+        let candidate = self.candidate.take();
+        let preferred = members.iter().find(|peer| Some(peer.number) == candidate);
+        self.is_guessing = preferred.is_none();
+        if self.is_guessing {
+            self.turn += 1;
+        }
+
+        let in_turn = members.get(self.turn % members.len().max(1));
+        preferred.or(in_turn).copied().cloned()
+    }
+
+    /// Records the response of the member that [`Self::next`] has returned.
+    pub fn record(&mut self, peer: &Peer, response: Option<&LeaseResponse>) -> RenewResponse {
+        if let Some(grant) = response.and_then(LeaseResponse::grant) {
+            self.candidate = Some(peer.number);
+            return RenewResponse::Granted(grant);
+        }
+
+        // Following only one hint at a time gives every member its turn.
+        let hint = response.and_then(|response| response.leader);
+        self.candidate = hint.filter(|leader| self.is_guessing && *leader != peer.number);
+        RenewResponse::Refused
+    }
 }
 
 /// The wall clock, plus the monotonic clock that leases are measured with.
@@ -42,11 +108,13 @@ pub struct Leases {
     pub(crate) clocks: Arc<dyn Clocks>,
     /// The lease state of all nodes; `None` unless this member is the leader.
     table: Mutex<Option<LeaseTable>>,
+    /// With the leader that Raft named at the last renewal.
+    search: Mutex<(LeaderSearch, Option<u64>)>,
 }
 
 impl Leases {
     pub fn new(node_name: Name, clocks: Arc<dyn Clocks>) -> Arc<Self> {
-        Arc::new(Self { node_name, clocks, table: Mutex::default() })
+        Arc::new(Self { node_name, clocks, table: Mutex::default(), search: Mutex::default() })
     }
 
     /// The wall clock of this member.
@@ -70,22 +138,41 @@ impl Leases {
         if members.len() <= 1 {
             return RenewResponse::Alone;
         }
+
         let mut leader = store.leader();
-        let Some(number) = *leader.borrow_and_update() else { return RenewResponse::Refused };
+        let raft_leader = *leader.borrow_and_update();
+        let peer = {
+            let (search, known_leader) = &mut *self.search();
+            if std::mem::replace(known_leader, raft_leader) != raft_leader {
+                search.candidate = raft_leader;
+            }
+            search.next(&members)
+        };
+        let Some(peer) = peer else { return RenewResponse::Refused };
+
         let request = async {
-            if number == store.number() {
+            if peer.number == store.number() {
                 return Some(self.handle_renewal(store, self.node_name.as_str()).await);
             }
-            call_leader(members.into_iter().find(|peer| peer.number == number)?).await
+            call_leader(peer.clone()).await
         };
         let response = tokio::select! {
             response = request => response,
             // The previous leader may never respond.
             _ = leader.changed() => None,
         };
-        response
-            .and_then(|response| response.granted)
-            .map_or(RenewResponse::Refused, RenewResponse::Granted)
+
+        // A new leader refuses until it has recorded its tenure, so it gets every other request.
+        let (search, known_leader) = &mut *self.search();
+        let outcome = search.record(&peer, response.as_ref());
+        if search.candidate.is_none() && search.is_guessing {
+            search.candidate = *known_leader;
+        }
+        outcome
+    }
+
+    fn search(&self) -> MutexGuard<'_, (LeaderSearch, Option<u64>)> {
+        self.search.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<LeaseTable>> {
@@ -96,7 +183,7 @@ impl Leases {
     /// deposed leader grants nothing.
     pub async fn handle_renewal(&self, store: &RaftStore, node: &str) -> LeaseResponse {
         let leader = *store.leader().borrow();
-        let denied = LeaseResponse { granted: None, leader };
+        let denied = LeaseResponse::new(None, leader);
         let started = self.lock().is_some();
         if !started || !store.confirm_leading().await {
             return denied;
@@ -104,27 +191,36 @@ impl Leases {
         // Read the store under the lock, so that the node cannot be declared lost in between.
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return denied };
-        LeaseResponse {
-            granted: table.renew_lease(&store.snapshot(), node, self.clocks.monotonic()),
-            leader,
-        }
+        let grant = table.renew_lease(&store.snapshot(), node, self.clocks.monotonic());
+        LeaseResponse::new(grant, leader)
     }
 
-    fn health_changes(&self, store: &RaftStore) -> Vec<HealthChange> {
+    /// The changes of health and of suspensions that are due.
+    fn due_changes(&self, store: &RaftStore) -> Result<(Vec<HealthChange>, Txn)> {
         let mut table = self.lock();
-        let Some(table) = table.as_mut() else { return Vec::new() };
-        table.evaluate_health(
-            &store.snapshot(),
-            self.node_name.as_str(),
-            self.clocks.monotonic(),
-            self.clocks.now(),
-        )
+        let Some(table) = table.as_mut() else { return Ok((Vec::new(), Txn::new())) };
+        let state = store.snapshot();
+        let now = self.clocks.monotonic();
+
+        table.quorum_returned_at(store.time_since_quorum_loss().map(|ago| now.saturating_sub(ago)));
+        let checkpoint = table.suspensions.checkpoint(&state, now, self.clocks.now())?;
+        let health = table.evaluate_health(&state, self.node_name.as_str(), now, self.clocks.now());
+        Ok((health, checkpoint))
     }
 
-    /// Whether the in-memory lease state belongs to the latest leader tenure.
-    fn is_current(&self, store: &RaftStore) -> bool {
+    /// The transaction that starts a tenure, if one is due.
+    fn next_tenure(&self, store: &RaftStore) -> Result<Option<Txn>> {
         let table = self.lock();
-        table.as_ref().is_some_and(|it| health::is_current(&store.snapshot(), it.tenure()))
+        let state = store.snapshot();
+        let now = self.clocks.monotonic();
+        if table.as_ref().is_some_and(|table| !table.is_outdated(&state, now)) {
+            return Ok(None);
+        }
+
+        let has_waited =
+            table.as_ref().is_some_and(|table| table.is_current(&state) && table.has_waited(now));
+        health::start_tenure(&state, self.node_name.as_str(), self.clocks.now(), has_waited)
+            .map(Some)
     }
 }
 
@@ -135,24 +231,40 @@ pub async fn watch_nodes(leases: Arc<Leases>, store: Arc<RaftStore>, term: Cance
 }
 
 async fn monitor_leases(leases: &Leases, store: &RaftStore) {
-    loop {
-        if leases.is_current(store) {
-            check_leases(leases, store).await;
-        } else {
-            let started = start_tenure(leases, store).await;
-            *leases.lock() =
-                started.map(|tenure| LeaseTable::new(tenure, leases.clocks.monotonic()));
+    // Apart from the commits below, which may be slow, so that only a real gap counts as a loss.
+    let watch_quorum = async {
+        loop {
+            store.confirm_leading().await;
+            tokio::time::sleep(QUORUM_INTERVAL).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    };
+    let watch_health = async {
+        loop {
+            if let Err(error) = check_leases(leases, store).await {
+                warn!(%error, "cannot check the nodes' leases");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::join!(watch_quorum, watch_health);
 }
 
-async fn check_leases(leases: &Leases, store: &RaftStore) {
-    let changes = leases.health_changes(store);
+async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
+    // Without a quorum no node can renew, so silence says nothing about it. A transaction that
+    // declared it lost would wait in the log, and commit as soon as the quorum is back.
+    if !store.confirm_leading().await {
+        return Ok(());
+    }
+    if let Some(txn) = leases.next_tenure(store)? {
+        return start_tenure(leases, store, txn).await;
+    }
+
+    let (changes, checkpoint) = leases.due_changes(store)?;
     let commits = changes.iter().map(|change| store.commit_leading(change.txn.clone()));
     for (change, outcome) in changes.iter().zip(join_all(commits).await) {
         match outcome {
             Some(Ok(_)) => {
+                info!(node = change.node, state = ?change.state, "a node's health has changed");
                 if let Some(table) = leases.lock().as_mut() {
                     table.mark_committed(change);
                 }
@@ -164,15 +276,51 @@ async fn check_leases(leases: &Leases, store: &RaftStore) {
             }
         }
     }
+
+    if !checkpoint.is_empty() {
+        commit(store, checkpoint).await?;
+    }
+    Ok(())
 }
 
-async fn start_tenure(leases: &Leases, store: &RaftStore) -> Option<Revision> {
-    let txn = health::start_tenure(leases.node_name.as_str(), leases.clocks.now());
-    let txn = txn
-        .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
-        .ok()?;
-    let started = store.commit_leading(txn).await?;
-    started
-        .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
-        .ok()
+async fn start_tenure(leases: &Leases, store: &RaftStore, txn: Txn) -> Result<()> {
+    let Some(tenure) = commit(store, txn).await? else { return Ok(()) };
+
+    // Under the lock, so that the table starts after the last grant of the previous one.
+    let mut table = leases.lock();
+    *table = Some(LeaseTable::new(&store.snapshot(), tenure, leases.clocks.monotonic())?);
+    Ok(())
+}
+
+/// Commits as the leader; `None` if the transaction or the leadership is out of date.
+async fn commit(store: &RaftStore, txn: Txn) -> Result<Option<Revision>> {
+    match store.commit_leading(txn).await {
+        Some(Ok(revision)) => Ok(Some(revision)),
+        None | Some(Err(CommitError::Precondition { .. })) => Ok(None),
+        Some(Err(error)) => Err(Error::unavailable(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_that_name_the_wrong_leader_do_not_hide_the_right_one() {
+        let members = [1, 2, 3].map(|number| Peer { number, address: String::new() });
+        let grant = Grant { number: 0, length: Seconds(15), suspension: None };
+        for (first_hint, second_hint) in [(1, 1), (2, 1), (1, 2)] {
+            let mut search = LeaderSearch { candidate: Some(1), ..LeaderSearch::default() };
+            let is_granted = (0..5).any(|_| {
+                let peer = search.next(&members).unwrap();
+                let response = match peer.number {
+                    1 => LeaseResponse::new(None, Some(first_hint)),
+                    2 => LeaseResponse::new(None, Some(second_hint)),
+                    _ => LeaseResponse::new(Some(grant), Some(3)),
+                };
+                search.record(&peer, Some(&response)) == RenewResponse::Granted(grant)
+            });
+            assert!(is_granted, "{first_hint} {second_hint}");
+        }
+    }
 }

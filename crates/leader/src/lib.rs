@@ -36,7 +36,7 @@ pub use autoscaler::Autoscaler;
 pub use directory_sync::DirectorySync;
 pub use history_mirror::HistoryMirror;
 pub use leadership::{LeaderFlag, leader_flag};
-pub use leases::{Clocks, LeaseResponse, Leases};
+pub use leases::{Clocks, LeaderSearch, LeaseResponse, Leases};
 pub use membership::accepts_raft_from;
 pub use models::Models;
 pub use power::PowerControl;

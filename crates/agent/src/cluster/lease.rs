@@ -1,7 +1,7 @@
 //! The node's lease: its permission to run guests that are restarted elsewhere if the node is lost.
 //!
 //! ```text
-//!  leader ◀── renew ── agent ── set ──▶ fencing watchdogs: kill guests when the lease expires
+//!  leader ◀── renew ── agent ── set ──▶ fencing watchdogs: stop guests when the lease expires
 //!                        │
 //!                        └── lease state ──▶ actors: start no such guest without a lease
 //! ```
@@ -11,32 +11,27 @@
 //! unchanged. So a guest that was started elsewhere in the meantime never starts running here,
 //! however long the actor was delayed.
 
+mod extension;
+
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_driver::Handle;
 use novacron_host::watchdog::FencingWatchdog;
-use novacron_model::cluster::lease::{Lease, RENEWAL, RESTART_GRACE};
-use novacron_model::cluster::node::PlannedRestart;
-use novacron_model::{Error, Node as NodeKind, Result, Seconds, key};
-use novacron_store::{CommitError, Key, Txn, object};
-use tokio::sync::watch;
+use novacron_model::cluster::lease::{Grant, Lease, RENEWAL, UNSTATED_LENGTH};
+use novacron_model::{Error, Result, Seconds};
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::stop_guests;
 use crate::node::Node;
-use crate::report;
 
 /// Timeout for a renewal request.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a refused renewal is retried, with the leader or its successor.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
-/// How long an agent that is shutting down tries to extend the lease over its absence.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Status section of the node.
-const ABSENT: &str = "absence";
 
 /// The client that requests leases from the cluster's leader.
 #[async_trait]
@@ -49,9 +44,8 @@ pub trait LeaseClient: Send + Sync + 'static {
 pub enum RenewResponse {
     /// There is no other node that could start this one's guests.
     Alone,
-    /// Valid for [`novacron_model::cluster::lease::LEASE`] from the time of the request. The value
-    /// is the lease number; permissions under any other number are void.
-    Granted(u64),
+    /// Valid from the time of the request. Permissions under any other number are void.
+    Granted(Grant),
     /// There is no leader, it is unreachable, or it still considers this node lost.
     Refused,
 }
@@ -126,100 +120,103 @@ impl LeaseStates {
     }
 }
 
+/// The only writer of the lease that the watchdogs and the actors see.
+struct LeaseWriter<'a> {
+    node: &'a Arc<Node>,
+    leasing: &'a LeaseConfig,
+    parts: Mutex<LeaseParts>,
+    /// How much longer HA is suspended, according to the last grant.
+    suspension: watch::Sender<Option<Seconds>>,
+}
+
+#[derive(Default)]
+struct LeaseParts {
+    granted: Option<Lease>,
+    is_alone: bool,
+    /// A longer lease, which the node's stored absence covers.
+    extension: Option<Lease>,
+}
+
 /// Renews the lease until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(leasing) = node.config.leasing.clone() else { return };
-    while !node.shutdown.is_cancelled() {
-        let requested_at = leasing.watchdog.now();
-        let response =
-            timeout(TIMEOUT, leasing.lessor.renew()).await.unwrap_or(RenewResponse::Refused);
-        let lease_state = apply_response(&node, &leasing, response, requested_at).await;
-        // An expired lease counts as lacking, even if that has not been published yet.
-        let before = node.leases.now();
-        node.leases.now.send_replace(lease_state);
-        if std::mem::discriminant(&before) != std::mem::discriminant(&lease_state) {
-            tracing::info!(?lease_state, "node lease state changed");
-            stop_guests::wake_all_vms(&node, &node.store.snapshot());
-        }
-        let delay = if response == RenewResponse::Refused { RETRY_DELAY } else { RENEWAL };
-        tokio::select! {
-            () = node.shutdown.cancelled() => {}
-            () = sleep(delay) => {}
-        }
-    }
+    let writer = LeaseWriter {
+        node: &node,
+        leasing: &leasing,
+        parts: Mutex::default(),
+        suspension: watch::Sender::new(None),
+    };
+
+    // Commits can take longer than a lease, so renewals never wait for one.
+    let work = async { tokio::join!(writer.renew_forever(), writer.follow_suspensions()) };
+    node.shutdown.run_until_cancelled(work).await;
     if node.is_killed() {
         return;
     }
-    match announce_restart(&node, &leasing).await {
+
+    match writer.announce_restart().await {
         Err(error) if leasing.watchdog.is_needed() => {
-            tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
+            tracing::warn!(%error, "guests stop with the lease unless the daemon returns in time");
         }
         Err(error) => tracing::info!(%error, "the cluster does not know that this stop is planned"),
         Ok(()) => {}
     }
 }
 
-/// Applies the response to a renewal requested at time `requested_at` and returns the new state.
-async fn apply_response(
-    node: &Node,
-    leasing: &LeaseConfig,
-    response: RenewResponse,
-    requested_at: Duration,
-) -> LeaseState {
-    let (lease_state, lease) = match response {
-        RenewResponse::Refused => return node.leases.now(),
-        RenewResponse::Granted(number) => {
-            let lease = Lease::requested_at(number, requested_at);
-            (LeaseState::Leased(lease), lease)
+impl LeaseWriter<'_> {
+    async fn renew_forever(&self) {
+        loop {
+            let requested_at = self.leasing.watchdog.now();
+            let renewal = timeout(TIMEOUT, self.leasing.lessor.renew());
+            let response = renewal.await.unwrap_or(RenewResponse::Refused);
+            if let Err(error) = self.apply(response, requested_at).await {
+                tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
+            }
+            sleep(if response == RenewResponse::Refused { RETRY_DELAY } else { RENEWAL }).await;
         }
-        // Guests that have not been released from the watchdog yet must not be killed.
-        RenewResponse::Alone => (LeaseState::Alone, Lease::requested_at(0, requested_at)),
-    };
-    if (lease_state != LeaseState::Alone || leasing.watchdog.is_needed())
-        && let Err(error) = leasing.watchdog.set(lease).await
-    {
-        tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
-        return node.leases.now();
     }
-    clear_absence(node).await;
-    lease_state
-}
 
-/// Clears the node's planned absence. The watchdogs now have a lease that no longer relies on it.
-async fn clear_absence(node: &Node) {
-    let (state, key) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
-    let absence = Key::from(key::section(&key, ABSENT));
-    if state.get(absence.as_str()).is_none() {
-        return;
-    }
-    if let Err(error) = node.commit(Txn::new().delete(absence)).await {
-        tracing::debug!(%error, "cannot clear the node's planned absence");
-    }
-}
+    /// Applies the response to a renewal that was requested at `requested_at`.
+    async fn apply(&self, response: RenewResponse, requested_at: Duration) -> Result<()> {
+        let grant = match response {
+            RenewResponse::Granted(grant) => grant,
+            // Guests that have not been released from the watchdogs yet must keep running.
+            RenewResponse::Alone => Grant { number: 0, length: UNSTATED_LENGTH, suspension: None },
+            RenewResponse::Refused => {
+                self.set_state(self.node.leases.now());
+                return Ok(());
+            }
+        };
 
-/// Records that this stop is planned, which suspends power fencing. If guests depend on the lease,
-/// it is extended, so that they keep running until the next daemon starts.
-async fn announce_restart(node: &Node, leasing: &LeaseConfig) -> Result<()> {
-    let LeaseState::Leased(lease) = node.leases.now() else { return Ok(()) };
-    let seconds = if leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
-    let (requested_at, state) = (leasing.watchdog.now(), node.store.snapshot());
-    let key = Key::from(key::object::<NodeKind>(None, node.name()));
-    let own = object::expect::<NodeKind>(&state, None, node.name())?;
-    if own.status.is_lost() {
-        return Err(Error::unavailable("the node is marked as lost"));
+        let mut parts = self.parts.lock().await;
+        parts.granted = Some(Lease::requested_at(grant.number, requested_at, grant.length));
+        parts.is_alone = response == RenewResponse::Alone;
+        self.publish(&parts).await?;
+        self.suspension.send_replace(grant.suspension);
+        Ok(())
     }
-    let mut txn = report::section(&state, &key, ABSENT, &PlannedRestart { seconds })?;
-    // If the leader is marking the node lost right now, only one of the two commits succeeds.
-    txn.preconditions.push(report::unchanged(&state, &key::section(key.as_str(), "health")));
-    let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;
-    let timed_out = |_| CommitError::Unknown("the commit timed out".to_owned());
-    let committed = committed.map_err(timed_out).flatten();
-    committed.map_err(|error| Error::unavailable(error.to_string()))?;
-    if seconds == Seconds(0) {
-        return Ok(());
+
+    /// Passes the lease to the watchdogs, and only then to the actors.
+    async fn publish(&self, parts: &LeaseParts) -> Result<()> {
+        let Some(granted) = parts.granted else { return Ok(()) };
+        let extension = parts.extension.filter(|extension| extension.number == granted.number);
+        let until = extension.map_or(granted.until, |extension| extension.until.max(granted.until));
+        let lease = Lease { until, ..granted };
+
+        if !parts.is_alone || self.leasing.watchdog.is_needed() {
+            self.leasing.watchdog.set(lease).await?;
+        }
+        self.set_state(if parts.is_alone { LeaseState::Alone } else { LeaseState::Leased(lease) });
+        Ok(())
     }
-    let until = requested_at + Duration::from_secs(seconds.0);
-    // A lease that expired meanwhile must not be revived: its guests have been killed.
-    node.leases.check(lease.number)?;
-    leasing.watchdog.set(Lease { until, ..lease }).await
+
+    fn set_state(&self, new: LeaseState) {
+        // An expired lease counts as missing, even if that has not been published yet.
+        let current = self.node.leases.now();
+        let published = self.node.leases.now.send_replace(new);
+        if [current, published].iter().any(|old| discriminant(old) != discriminant(&new)) {
+            tracing::info!(lease_state = ?new, "node lease state changed");
+            stop_guests::wake_all_vms(self.node, &self.node.store.snapshot());
+        }
+    }
 }

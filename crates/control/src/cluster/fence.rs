@@ -17,7 +17,7 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::cluster::health::HEALTH;
-use crate::cluster::member;
+use crate::cluster::{ha_suspension, member};
 use crate::events::{self, EventDraft};
 
 /// Status section that records the confirmation.
@@ -25,13 +25,20 @@ const FENCE: &str = "fence";
 
 /// Records the operator's confirmation that the machine of a lost node is off.
 pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
-    if node.status.is_off() {
+    if node.status.is_off() || node.status.is_fenced_in_advance() {
         return Ok(Admitted::done(Txn::new()));
     }
-    let health = node.status.health.as_ref().filter(|health| health.state == NodeState::Lost);
-    let health = health.ok_or_else(|| not_lost_error(node))?;
+
+    // The cluster may wait for hours for such a node, so the confirmation is for its coming loss.
+    let is_awaited = node.status.absence.is_some() || ha_suspension::is_suspended(request.state);
+    let loss = match &node.status.health {
+        Some(health) if health.state == NodeState::Lost => health.losses,
+        Some(health) if health.state == NodeState::Suspect && is_awaited => health.losses + 1,
+        _ => return Err(not_lost_error(node)),
+    };
+
     let actor = request.actor;
-    let confirmation = Confirmation { actor, source: actor, loss: health.losses };
+    let confirmation = Confirmation { actor, source: actor, loss };
     let mut txn = Txn::new();
     record(&mut txn, request.state, node, &confirmation, request.now)?;
     Ok(Admitted::done(txn))
@@ -43,7 +50,7 @@ pub(super) struct Confirmation<'a> {
     pub actor: &'a str,
     /// Who or what has seen that the machine is off.
     pub source: &'a str,
-    /// The node's current loss.
+    /// The loss that it applies to.
     pub loss: u64,
 }
 

@@ -9,56 +9,51 @@
 //! A node recorded as lost has no lease, and gets none until the store records it as ready. Code
 //! that moves its VMs therefore only needs to require that this record is unchanged.
 //!
-//! Before its daemon restarts, a node announces a planned absence (`node#absence`). It is not
+//! A node that extends its lease first records that as an absence (`node#absence`). It is not
 //! declared lost until that period has also expired.
 //!
-//! Each leader starts with an empty [`LeaseTable`] and writes a *tenure* record. Every health
+//! Each leader starts with an empty [`LeaseTable`] and writes a [`tenure`] record. Every health
 //! change requires that record, so changes from a deposed leader are rejected. No node is declared
-//! lost until a full lease period has passed under the new leader, because the previous one may
-//! have granted leases until the end.
+//! lost until the longest earlier lease has run out under the new leader, because the previous one
+//! may have granted leases until the end.
+
+mod tenure;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use novacron_model::cluster::lease::{LEASE, SUSPECT_AFTER, with_clock_drift};
+use novacron_model::cluster::lease::{Grant, SUSPECT_AFTER, with_clock_drift};
 use novacron_model::cluster::node::{Health, NodeState};
-use novacron_model::{Error, Level, Member, Node, Object, Result, Time, key};
-use novacron_store::{Key, Precondition, Put, Record, Revision, Snapshot, Txn, object};
-use serde_json::value::to_raw_value;
+use novacron_model::{Level, Member, Node, Object, Result, Seconds, Time, key};
+use novacron_store::{Key, Precondition, Record, Revision, Snapshot, Txn, object};
 
+use self::tenure::LeaseLengths;
+pub use self::tenure::start_tenure;
+use super::ha_suspension::{self, Countdown};
+use super::settings;
 use crate::admission::require_unchanged_record;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, OPEN, row};
 
-/// The current leader and its start time. Each leader writes it before it changes any node's
-/// health.
-const TENURE: &str = "leader/tenure";
+/// After a loss of quorum, a node has this many HA timeouts to return. The outage has probably cut
+/// it off too, and its guests are frozen rather than gone.
+const TIMEOUTS_TO_RETURN: u64 = 2;
 
 /// Status section of a node.
 pub(crate) const HEALTH: &str = "health";
 /// Status section in which a node's agent announces its absence.
 const ABSENCE: &str = "absence";
 
-/// Starts a tenure. The leader must commit this itself; it must never be forwarded.
-pub fn start_tenure(leader: &str, now: Time) -> Result<Txn> {
-    let tenure = serde_json::json!({"leader": leader, "since": now});
-    let value = to_raw_value(&tenure).map_err(|error| Error::internal(error.to_string()))?;
-    let mut txn = Txn::new();
-    txn.puts.push(Put { key: Key::new(TENURE), value, index: Vec::new() });
-    Ok(txn)
-}
-
-/// Whether the tenure that began with this revision is the newest.
-pub fn is_current(state: &Snapshot, tenure: Revision) -> bool {
-    state.get(TENURE).is_some_and(|record| record.revision == tenure)
-}
-
 /// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
 #[derive(Debug)]
 pub struct LeaseTable {
     tenure: Revision,
+    lengths: LeaseLengths,
     started: Duration,
+    /// When the last loss of quorum ended.
+    quorum_returned: Option<Duration>,
     nodes: BTreeMap<String, NodeLease>,
+    pub suspensions: Countdown,
 }
 
 #[derive(Debug, Default)]
@@ -80,26 +75,59 @@ pub struct HealthChange {
 }
 
 impl LeaseTable {
-    /// Creates the lease state for the tenure that began at this revision.
-    pub fn new(tenure: Revision, now: Duration) -> Self {
-        Self { tenure, started: now, nodes: BTreeMap::new() }
+    /// Creates the lease state for the tenure that began at this revision, which `state` includes.
+    pub fn new(state: &Snapshot, tenure: Revision, now: Duration) -> Result<Self> {
+        Ok(Self {
+            tenure,
+            lengths: LeaseLengths::read(state)?,
+            started: now,
+            quorum_returned: None,
+            nodes: BTreeMap::new(),
+            suspensions: Countdown::default(),
+        })
     }
 
-    pub fn tenure(&self) -> Revision {
-        self.tenure
+    /// Whether this is the newest tenure.
+    pub fn is_current(&self, state: &Snapshot) -> bool {
+        state.get(tenure::KEY).is_some_and(|record| record.revision == self.tenure)
+    }
+
+    /// Whether the leases of all earlier tenures have run out.
+    pub fn has_waited(&self, now: Duration) -> bool {
+        now >= expiry(self.started, self.lengths.longest)
+    }
+
+    /// Whether the leader must start another tenure.
+    pub fn is_outdated(&self, state: &Snapshot, now: Duration) -> bool {
+        let LeaseLengths { granted, longest } = self.lengths;
+        !self.is_current(state)
+            || granted != settings::read(state).ha_timeout_seconds
+            || longest > granted && self.has_waited(now)
+    }
+
+    /// Records when a loss of quorum ended.
+    pub fn quorum_returned_at(&mut self, time: Option<Duration>) {
+        self.quorum_returned = time;
     }
 
     /// Handles a lease renewal. Call it only after a quorum has confirmed leadership since the
-    /// request arrived. Returns the number that the lease is granted under (the node's loss count),
-    /// or `None` if the store must first record the node as ready.
-    pub fn renew_lease(&mut self, state: &Snapshot, node: &str, now: Duration) -> Option<u64> {
+    /// request arrived. Returns `None` if the store must first record the node as ready.
+    pub fn renew_lease(&mut self, state: &Snapshot, node: &str, now: Duration) -> Option<Grant> {
         let lease = self.nodes.entry(node.to_owned()).or_default();
         lease.last_renewal = Some(now);
         let node_key = key::object::<Node>(None, node);
         state.get(&node_key)?;
         let health: Option<Health> = object::section(state, &node_key, HEALTH).ok()?;
         let lost = health.as_ref().is_some_and(|health| health.state == NodeState::Lost);
-        (!lost && !lease.declared_lost).then(|| health.map_or(0, |health| health.losses))
+        if lost || lease.declared_lost {
+            return None;
+        }
+
+        Some(Grant {
+            number: health.map_or(0, |health| health.losses),
+            length: self.lengths.granted,
+            suspension: self.suspensions.remaining(state, now),
+        })
     }
 
     /// Returns the health changes that are due. `leader` is the leader's node, which is always
@@ -191,13 +219,30 @@ impl LeaseTable {
 
     /// The time at which the node is declared lost if it does not renew.
     fn deadline(&mut self, state: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
-        let record = state.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
+        let LeaseLengths { granted, longest } = self.lengths;
         let lease = self.nodes.entry(node.name().to_owned()).or_default();
-        let deadline = lease.last_renewal.unwrap_or(self.started) + with_clock_drift(LEASE);
-        let Some((absence, record)) = node.status.absence.zip(record) else { return deadline };
-        let known = lease.absent.filter(|(revision, _)| *revision == record.revision);
-        let (_, since) = *lease.absent.insert(known.unwrap_or((record.revision, now)));
-        deadline.max(since + with_clock_drift(Duration::from_secs(absence.seconds.0)))
+        let last_renewal = lease.last_renewal.unwrap_or(self.started);
+        let mut deadline = expiry(last_renewal, granted).max(expiry(self.started, longest));
+
+        // A machine that is known to be off needs no more patience.
+        if node.status.is_fenced_in_advance() {
+            return deadline;
+        }
+
+        if let Some(returned) = self.quorum_returned
+            && lease.last_renewal.is_none_or(|renewal| renewal < returned)
+        {
+            deadline = deadline.max(expiry(returned, Seconds(granted.0 * TIMEOUTS_TO_RETURN)));
+        }
+
+        let record = state.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
+        if let Some((absence, record)) = node.status.absence.zip(record) {
+            let known = lease.absent.filter(|(revision, _)| *revision == record.revision);
+            let (_, since) = *lease.absent.insert(known.unwrap_or((record.revision, now)));
+            deadline = deadline.max(expiry(since, absence.seconds));
+        }
+
+        if ha_suspension::is_suspended(state) { Duration::MAX } else { deadline }
     }
 
     fn next_state(
@@ -225,8 +270,10 @@ impl LeaseTable {
         now: Time,
     ) -> Result<Txn> {
         let node_key = key::object::<Node>(None, node.name());
+        // A node that is marked as lost gets no lease, so its return is allowed on a full disk.
         let mut txn = Txn::new()
-            .require(Precondition::At(Key::new(TENURE), self.tenure))
+            .freeing()
+            .require(Precondition::At(Key::new(tenure::KEY), self.tenure))
             .require(Precondition::Present(Key::new(&node_key)));
         for section in [HEALTH, ABSENCE] {
             require_unchanged_record(&mut txn, state, &key::section(&node_key, section));
@@ -264,4 +311,9 @@ impl LeaseTable {
             lease.declared_lost = false;
         }
     }
+}
+
+/// When a period that another node measures from `start` has certainly ended.
+fn expiry(start: Duration, length: Seconds) -> Duration {
+    start + with_clock_drift(Duration::from_secs(length.0))
 }

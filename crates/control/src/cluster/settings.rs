@@ -1,9 +1,9 @@
 //! Reads and changes the cluster's settings.
 
 pub(crate) use novacron_model::cluster::settings::KEY;
-use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch};
-use novacron_model::{Error, Node, Object, Result, Vm, key};
-use novacron_store::version::CLUSTER_SETTINGS;
+use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch, HA_TIMEOUTS};
+use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
+use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use super::member::version;
@@ -24,6 +24,7 @@ pub fn update(
     let new = ClusterSettings {
         reserve_stopped_vms: patch.reserve_stopped_vms.unwrap_or(current.reserve_stopped_vms),
         encrypt_overlay: patch.encrypt_overlay.unwrap_or(current.encrypt_overlay),
+        ha_timeout_seconds: patch.ha_timeout_seconds.unwrap_or(current.ha_timeout_seconds),
     };
     let mut txn = Txn::new();
     if new != current {
@@ -31,10 +32,32 @@ pub fn update(
         if new.encrypt_overlay && !current.encrypt_overlay {
             require_wireguard(request.state)?;
         }
+        if new.ha_timeout_seconds != current.ha_timeout_seconds {
+            check_ha_timeout(request.state, new.ha_timeout_seconds)?;
+        }
         require_unchanged_record(&mut txn, request.state, KEY);
-        txn.puts.push(Put::json(Key::new(KEY), &new)?);
+        txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, new))?);
     }
     Ok((Admitted::done(txn), new))
+}
+
+fn check_ha_timeout(state: &Snapshot, timeout: Seconds) -> Result<()> {
+    if !HA_TIMEOUTS.contains(&timeout.0) {
+        let (least, most) = HA_TIMEOUTS.into_inner();
+        let message = format!("the HA timeout must be {least} to {most} seconds");
+        return Err(Error::invalid("ha_timeout_seconds", message));
+    }
+    version::require(state, FROZEN_GUESTS, "changing the HA timeout")
+}
+
+/// The settings without the fields that the active version does not have.
+fn stored_form(state: &Snapshot, settings: ClusterSettings) -> serde_json::Value {
+    let mut stored = serde_json::json!(settings);
+    let is_too_new = version::require(state, FROZEN_GUESTS, "the HA timeout").is_err();
+    if let Some(fields) = stored.as_object_mut().filter(|_| is_too_new) {
+        fields.remove("ha_timeout_seconds");
+    }
+    stored
 }
 
 /// The guests of a node without WireGuard would lose their networks.

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use novacron_control::cluster::health::{LeaseTable, is_current, start_tenure};
+use novacron_control::cluster::health::{LeaseTable, start_tenure};
+use novacron_control::cluster::{fence, ha_suspension, settings};
+use novacron_model::cluster::ha::SuspendHaRequest;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
 use novacron_model::cluster::node::PlannedRestart;
+use novacron_model::cluster::settings::ClusterSettingsPatch;
 use novacron_model::{Member, Node, Seconds};
-use novacron_store::{CommitError, Revision, Txn, object};
+use novacron_store::{CommitError, Revision, Txn, object, version};
 
 use super::fixture::World;
 
@@ -25,10 +28,9 @@ fn secs(seconds: u64) -> Duration {
 }
 
 fn elect(world: &mut World, leader: &str, now: Duration) -> LeaseTable {
-    world.commit(&start_tenure(leader, world.now).unwrap()).unwrap();
+    world.commit(&start_tenure(&world.snapshot(), leader, world.now, false).unwrap()).unwrap();
     let tenure: Revision = world.snapshot().get("leader/tenure").unwrap().revision;
-    assert!(is_current(&world.snapshot(), tenure));
-    LeaseTable::new(tenure, now)
+    LeaseTable::new(&world.snapshot(), tenure, now).unwrap()
 }
 
 /// Commits the health changes that the leader `a` finds.
@@ -44,6 +46,11 @@ fn update_health(
     Ok(())
 }
 
+/// The number of the granted lease.
+fn renew(world: &World, leases: &mut LeaseTable, node: &str, now: Duration) -> Option<u64> {
+    leases.renew_lease(&world.snapshot(), node, now).map(|grant| grant.number)
+}
+
 fn states(world: &World) -> [NodeState; 3] {
     ["a", "b", "c"].map(|name| world.get::<Node>(name).status.state)
 }
@@ -53,9 +60,9 @@ fn silent_node_becomes_suspect_then_lost_then_ready_again() {
     let mut world = three_nodes();
     let mut leases = elect(&mut world, "a", secs(0));
     for second in 0..9 {
-        assert!(leases.renew_lease(&world.snapshot(), "c", secs(second)).is_some());
+        assert!(renew(&world, &mut leases, "c", secs(second)).is_some());
         if second <= 1 {
-            assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(second)), Some(0));
+            assert_eq!(renew(&world, &mut leases, "b", secs(second)), Some(0));
         }
         update_health(&mut world, &mut leases, secs(second)).unwrap();
         let of_b = match second {
@@ -66,17 +73,13 @@ fn silent_node_becomes_suspect_then_lost_then_ready_again() {
         assert_eq!(states(&world), [Ready, of_b, Ready], "after {second} s");
     }
     assert_eq!(
-        leases.renew_lease(&world.snapshot(), "b", secs(9)),
+        renew(&world, &mut leases, "b", secs(9)),
         None,
         "the store still records it as lost"
     );
     update_health(&mut world, &mut leases, secs(9)).unwrap();
     assert_eq!(states(&world), [Ready; 3]);
-    assert_eq!(
-        leases.renew_lease(&world.snapshot(), "b", secs(9)),
-        Some(1),
-        "its earlier lease is invalid"
-    );
+    assert_eq!(renew(&world, &mut leases, "b", secs(9)), Some(1), "its earlier lease is invalid");
 }
 
 #[test]
@@ -100,7 +103,7 @@ fn deposed_leader_cannot_change_health() {
     let mut world = three_nodes();
     let mut deposed = elect(&mut world, "a", secs(0));
     elect(&mut world, "b", secs(1));
-    assert!(!is_current(&world.snapshot(), deposed.tenure()));
+    assert!(!deposed.is_current(&world.snapshot()));
     let refused = update_health(&mut world, &mut deposed, secs(60));
     assert!(matches!(refused, Err(CommitError::Precondition { .. })), "{refused:?}");
     assert_eq!(states(&world), [Ready; 3]);
@@ -110,12 +113,12 @@ fn deposed_leader_cannot_change_health() {
 fn renewal_is_denied_while_a_loss_may_still_commit() {
     let mut world = three_nodes();
     let mut leases = elect(&mut world, "a", secs(0));
-    leases.renew_lease(&world.snapshot(), "c", secs(6));
+    renew(&world, &mut leases, "c", secs(6));
     let lost = leases.evaluate_health(&world.snapshot(), "a", secs(6), world.now);
     assert_eq!(lost.iter().map(|change| change.state).collect::<Vec<_>>(), [Lost]);
-    assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(6)), None);
+    assert_eq!(renew(&world, &mut leases, "b", secs(6)), None);
     update_health(&mut world, &mut leases, secs(6)).unwrap();
-    assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(6)), Some(0));
+    assert_eq!(renew(&world, &mut leases, "b", secs(6)), Some(0));
     assert!(world.commit(&lost[0].txn).is_err(), "the stale change is rejected");
 }
 
@@ -160,4 +163,82 @@ fn single_node_is_never_lost_and_non_member_is_unknown() {
     let mut leases = elect(&mut world, "a", secs(0));
     update_health(&mut world, &mut leases, secs(1)).unwrap();
     assert_eq!(states(&world)[2], Unknown);
+}
+
+fn set_timeout(world: &mut World, seconds: u64) -> novacron_model::Result<()> {
+    let ha_timeout_seconds = Some(Seconds(seconds));
+    let patch = ClusterSettingsPatch { ha_timeout_seconds, ..ClusterSettingsPatch::default() };
+    world.submit(|request| Ok(settings::update(request, patch)?.0)).map(drop)
+}
+
+/// The first second at which node `b` is lost, while only node `c` renews.
+fn second_of_loss(world: &mut World, leases: &mut LeaseTable, from: u64) -> u64 {
+    let is_lost = |second: &u64| {
+        let now = secs(*second);
+        renew(world, leases, "c", now);
+        update_health(world, leases, now).unwrap();
+        let checkpoint = leases.suspensions.checkpoint(&world.snapshot(), now, world.now).unwrap();
+        world.commit(&checkpoint).unwrap();
+        world.get::<Node>("b").status.is_lost()
+    };
+    (from..from + 1000).find(is_lost).unwrap()
+}
+
+#[test]
+fn every_leader_waits_out_the_longest_lease_that_may_be_valid() {
+    let mut world = three_nodes();
+    world.activate_version(version::FROZEN_GUESTS - 1);
+    assert!(set_timeout(&mut world, 60).unwrap_err().message.contains("version 6"));
+    world.activate_version(version::FROZEN_GUESTS);
+    assert!(set_timeout(&mut world, 4).is_err() && set_timeout(&mut world, 301).is_err());
+
+    // A longer timeout is granted only once a tenure has recorded it.
+    let mut first = elect(&mut world, "a", secs(0));
+    set_timeout(&mut world, 60).unwrap();
+    assert_eq!(first.renew_lease(&world.snapshot(), "b", secs(1)).unwrap().length, Seconds(5));
+    assert!(first.is_outdated(&world.snapshot(), secs(1)));
+    let mut second = elect(&mut world, "a", secs(1));
+    assert_eq!(second.renew_lease(&world.snapshot(), "b", secs(2)).unwrap().length, Seconds(60));
+
+    set_timeout(&mut world, 10).unwrap();
+    elect(&mut world, "c", secs(3));
+    let mut third = elect(&mut world, "a", secs(100));
+    assert_eq!(third.renew_lease(&world.snapshot(), "b", secs(100)).unwrap().length, Seconds(10));
+    assert_eq!(second_of_loss(&mut world, &mut third, 100), 162);
+    assert!(third.is_outdated(&world.snapshot(), secs(162)), "the long leases have run out");
+}
+
+#[test]
+fn after_a_loss_of_quorum_only_nodes_that_have_not_returned_get_more_time() {
+    for (has_returned, expected) in [(false, 111), (true, 107)] {
+        let mut world = three_nodes();
+        let mut leases = elect(&mut world, "a", secs(0));
+        leases.quorum_returned_at(Some(secs(100)));
+        if has_returned {
+            renew(&world, &mut leases, "b", secs(101));
+        }
+        assert_eq!(second_of_loss(&mut world, &mut leases, 101), expected);
+    }
+}
+
+#[test]
+fn no_node_is_lost_during_a_suspension_unless_it_is_fenced() {
+    for is_fenced in [false, true] {
+        let mut world = three_nodes();
+        world.activate_version(version::FROZEN_GUESTS);
+        let body = SuspendHaRequest { duration_seconds: Seconds(200) };
+        world.submit(|request| ha_suspension::suspend(request, body)).unwrap();
+        let mut leases = elect(&mut world, "a", secs(0));
+        let grant = leases.renew_lease(&world.snapshot(), "b", secs(0)).unwrap();
+        assert_eq!(grant.suspension, Some(Seconds(200)));
+
+        update_health(&mut world, &mut leases, secs(3)).unwrap();
+        if is_fenced {
+            let node = world.get::<Node>("b");
+            world.submit(|request| fence::fence(request, &node)).unwrap();
+        }
+        let lost_at = second_of_loss(&mut world, &mut leases, 4);
+        assert!(if is_fenced { lost_at == 6 } else { (200..=205).contains(&lost_at) }, "{lost_at}");
+        assert_eq!(world.get::<Node>("b").status.is_off(), is_fenced);
+    }
 }

@@ -21,7 +21,10 @@ fn new_cluster(nodes: &[&str]) -> World {
 }
 
 fn reserve_stopped_vms(world: &mut World, reserve: bool) {
-    let patch = ClusterSettingsPatch { reserve_stopped_vms: Some(reserve), encrypt_overlay: None };
+    let patch = ClusterSettingsPatch {
+        reserve_stopped_vms: Some(reserve),
+        ..ClusterSettingsPatch::default()
+    };
     world.submit(|request| Ok(settings::update(request, patch)?.0)).unwrap();
     world.run_event_driven();
 }

@@ -156,7 +156,7 @@ mod tests {
         };
         let watchdog = ProcessWatchdog::open(dir.path(), start).unwrap();
         watchdog.0.guests().insert(Guest { uid: Uuid::from_u128(1), pid: 1, start_ticks: 1 });
-        let lease = Lease::requested_at(1, since_boot());
+        let lease = Lease::requested_at(1, since_boot(), novacron_model::Seconds(5));
         watchdog.set(lease).await.unwrap();
         assert_eq!(starts.load(Ordering::SeqCst), 2);
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use novacron_base::process::Process;
-use novacron_model::cluster::lease::{KILL_MARGIN, Lease};
+use novacron_model::cluster::lease::{FENCE_MARGIN, Lease, UNSTATED_LENGTH};
 use tokio::time::{sleep, timeout};
 
 use super::files::{Files, Guest};
@@ -59,7 +59,7 @@ pub async fn watch(
     let files = Files::new(dir, boot_id());
     let Some(mut own) = lock_slot(&files, slot).await? else { return Ok(()) };
     // A placeholder until the first complete lease is read.
-    let mut lease = Lease::requested_at(0, since_boot());
+    let mut lease = Lease::requested_at(0, since_boot(), UNSTATED_LENGTH);
     let (mut guests, mut idle) = (Vec::new(), 0);
     for tick in 0_u64.. {
         lease = files.lease().unwrap_or(lease);
@@ -156,7 +156,7 @@ async fn await_exit_or_reset(
     lease: Lease,
     host_reset: &dyn HostReset,
 ) {
-    let left = lease.until.saturating_sub(since_boot()).max(KILL_MARGIN);
+    let left = lease.until.saturating_sub(since_boot()).max(FENCE_MARGIN);
     if timeout(left, exited).await.is_err() {
         log("a killed guest has not exited: it may still run while it is started elsewhere");
         host_reset.reset();
@@ -213,7 +213,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (files, resets) = (files(dir.path()), ResetCounter::default());
         let ((mut fenced, leased), (mut spared, _)) = (guest(1), guest(2));
-        let until = since_boot() + KILL_MARGIN + Duration::from_millis(300);
+        let until = since_boot() + FENCE_MARGIN + Duration::from_millis(300);
         files.set_lease(Lease { number: 1, until }).unwrap();
         files.add(&leased).unwrap();
         let watching = watch(dir.path(), 1, &resets, &|_| Ok(()));
@@ -227,7 +227,7 @@ mod tests {
             _ = watching => panic!("the watchdog exited"),
             seen = seen => seen,
         };
-        assert!(seen + KILL_MARGIN >= until, "the guest was killed too early");
+        assert!(seen + FENCE_MARGIN >= until, "the guest was killed too early");
         // Already reaped: in this test the watchdog is its parent.
         let _ = fenced.wait();
         assert!(spared.try_wait().unwrap().is_none(), "an unregistered guest keeps running");
@@ -249,7 +249,7 @@ mod tests {
         };
         let renewing = async {
             for number in (0..).take_while(|_| started.load(Ordering::SeqCst) == 0) {
-                let until = since_boot() + KILL_MARGIN + Duration::from_millis(400);
+                let until = since_boot() + FENCE_MARGIN + Duration::from_millis(400);
                 files.set_lease(Lease { number, until }).unwrap();
                 sleep(Duration::from_millis(50)).await;
             }
@@ -270,7 +270,7 @@ mod tests {
         let late = Lease { number: 1, until: Duration::ZERO };
         let started = since_boot();
         await_exit_or_reset(std::future::pending(), late, &resets).await;
-        assert!(since_boot() >= started + KILL_MARGIN, "a late watchdog still waits");
+        assert!(since_boot() >= started + FENCE_MARGIN, "a late watchdog still waits");
         assert_eq!(resets.0.load(Ordering::SeqCst), 1);
         await_exit_or_reset(std::future::ready(()), late, &resets).await;
         assert_eq!(resets.0.load(Ordering::SeqCst), 1, "no reset after the guest exits");

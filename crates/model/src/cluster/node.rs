@@ -156,7 +156,7 @@ pub struct NodeStatus {
     /// guests that it no longer owns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
-    /// The node's daemon is restarting. Writer: the node's agent.
+    /// The node's daemon is restarting, or HA is suspended. Writer: the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absence: Option<PlannedRestart>,
     /// Set while the node is told to keep its guests stopped. Writer: admission of `stop-guests`
@@ -204,8 +204,8 @@ pub struct Fence {
     pub loss: u64,
 }
 
-/// A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not
-/// marked lost.
+/// An extension of a node's lease, for a planned restart of its daemon or a suspension of HA.
+/// Meanwhile its guests keep running and the node is not marked lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Absence)]
 pub struct PlannedRestart {
@@ -278,6 +278,12 @@ impl NodeStatus {
     pub fn is_off(&self) -> bool {
         let losses = self.health.as_ref().map(|health| health.losses);
         self.is_lost() && self.fence.is_some_and(|fence| Some(fence.loss) == losses)
+    }
+
+    /// Whether the machine was confirmed to be off while the cluster was still waiting for it.
+    pub fn is_fenced_in_advance(&self) -> bool {
+        let losses = self.health.as_ref().map_or(0, |health| health.losses);
+        self.fence.is_some_and(|fence| fence.loss > losses)
     }
 
     /// Whether the node is in maintenance and must have no VMs.

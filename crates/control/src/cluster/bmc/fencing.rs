@@ -37,6 +37,9 @@ pub(super) fn suspension(
     if bmc.status.power_on.is_some_and(|marker| marker.daemon_started_at == started_at) {
         return Some("the node was powered on, and has not come back yet".to_owned());
     }
+    if crate::cluster::ha_suspension::is_suspended(state) {
+        return Some("HA is suspended".to_owned());
+    }
     if let Some(reason) = planned_outage(node) {
         return Some(reason.to_owned());
     }

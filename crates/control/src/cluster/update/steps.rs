@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use super::{SECTION, checks};
 use crate::admission::{Admitted, Request};
+use crate::cluster::ha_suspension::is_suspended;
 use crate::cluster::host_operation::{self, HostOperation, is_responding};
 use crate::cluster::maintenance;
 use crate::compute::vm::is_live;
@@ -296,7 +297,8 @@ impl Updater<'_> {
 
     fn verify(&self, entry: &NodeUpdate, node: &Object<Node>) -> Progress {
         let name = node.name();
-        if !is_responding(node) || node.status.absence.is_some() {
+        let is_restarting = node.status.absence.is_some() && !is_suspended(self.state);
+        if !is_responding(node) || is_restarting {
             return Progress::Blocked(format!("node \"{name}\" is not responding"));
         }
         if self.now < self.update.step_started_at.plus(SETTLE_TIME) {

@@ -10,6 +10,8 @@ use novacron_driver::{Hypervisor, Phase};
 use novacron_driver_sim::{SimHypervisor, SimWorld};
 use novacron_host::watchdog::FencingWatchdog;
 use novacron_leader::Clocks;
+use novacron_model::Seconds;
+use novacron_model::cluster::lease::Grant;
 
 use super::TestCluster;
 use super::clock::SkewedClock;
@@ -99,7 +101,9 @@ struct Deposed(SimLeaseClient);
 impl LeaseClient for Deposed {
     async fn renew(&self) -> RenewResponse {
         match self.0.renew().await {
-            RenewResponse::Refused if leads(&self.0.store) => RenewResponse::Granted(0),
+            RenewResponse::Refused if leads(&self.0.store) => {
+                RenewResponse::Granted(Grant { number: 0, length: Seconds(5), suspension: None })
+            }
             response => response,
         }
     }

@@ -1,0 +1,115 @@
+//! Extends the node's lease over a restart of its daemon or a suspension of HA.
+//!
+//! The leader waits for a node for as long as its stored absence says. So the absence is committed
+//! before the lease is extended, and deleted only after the lease is short again.
+
+use std::time::Duration;
+
+use novacron_model::cluster::lease::{Lease, RESTART_GRACE};
+use novacron_model::cluster::node::PlannedRestart;
+use novacron_model::{Error, Node, Result, Seconds, key};
+use novacron_store::{Key, Txn, object};
+use tokio::time::timeout;
+
+use super::{LeaseState, LeaseWriter};
+use crate::report;
+
+/// Status section of the node.
+const ABSENCE: &str = "absence";
+/// How long an agent that is shutting down tries to extend the lease over its absence.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// An extension that ends less than this before the suspension is not repeated.
+const TOLERANCE: Duration = Duration::from_secs(3);
+
+impl LeaseWriter<'_> {
+    /// After each grant, makes the lease as long as the suspension of HA, if there is one.
+    pub(super) async fn follow_suspensions(&self) {
+        let mut grants = self.suspension.subscribe();
+        while grants.changed().await.is_ok() {
+            let suspension = *grants.borrow_and_update();
+            let result = match suspension.filter(|_| self.leasing.watchdog.is_needed()) {
+                Some(remaining) => self.extend(remaining).await,
+                None => self.shorten().await,
+            };
+            if let Err(error) = result {
+                tracing::debug!(%error, "cannot change the node's absence; retrying");
+            }
+        }
+    }
+
+    /// Records that this stop is planned, which suspends power fencing. If guests depend on the
+    /// lease, it is extended, so that they keep running until the next daemon starts.
+    pub(super) async fn announce_restart(&self) -> Result<()> {
+        if !matches!(self.node.leases.now(), LeaseState::Leased(_)) {
+            return Ok(());
+        }
+        let length = if self.leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
+
+        // The first commit loses against one that was still in flight when the shutdown began.
+        let announce = async {
+            match self.extend(length).await {
+                Ok(()) => Ok(()),
+                Err(_) => self.extend(length).await,
+            }
+        };
+        let announced = timeout(ANNOUNCE_TIMEOUT, announce).await;
+        announced.map_err(|_| Error::unavailable("the commit timed out"))?
+    }
+
+    async fn extend(&self, length: Seconds) -> Result<()> {
+        let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
+        let extension = Lease::requested_at(lease.number, self.leasing.watchdog.now(), length);
+        let covers = |current: Lease| {
+            current.number == extension.number && current.until + TOLERANCE >= extension.until
+        };
+        if self.parts.lock().await.extension.is_some_and(covers) {
+            return Ok(());
+        }
+
+        self.commit_absence(length).await?;
+
+        // A lease that has expired meanwhile must be renewed, not revived.
+        let mut parts = self.parts.lock().await;
+        self.node.leases.check(lease.number)?;
+        parts.extension = Some(extension);
+        self.publish(&parts).await
+    }
+
+    async fn commit_absence(&self, seconds: Seconds) -> Result<()> {
+        let state = self.node.store.snapshot();
+        if object::expect::<Node>(&state, None, self.node.name())?.status.is_lost() {
+            return Err(Error::unavailable("the node is marked as lost"));
+        }
+
+        let node_key = Key::from(key::object::<Node>(None, self.node.name()));
+        let txn = report::section(&state, &node_key, ABSENCE, &PlannedRestart { seconds })?;
+
+        // If the leader is marking the node lost right now, only one of the two commits succeeds.
+        // And a delayed commit must not replace a longer absence.
+        let unchanged = ["health", ABSENCE]
+            .map(|section| report::unchanged(&state, &key::section(node_key.as_str(), section)));
+        self.commit(unchanged.into_iter().fold(txn, Txn::require)).await
+    }
+
+    async fn shorten(&self) -> Result<()> {
+        let state = self.node.store.snapshot();
+        let absence = key::section(&key::object::<Node>(None, self.node.name()), ABSENCE);
+        if state.get(&absence).is_none() {
+            return Ok(());
+        }
+
+        let mut parts = self.parts.lock().await;
+        parts.extension = None;
+        self.publish(&parts).await?;
+        drop(parts);
+
+        // A delayed commit must not delete a later absence.
+        self.commit(Txn::new().require(report::unchanged(&state, &absence)).delete(absence)).await
+    }
+
+    /// Guests depend on these commits, so they are allowed on a full disk.
+    async fn commit(&self, txn: Txn) -> Result<()> {
+        let committed = self.node.commit(txn.freeing()).await;
+        committed.map_err(|error| Error::unavailable(error.to_string()))
+    }
+}
