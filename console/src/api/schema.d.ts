@@ -404,6 +404,60 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/ha": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows the HA timeout and any suspension of HA. */
+        get: operations["get_cluster_ha"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/ha/resume": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Ends all suspensions of HA. */
+        post: operations["resume_cluster_ha"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/ha/suspend": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Suspends HA for planned work on the network.
+         * @description No VM fails over, and HA guests keep running without contact with the cluster. Begin the work once `unprotected_nodes` is empty.
+         */
+        post: operations["suspend_cluster_ha"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/key": {
         parameters: {
             query?: never;
@@ -5127,7 +5181,7 @@ export interface paths {
 export type webhooks = Record<string, never>;
 export interface components {
     schemas: {
-        /** @description A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not marked lost. */
+        /** @description An extension of a node's lease, for a planned restart of its daemon or a suspension of HA. Meanwhile its guests keep running and the node is not marked lost. */
         Absence: {
             /** @description Maximum duration. */
             seconds: components["schemas"]["Seconds"];
@@ -7929,6 +7983,8 @@ export interface components {
         ClusterSettings: {
             /** @description The traffic of managed networks and replicated pools passes between nodes through WireGuard. */
             encrypt_overlay?: boolean;
+            /** @description How long a node may be silent before its HA guests are frozen and their VMs fail over. It is 15 in a new cluster, and 5 in one that was created before cluster version 6. */
+            ha_timeout_seconds?: components["schemas"]["Seconds"];
             /** @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster, and on in one that was created before cluster version 5. */
             reserve_stopped_vms: boolean;
         };
@@ -7936,6 +7992,8 @@ export interface components {
         ClusterSettingsPatch: {
             /** @description Whether the traffic of managed networks and replicated pools is encrypted between nodes. */
             encrypt_overlay?: boolean | null;
+            /** @description How long a node may be silent before its VMs fail over: 5 to 300 seconds. */
+            ha_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
             reserve_stopped_vms?: boolean | null;
         };
@@ -7981,7 +8039,7 @@ export interface components {
         };
         /** @description Body of `POST /v1/cluster/update` and of its dry run. It cannot name a command: each node runs the one in its own settings. */
         ClusterUpdateRequest: {
-            /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
+            /** @description Reboot a voter although the others have no quorum without it. HA guests may be stopped. */
             allow_quorum_loss?: boolean;
             /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
             node_timeout_seconds?: components["schemas"]["Seconds"] | null;
@@ -7994,7 +8052,7 @@ export interface components {
         };
         /** @description Body of `POST /v1/cluster/update` and of its dry run. It cannot name a command: each node runs the one in its own settings. */
         ClusterUpdateRequestInput: {
-            /** @description Reboot a voter although the others have no quorum without it. HA guests are then killed. */
+            /** @description Reboot a voter although the others have no quorum without it. HA guests may be stopped. */
             allow_quorum_loss?: boolean;
             /** @description How long to wait for a node to return, or for a check to pass: 10 seconds to one day. Defaults to 30 minutes. */
             node_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
@@ -9443,6 +9501,26 @@ export interface components {
          * @enum {string}
          */
         Ha: "none" | "restart";
+        /** @description Response of `GET /v1/cluster/ha`. */
+        HaStatus: {
+            /** @description The nodes whose leases are extended. Their VMs cannot fail over until the node gives the extension up, it runs out, or the node is fenced. */
+            extended_nodes: string[];
+            /** @description While there is one, no node is marked as lost. */
+            suspensions: components["schemas"]["HaSuspension"][];
+            /** @description How long a node may be silent before its HA guests are frozen and their VMs fail over. */
+            timeout_seconds: components["schemas"]["Seconds"];
+            /** @description The nodes with HA guests that have yet to extend their leases for a suspension. */
+            unprotected_nodes: string[];
+        };
+        /** @description A period in which HA guests keep running without contact with the cluster. */
+        HaSuspension: {
+            /** @description When it is expected to end. It lasts longer if the cluster has no leader for a while. */
+            expires_at: components["schemas"]["Time"];
+            /** @description The time that was left when the leader last recorded it, which it does every minute. */
+            remaining_seconds: components["schemas"]["Seconds"];
+            /** @description The user who has asked for it, or the node that is restarting. */
+            requested_by: string;
+        };
         /** @description The virtual hardware part of a spec. The agent records it for a running guest, because the spec can change meanwhile. */
         Hardware: {
             /** @description The boot order, as names of disks and CD-ROM drives. */
@@ -11083,6 +11161,8 @@ export interface components {
             address?: string;
             /** @description The member has not rejoined since the cluster was recovered, which blocks all VM starts. */
             awaited?: boolean;
+            /** @description The disk of the member's store is full, so it accepts only deletions. */
+            disk_full?: boolean;
             /**
              * Format: int64
              * @description Number of log entries that the member has yet to receive. Only the leader knows it, once the member has answered it.
@@ -11845,7 +11925,7 @@ export interface components {
         /** @enum {string} */
         NodeState: "unknown" | "ready" | "suspect" | "lost" | "fenced" | "maintenance";
         NodeStatus: {
-            /** @description The node's daemon is restarting. */
+            /** @description The node's daemon is restarting, or HA is suspended. */
             absence?: components["schemas"]["Absence"] | null;
             /** @description Resources allocated to the VMs on this node. Derived from the store's counters when read. */
             allocated?: components["schemas"]["Allocation"];
@@ -13909,7 +13989,7 @@ export interface components {
             hardware?: components["schemas"]["Hardware"] | null;
             /** @description The guest is stopped only because its node has stopped all guests, or because others start before it. */
             held?: boolean;
-            /** @description Any process of the VM is killed when the node's lease expires, so the VM may be started elsewhere once the node is lost. */
+            /** @description Any process of the VM is frozen or killed when the node's lease expires, so the VM may be started elsewhere once the node is lost. */
             leased?: boolean;
             /** @description The NICs of the running guest, in order. */
             nics?: components["schemas"]["NicState"][];
@@ -15126,6 +15206,11 @@ export interface components {
             times?: number[] | null;
             /** @description `null` is a gap. */
             values: (number | null)[];
+        };
+        /** @description Body of `POST /v1/cluster/ha/suspend`. */
+        SuspendHaRequest: {
+            /** @description How long to suspend HA, from now on: at most one day. */
+            duration_seconds: components["schemas"]["SecondsInput"];
         };
         /** @description `GET /v1/system`. */
         System: {
@@ -18178,6 +18263,91 @@ export interface operations {
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             504: components["responses"]["Timeout"];
+        };
+    };
+    get_cluster_ha: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The state of HA. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HaStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    resume_cluster_ha: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Nodes give up their extended leases. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HaStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    suspend_cluster_ha: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SuspendHaRequest"];
+            };
+        };
+        responses: {
+            /** @description The suspension is stored. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HaStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     get_data_key: {

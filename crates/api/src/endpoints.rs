@@ -10,6 +10,7 @@ pub(crate) mod events;
 mod exec_stream;
 mod exports;
 mod guests;
+mod ha;
 mod history;
 mod hosts;
 mod import;
@@ -37,6 +38,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
         kinds::operations,
         cluster::operations,
+        ha::operations,
         consoles::operations,
         discovered::operations,
         events::operations,

@@ -2,6 +2,7 @@
 
 mod balance;
 mod ca;
+mod ha;
 mod key;
 pub mod node;
 mod settings;
@@ -54,6 +55,9 @@ pub enum ClusterCommand {
     Settings,
     /// Change settings of the whole cluster
     Set(settings::SetArgs),
+    /// Show, suspend or resume high availability
+    #[command(subcommand)]
+    Ha(ha::HaCommand),
     /// Join this freshly installed host to a cluster
     Join(JoinArgs),
     /// Manage join tokens for adding nodes
@@ -153,6 +157,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Members(args) => list::list(session, &NOUN, &args).await,
         ClusterCommand::Settings => settings::show(session).await,
         ClusterCommand::Set(args) => settings::set(session, &args).await,
+        ClusterCommand::Ha(command) => ha::run(session, command).await,
         ClusterCommand::Token(command) => token::run(session, command).await,
         ClusterCommand::Key(command) => key::run(session, command).await,
         ClusterCommand::Ca => ca::show(session).await,

@@ -1,6 +1,7 @@
 //! `cluster settings` and `cluster set`: the settings of the whole cluster.
 
 use clap::Args;
+use novacron_model::Seconds;
 use novacron_model::cluster::settings::ClusterSettings;
 use serde_json::{Value, json};
 
@@ -20,6 +21,9 @@ pub struct SetArgs {
     /// Encrypt the traffic of managed networks and replicated pools between nodes, with WireGuard
     #[arg(long, value_name = "true|false")]
     encrypt_overlay: Option<bool>,
+    /// How long a node may be silent before its VMs fail over: 5s to 5m [new clusters: 15s]
+    #[arg(long, value_name = "DURATION")]
+    ha_timeout: Option<Seconds>,
 }
 
 pub async fn show(session: &Session) -> Result<()> {
@@ -27,10 +31,14 @@ pub async fn show(session: &Session) -> Result<()> {
 }
 
 pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
-    let patch = json!({
+    let mut patch = json!({
         "reserve_stopped_vms": args.reserve_stopped_vms,
         "encrypt_overlay": args.encrypt_overlay,
     });
+    // An older server refuses the field, even if it is null.
+    if let Some(timeout) = args.ha_timeout {
+        patch["ha_timeout_seconds"] = json!(timeout);
+    }
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
 
@@ -46,5 +54,6 @@ fn report(session: &Session, response: &Value) -> Result<()> {
     } else {
         "the overlay is not encrypted"
     };
-    session.report(&format!("{stopped_vms}\n{overlay}"), response)
+    let ha = format!("the HA timeout is {} s", settings.ha_timeout_seconds.0);
+    session.report(&format!("{stopped_vms}\n{overlay}\n{ha}"), response)
 }
