@@ -88,6 +88,10 @@ pub trait Sharing: Send + Sync {
 
     /// Makes the storage system reject all further I/O of the clients that have the volume open.
     async fn evict_clients(&self, name: &str) -> Result<()>;
+
+    /// Stores who has the volume open, so that they can be evicted after they have gone silent.
+    /// Returns whether there is anyone.
+    async fn record_clients(&self, name: &str) -> Result<bool>;
 }
 
 /// The volumes of one LVM or RBD pool. Every `ensure` and `delete` is idempotent.
@@ -263,6 +267,12 @@ impl BlockPool {
     pub async fn evict_clients(&self, uid: Uuid) -> Result<()> {
         let Some(sharing) = self.backend.sharing() else { return Ok(()) };
         sharing.evict_clients(&self.name(uid)).await
+    }
+
+    /// Whether the volume's clients could be evicted even if they were frozen.
+    pub async fn record_clients(&self, uid: Uuid) -> Result<bool> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(true) };
+        sharing.record_clients(&self.name(uid)).await
     }
 
     /// See [`crate::DirPool::read_record`].

@@ -27,6 +27,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use novacron_model::storage::disk_source::ClaimedFile;
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
@@ -342,6 +343,20 @@ impl DirPool {
             Some(_) => blocking(move || claims::claim(&path, volume, &claim)).await,
             None => Ok(()),
         }
+    }
+
+    /// Where a volume's file and its claims are; `None` in a node-local pool.
+    pub async fn claimed_file(&self, uid: Uuid, format: DiskFormat) -> Result<Option<ClaimedFile>> {
+        if self.inner.share.is_none() {
+            return Ok(None);
+        }
+        let path = self.volume_path(uid, format);
+        let claims = claims::folder(&self.inner.path, uid);
+        blocking(move || {
+            let path = path.canonicalize().map_err(io_error::at(&path, "find"))?;
+            Ok(Some(ClaimedFile { path, claims }))
+        })
+        .await
     }
 
     /// Fails if [`Self::claim`] would fail, but records nothing.

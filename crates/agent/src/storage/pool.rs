@@ -35,7 +35,8 @@ pub use image_store::ImageStore;
 pub use novacron_storage::image::Part;
 pub use replica_store::ReplicaStore;
 pub use volume_store::{
-    IoRecovery, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
+    Freezing, IoRecovery, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore,
+    VolumeTransfers,
 };
 
 /// A stream of bytes into or out of a pool.

@@ -67,3 +67,12 @@ pub struct DiskLayers {
     /// Present if the disk is encrypted. Its backing image never is.
     pub key: Option<VolumeKey>,
 }
+
+/// The file of a volume in a shared directory.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ClaimedFile {
+    /// Without symbolic links.
+    pub path: PathBuf,
+    /// The directory in which a node creates the file `VM.EPOCH` before it opens the volume.
+    pub claims: PathBuf,
+}

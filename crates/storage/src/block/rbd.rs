@@ -31,6 +31,9 @@ const FEATURES: &str = "layering,exclusive-lock,object-map,fast-diff,deep-flatte
 const CLONE_SNAPSHOT: &str = "novacron-clone";
 /// How long an evicted client stays blocklisted: 30 days.
 const BLOCKLIST_SECONDS: &str = "2592000";
+/// The metadata key with an image's name and the addresses of its clients. The name tells the
+/// image's own record from one that it has inherited as a clone.
+const CLIENTS: &str = "novacron.clients";
 /// The exit code of `rbd` for a missing image, `ENOENT`.
 const NOT_FOUND: Option<i32> = Some(2);
 
@@ -218,18 +221,39 @@ impl Sharing for Rbd {
         self.change(&["image-meta", "set", &self.spec(name), key, value], TIMEOUT).await
     }
 
-    /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock.
+    /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock. If
+    /// it has never written, it has no lock either, and only the record names it.
     async fn evict_clients(&self, name: &str) -> Result<()> {
         let status = self.query(&["status"], name).await?.unwrap_or_default();
         let locks = self.query(&["lock", "ls"], name).await?.unwrap_or_default();
         let mut addresses = strings(&status["watchers"], "address");
         addresses.extend(strings(&locks, "address"));
+
+        let metadata = self.query(&["image-meta", "list"], name).await?.unwrap_or_default();
+        let recorded = metadata[CLIENTS].as_str().and_then(|text| text.strip_prefix(name));
+        let recorded = recorded.and_then(|text| text.strip_prefix(' '));
+        addresses.extend(recorded.into_iter().flat_map(str::split_whitespace));
+
         addresses.sort_unstable();
         addresses.dedup();
         for address in addresses {
             self.blocklist(address).await?;
             tracing::info!(image = name, address, "blocklisted a Ceph client");
         }
+
+        if recorded.is_some() {
+            self.write_metadata(name, CLIENTS, name).await?;
+        }
         Ok(())
+    }
+
+    async fn record_clients(&self, name: &str) -> Result<bool> {
+        let status = self.query(&["status"], name).await?.unwrap_or_default();
+        let addresses = strings(&status["watchers"], "address");
+        if addresses.is_empty() {
+            return Ok(false);
+        }
+        self.write_metadata(name, CLIENTS, &format!("{name} {}", addresses.join(" "))).await?;
+        Ok(true)
     }
 }

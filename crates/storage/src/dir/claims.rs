@@ -9,6 +9,8 @@
 //! A node writes its claim *before* it checks for later ones. If two nodes race, the one with the
 //! older epoch therefore sees the other's claim; creating the file also makes a network file system
 //! reread the directory. There is no lock, because a failed node would never release it.
+//!
+//! A later claim also tells the previous node to kill its frozen guest, which still has the locks.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -32,17 +34,36 @@ pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let own = folder.join(name(claim));
-    let written = write(&folder, &own);
+    let mut written = write(&folder, &own);
+    if written.as_ref().is_err_and(is_full) && replace_older(&folder, &own, claim)? {
+        written = Ok(());
+    }
+
     if let Err(error) = check(pool, volume, claim) {
         remove_any(&own)?;
         return Err(error);
     }
     match written {
         // Succeed on a full disk: the guest must be able to start in order to free space.
-        Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
+        Err(error) if is_full(&error) => return Ok(()),
         written => written.map_err(io_error::at(&own, "write"))?,
     }
     other_claims(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
+}
+
+fn is_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Claims a volume without new space: renames an older claim, or else removes them all. Returns
+/// whether the claim exists.
+fn replace_older(folder: &Path, own: &Path, claim: &Claim) -> Result<bool> {
+    let older = other_claims(folder, claim)?;
+    if older.first().is_some_and(|first| fs::rename(first, own).is_ok()) {
+        return Ok(true);
+    }
+    older.iter().try_for_each(|path| remove_any(path))?;
+    Ok(false)
 }
 
 fn write(folder: &Path, own: &Path) -> std::io::Result<()> {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::storage::pool::{
-    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
-    PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source, VolumeClones,
-    VolumeExports, VolumeStore, VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, Freezing, ImageFiles, ImageRequest, ImageStore,
+    Opening, Part, PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source,
+    VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
 };
 use novacron_agent::{Pool, Pools};
 use novacron_driver::Boot;
@@ -404,6 +404,10 @@ impl VolumeStore for SimPool {
         self.check_claim(uid, claim).await?;
         self.all.lock().claims.insert((uid, claim.vm), claim.epoch);
         Ok(())
+    }
+
+    async fn prepare_freeze(&self, _uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
+        Ok(Freezing::Safe)
     }
 
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {

@@ -443,7 +443,7 @@ fn a_disk_lock_is_awaited_after_failover_whatever_the_restart_policy() {
     };
     assert_eq!(retry(&fixture), None, "a VM that has never moved follows its policy");
     fixture.vm.spec.ha = novacron_model::compute::vm::Ha::Restart;
-    assert_eq!(retry(&fixture), Some(Time(NOW.0 + 3000)));
+    assert_eq!(retry(&fixture), Some(Time(NOW.0 + 1000)));
 }
 
 #[test]

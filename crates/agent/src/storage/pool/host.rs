@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use novacron_host::mounts::has_known_locks;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::{ImageContent, Uploaded};
@@ -23,9 +24,9 @@ use uuid::Uuid;
 
 use super::san::SanPools;
 use super::{
-    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
-    Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source, VolumeClones,
-    VolumeExports, VolumeStore, VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, Freezing, ImageFiles, ImageRequest, ImageStore,
+    Opening, Part, Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source,
+    VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
 };
 
 /// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
@@ -201,6 +202,16 @@ impl VolumeStore for Dir {
 
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         self.pool.check_claim(uid, claim).await
+    }
+
+    async fn prepare_freeze(&self, uid: Uuid, format: DiskFormat) -> Result<Freezing> {
+        let Some(file) = self.pool.claimed_file(uid, format).await? else {
+            return Ok(Freezing::Safe);
+        };
+        let path = file.path.clone();
+        let mount = tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&path));
+        let is_known = mount.await.ok().flatten().is_some_and(|mount| has_known_locks(&mount));
+        Ok(if is_known { Freezing::UntilClaimed(file) } else { Freezing::Unsafe })
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {

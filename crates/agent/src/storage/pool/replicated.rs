@@ -13,8 +13,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
-    ByteStream, Claim, Content, CopySource, ImageStore, Pool, PoolExportRequest, PoolVolumeRequest,
-    Progress, ReplicaStore, VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, Freezing, ImageStore, Pool, PoolExportRequest,
+    PoolVolumeRequest, Progress, ReplicaStore, VolumeClones, VolumeExports, VolumeStore,
+    VolumeTransfers,
 };
 
 pub(super) struct Replicated(pub DrbdPool);
@@ -98,6 +99,11 @@ impl VolumeStore for Replicated {
 
     async fn check_claim(&self, _uid: Uuid, _claim: &Claim) -> Result<()> {
         Ok(())
+    }
+
+    /// A deposed primary stays disconnected until it is demoted, for which its guest must be gone.
+    async fn prepare_freeze(&self, _uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
+        Ok(Freezing::Safe)
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
