@@ -56,10 +56,14 @@ impl Actors {
 
     /// Wakes the actor of the guest with this uid.
     pub fn wake_guest(&self, uid: Uuid) {
-        let key = lock(&self.guests).get(&uid).cloned();
-        if let Some(key) = key {
+        if let Some(key) = self.guest_key(uid) {
             self.wake(&key);
         }
+    }
+
+    /// The object key of a guest that has an actor.
+    pub fn guest_key(&self, uid: Uuid) -> Option<Key> {
+        lock(&self.guests).get(&uid).cloned()
     }
 
     /// Object keys of the guests that have an actor.

@@ -64,6 +64,7 @@ impl Agent {
         node.spawn(cluster::host_command::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn(cluster::lease::run(node.clone()));
+        node.spawn(cluster::frozen_guests::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(storage::replica::run(node.clone()));
         node.spawn(network::run(node.clone()));

@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::actors::Actors;
 use crate::cluster::baseline::BaselineCache;
+use crate::cluster::frozen_guests::FrozenGuests;
 use crate::cluster::lease::LeaseStates;
 use crate::compute::drivers::Drivers;
 use crate::compute::migration_transport::Transfers;
@@ -64,6 +65,7 @@ pub(crate) struct Node {
     pub replicas: Replicas,
     pub baseline: BaselineCache,
     pub leases: LeaseStates,
+    pub frozen_guests: FrozenGuests,
     pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
     pub file_readers: crate::backup::files::ReaderLimit,
@@ -101,6 +103,7 @@ impl Node {
             replicas: Replicas::default(),
             baseline: BaselineCache::default(),
             leases,
+            frozen_guests: FrozenGuests::default(),
             remote_progress: RemoteProgress::default(),
             transfers: Arc::default(),
             starts: Semaphore::new(STARTS),

@@ -32,8 +32,7 @@ impl Process {
         let Some(pidfd) = open_pidfd(pid)? else { return Ok(None) };
         // Read this after opening the pidfd. If the process exited in between, its entry is gone or
         // its start time differs from the handle's.
-        let stat = none_if_exited(fs::read_to_string(stat_path(pid)))?;
-        let Some(start_ticks) = stat.as_deref().and_then(live_start_ticks) else { return Ok(None) };
+        let Some(start_ticks) = start_ticks(pid)? else { return Ok(None) };
         // SAFETY: an `OwnedFd` keeps its one descriptor open for as long as it lives.
         let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) };
         Ok(Some(Self { pid, start_ticks, pidfd: pidfd? }))
@@ -72,6 +71,12 @@ impl Process {
     }
 }
 
+/// When the live process with this pid started; `None` if there is none or it is a zombie.
+pub fn start_ticks(pid: u32) -> io::Result<Option<u64>> {
+    let stat = none_if_exited(fs::read_to_string(stat_path(pid)))?;
+    Ok(stat.as_deref().and_then(live_start_ticks))
+}
+
 /// Signals the process with this pid, if `is_target` then confirms that it is the intended one.
 /// The signal cannot reach a later process with the same pid. Succeeds if there is no such process.
 pub fn signal_if(pid: u32, signal: Signal, is_target: impl FnOnce() -> bool) -> io::Result<()> {
@@ -97,7 +102,8 @@ pub fn die_with_parent(command: &mut Command) {
     }
 }
 
-fn open_pidfd(pid: u32) -> io::Result<Option<OwnedFd>> {
+/// A handle that never refers to a later process; `None` if there is no such process.
+pub fn open_pidfd(pid: u32) -> io::Result<Option<OwnedFd>> {
     let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return Ok(None) };
     none_if_exited(pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from))
 }
@@ -110,7 +116,7 @@ fn send(pidfd: &OwnedFd, signal: Signal) -> io::Result<()> {
 }
 
 /// Maps "no such process" errors to `None`.
-fn none_if_exited<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn none_if_exited<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     let no_such_process = [Errno::SRCH, Errno::NOENT].map(Errno::raw_os_error);
     match result {
         Err(error) if error.raw_os_error().is_some_and(|code| no_such_process.contains(&code)) => {

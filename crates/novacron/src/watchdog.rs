@@ -1,4 +1,4 @@
-//! `novacron keeper`: the fencing watchdog, which kills HA guests when their node's lease expires.
+//! `novacron keeper`: the fencing watchdog, which stops HA guests when their node's lease expires.
 //! The server starts it, and it outlives the server. [`novacron_host::watchdog`] implements it.
 
 use std::io;
@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
 use clap::Args as ClapArgs;
-use novacron_host::watchdog::{HostReset, NoReset, SysrqReset, watch};
+use novacron_host::watchdog::{
+    CLAIM_WATCHER_SLOT, HostReset, NoReset, SysrqReset, watch, watch_claims,
+};
 use tokio::process::Command;
 
 /// The process name differs from the server's, so that killing the server by name spares the
@@ -21,7 +23,7 @@ pub struct Args {
     /// Index of this watchdog
     #[arg(long = "place", value_name = "PLACE")]
     index: u8,
-    /// Reset the machine if a guest cannot be killed
+    /// Reset the machine if a guest cannot be stopped
     #[arg(long)]
     reset: bool,
 }
@@ -32,6 +34,12 @@ pub fn run(args: &Args) -> ExitCode {
     let _ = std::fs::write("/proc/self/oom_score_adj", "-900");
     // Fails harmlessly if the process is already a session leader.
     let _ = rustix::process::setsid();
+
+    if args.index == CLAIM_WATCHER_SLOT {
+        return watch_claims(&args.dir)
+            .map_or_else(|error| report_failure(&error), |()| ExitCode::SUCCESS);
+    }
+
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return report_failure(&error),

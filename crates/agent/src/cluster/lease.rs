@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_driver::Handle;
-use novacron_host::watchdog::FencingWatchdog;
+use novacron_host::watchdog::{ExpiryAction, FencingWatchdog};
 use novacron_model::cluster::lease::{Grant, Lease, RENEWAL, UNSTATED_LENGTH};
 use novacron_model::{Error, Result, Seconds};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::stop_guests;
@@ -70,12 +70,14 @@ pub(crate) enum LeaseState {
 pub(crate) struct LeaseStates {
     leasing: Option<LeaseConfig>,
     now: watch::Sender<LeaseState>,
+    /// Notified when the lease is lost or regained.
+    pub changed: Notify,
 }
 
 impl LeaseStates {
     pub fn new(leasing: Option<LeaseConfig>) -> Self {
         let initial = if leasing.is_some() { LeaseState::Missing } else { LeaseState::Alone };
-        Self { leasing, now: watch::Sender::new(initial) }
+        Self { leasing, now: watch::Sender::new(initial), changed: Notify::new() }
     }
 
     pub fn now(&self) -> LeaseState {
@@ -95,28 +97,28 @@ impl LeaseStates {
         }
     }
 
-    /// Registers the guest with the fencing watchdog, which kills it when the lease expires.
-    pub async fn guard(&self, guest: &Handle) -> Result<()> {
+    /// Registers the guest with the fencing watchdog, which stops it when the lease expires.
+    pub async fn guard(&self, guest: &Handle, action: ExpiryAction) -> Result<()> {
         match &self.leasing {
-            Some(leasing) => leasing.watchdog.guard(guest).await,
+            Some(leasing) => leasing.watchdog.guard(guest.into(), action).await,
             None => Ok(()),
         }
     }
 
     pub async fn release(&self, guest: &Handle) -> Result<()> {
         match &self.leasing {
-            Some(leasing) => leasing.watchdog.release(guest).await,
+            Some(leasing) => leasing.watchdog.release(guest.into()).await,
             None => Ok(()),
         }
     }
 
     pub fn guards(&self, guest: &Handle) -> bool {
-        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.guards(guest))
+        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.guards(guest.into()))
     }
 
-    /// Whether the watchdog killed the guest because a lease expired.
-    pub fn has_ended(&self, guest: &Handle) -> bool {
-        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.was_fenced(guest))
+    /// Why the guest was killed after a lease had expired, if it was. The text may be empty.
+    pub fn kill_reason(&self, guest: &Handle) -> Option<String> {
+        self.leasing.as_ref()?.watchdog.kill_reason(guest.into())
     }
 }
 
@@ -216,6 +218,7 @@ impl LeaseWriter<'_> {
         let published = self.node.leases.now.send_replace(new);
         if [current, published].iter().any(|old| discriminant(old) != discriminant(&new)) {
             tracing::info!(lease_state = ?new, "node lease state changed");
+            self.node.leases.changed.notify_one();
             stop_guests::wake_all_vms(self.node, &self.node.store.snapshot());
         }
     }

@@ -13,6 +13,7 @@ pub mod decide;
 mod drain;
 mod effect;
 mod events;
+mod fencing;
 pub(crate) mod firmware;
 mod guest_agent;
 mod guest_network;
@@ -42,4 +43,5 @@ pub mod view;
 mod tests;
 
 pub(crate) use decide::is_idle;
+pub(crate) use migration::is_part_of_migration;
 pub(crate) use observe::handle as handle_of;

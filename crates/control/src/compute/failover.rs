@@ -12,7 +12,7 @@
 //! returning node is decided atomically.
 
 use novacron_model::compute::vm::{Ha, Placement, Run, Runtime, VmState};
-use novacron_model::{Error, Level, Node, Object, Result, Seconds, Time, Vm, key};
+use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, require_unchanged_record};
@@ -60,7 +60,10 @@ pub(crate) fn plan(
             let due = now.plus(retry);
             wake = Some(wake.map_or(due, |wake: Time| wake.min(due)));
         }
-        if may_fail_over(&vm, is_fenced) {
+        if let Some(volume) = volume_that_needs_fencing(state, &vm, is_fenced)? {
+            reason =
+                format!("{lost}; volume \"{volume}\" is in a SAN pool, so the node must be fenced");
+        } else if may_fail_over(&vm, is_fenced) {
             match fail_over(state, &node, &vm, now, cache) {
                 Ok(txn) => return Ok(Plan::commit(txn)),
                 Err(cause) => reason = format!("{lost}; {}", cause.message),
@@ -71,8 +74,21 @@ pub(crate) fn plan(
     Ok(Plan { wake, ..Plan::commit(report_reason(state, &node, reasons.into_iter())?) })
 }
 
-/// Whether the VM should run and its old process is known to be dead, because the node's lease
-/// expired or the machine is off.
+/// A SAN volume of an HA guest, which keeps running without a lease. Stopping it would not be
+/// enough: the host's kernel may have queued its writes, and send them at any time.
+fn volume_that_needs_fencing(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    is_fenced: bool,
+) -> Result<Option<Name>> {
+    if is_fenced || vm.spec.ha != Ha::Restart || !is_live(vm) {
+        return Ok(None);
+    }
+    san::volume_of_vm(state, vm)
+}
+
+/// Whether the VM should run and its old process is known to have stopped, because the node's
+/// lease expired or the machine is off.
 fn may_fail_over(vm: &Object<Vm>, is_fenced: bool) -> bool {
     let is_dead = |runtime: &Runtime| is_fenced || runtime.leased || !is_live(vm);
     // A migration is rolled back first; see `migration`.
@@ -103,14 +119,6 @@ fn fail_over(
 ) -> Result<Txn> {
     if vm.spec.tpm && !super::vm::firmware_can_move(snapshot, vm)? {
         return Err(Error::conflict("its TPM state is stored on that node"));
-    }
-    // The host's kernel may have queued writes of the killed guest, and send them at any time.
-    if let Some(volume) = san::volume_of_vm(snapshot, vm)?
-        && is_live(vm)
-        && !lost.status.is_off()
-    {
-        let message = format!("volume \"{volume}\" is in a SAN pool, so the node must be fenced");
-        return Err(Error::conflict(message));
     }
     let project = ProjectRef::of(snapshot, vm)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());

@@ -240,8 +240,8 @@ pub trait PortForwards: Send + Sync {
 /// How the fencing watchdogs stop a guest without the daemon's help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fencing {
-    /// They kill the process that the guest's handle names.
-    KillProcess,
+    /// They freeze or kill the process that the guest's handle names.
+    SignalProcess,
 }
 
 /// The metrics capability, reported as `figures`: resource usage of guests.

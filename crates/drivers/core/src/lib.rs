@@ -91,6 +91,9 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
+    /// Corrects the clock of a guest that was frozen, in the background and if the guest allows it.
+    fn correct_clock(&self, _handle: &Handle) {}
+
     /// Starts the machine's process if needed, and returns once it responds. Adopts a live process
     /// with the same uid and epoch in any run state; a process with an older epoch is an error.
     async fn ensure(&self, machine: &Machine) -> Result<Handle>;

@@ -114,6 +114,12 @@ impl Cgroups {
                 // cgroup.
                 let _ = fs::remove_dir(&group);
             }
+
+            // A fencing watchdog may have frozen the cgroup for the VM's previous guest.
+            let freezer = group.join("cgroup.freeze");
+            if fs::read_to_string(&freezer).is_ok_and(|state| state.trim() == "1") {
+                let _ = fs::write(freezer, "0");
+            }
         }
     }
 

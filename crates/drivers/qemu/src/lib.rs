@@ -313,7 +313,13 @@ impl QemuHypervisor {
 #[async_trait]
 impl Hypervisor for QemuHypervisor {
     fn fencing(&self) -> Option<novacron_driver::Fencing> {
-        Some(novacron_driver::Fencing::KillProcess)
+        Some(novacron_driver::Fencing::SignalProcess)
+    }
+
+    fn correct_clock(&self, handle: &Handle) {
+        if let Ok(guest) = self.guest(handle) {
+            guest.sync_clock();
+        }
     }
 
     fn capabilities(&self) -> &Capabilities {

@@ -102,7 +102,7 @@ impl SimHypervisor {
 #[async_trait]
 impl Hypervisor for SimHypervisor {
     fn fencing(&self) -> Option<novacron_driver::Fencing> {
-        Some(novacron_driver::Fencing::KillProcess)
+        Some(novacron_driver::Fencing::SignalProcess)
     }
 
     fn capabilities(&self) -> &Capabilities {

@@ -76,6 +76,8 @@ pub(super) struct Guest {
     pub typed: Vec<u8>,
     /// The guest's file systems are frozen.
     pub frozen: bool,
+    /// Its whole process is frozen.
+    is_stopped: bool,
     pub agent_hangs: bool,
     pub cpus: u32,
     pub memory: Size,
@@ -167,6 +169,22 @@ impl SimWorld {
             self.crash(guest.uid);
         }
         exists
+    }
+
+    /// Stops or continues a guest's whole process, as a signal does.
+    pub fn set_stopped(&self, uid: Uuid, is_stopped: bool) {
+        let was_stopped = {
+            let mut state = self.lock();
+            let guest = state.guests.get_mut(&uid);
+            guest.map(|guest| std::mem::replace(&mut guest.is_stopped, is_stopped))
+        };
+        if was_stopped == Some(!is_stopped) {
+            self.emit(uid, "SIGNALLED");
+        }
+    }
+
+    pub fn is_stopped(&self, uid: Uuid) -> bool {
+        self.lock().guests.get(&uid).is_some_and(|guest| guest.is_stopped)
     }
 
     /// The guest's kernel panics.
@@ -366,7 +384,10 @@ impl SimWorld {
     /// Uids and epochs of the guests whose CPUs run.
     pub fn running(&self) -> Vec<(Uuid, u64)> {
         let state = self.lock();
-        let running = state.guests.values().filter(|guest| guest.phase == Phase::Running);
+        let running = state
+            .guests
+            .values()
+            .filter(|guest| guest.phase == Phase::Running && !guest.is_stopped);
         running.map(|guest| (guest.handle.uid, guest.handle.epoch)).collect()
     }
 
@@ -422,6 +443,7 @@ impl SimWorld {
             booted: false,
             typed: Vec::new(),
             frozen: false,
+            is_stopped: false,
             agent_hangs: false,
             cpus: machine.current_cpus(),
             memory: machine.current_memory(),
@@ -476,7 +498,7 @@ impl SimWorld {
         guest.map(Guest::totals)
     }
 
-    pub(super) fn find(&self, uid: Uuid) -> Option<Handle> {
+    pub fn find(&self, uid: Uuid) -> Option<Handle> {
         self.lock().guests.get(&uid).map(|guest| guest.handle.clone())
     }
 

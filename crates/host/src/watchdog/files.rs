@@ -1,10 +1,14 @@
 //! The directory that the daemon and the watchdogs share. Every change is a single system call.
 //!
 //! ```text
-//!  lease                     boot id, lease number and expiry, written twice
+//!  lease                     boot id, lease number and expiry, written twice; locked during a thaw
 //!  guests/UID.PID.TICKS      a guest to kill when the lease expires
-//!  ended/UID.PID.TICKS       a guest that was killed
+//!  freeze/UID.PID.TICKS      a guest to freeze instead; holds its `HeldDisks`
+//!  ended/UID.PID.TICKS       a guest that was killed; holds the reason
 //! ```
+//!
+//! The watchdogs of release 0.3.0 and earlier outlive an upgrade. They read only `lease` and
+//! `guests`, and exit once that directory has been empty for a while.
 //!
 //! The lease file is overwritten in place, which needs no free space on a full disk.
 
@@ -16,12 +20,26 @@ use std::time::Duration;
 
 use novacron_model::cluster::lease::Lease;
 use rustix::fs::{FlockOperation, flock};
-use uuid::Uuid;
 
-use novacron_model::compute::guest::Handle;
+use super::{GuestProcess, HeldDisks};
 
-const GUESTS: &str = "guests";
 const ENDED: &str = "ended";
+
+/// A list of registered guests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum List {
+    Kill,
+    Freeze,
+}
+
+impl List {
+    fn folder(self) -> &'static str {
+        match self {
+            Self::Kill => "guests",
+            Self::Freeze => "freeze",
+        }
+    }
+}
 
 /// The directory of a node's fencing watchdogs.
 #[derive(Debug, Clone)]
@@ -30,32 +48,17 @@ pub struct Files {
     boot_id: String,
 }
 
-/// Identifies a guest process uniquely within this boot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Guest {
-    pub uid: Uuid,
-    pub pid: u32,
-    pub start_ticks: u64,
+fn file_name(guest: GuestProcess) -> String {
+    format!("{}.{}.{}", guest.uid, guest.pid, guest.start_ticks)
 }
 
-impl Guest {
-    pub fn of(handle: &Handle) -> Self {
-        Self { uid: handle.uid, pid: handle.pid, start_ticks: handle.start_ticks }
-    }
-
-    fn name(&self) -> String {
-        format!("{}.{}.{}", self.uid, self.pid, self.start_ticks)
-    }
-
-    fn parse(name: &str) -> Option<Self> {
-        let mut parts = name.split('.');
-        let guest = Self {
-            uid: parts.next()?.parse().ok()?,
-            pid: parts.next()?.parse().ok()?,
-            start_ticks: parts.next()?.parse().ok()?,
-        };
-        Some(guest)
-    }
+fn parse_file_name(name: &str) -> Option<GuestProcess> {
+    let mut parts = name.split('.');
+    Some(GuestProcess {
+        uid: parts.next()?.parse().ok()?,
+        pid: parts.next()?.parse().ok()?,
+        start_ticks: parts.next()?.parse().ok()?,
+    })
 }
 
 impl Files {
@@ -69,7 +72,7 @@ impl Files {
         if self.lease().is_none() && self.dir.exists() {
             fs::remove_dir_all(&self.dir)?;
         }
-        for folder in [GUESTS, ENDED] {
+        for folder in [List::Kill.folder(), List::Freeze.folder(), ENDED] {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.dir.join(folder))?;
         }
         Ok(())
@@ -95,33 +98,70 @@ impl Files {
         file.write_all_at(line.repeat(2).as_bytes(), 0)
     }
 
-    pub fn add(&self, guest: &Guest) -> io::Result<()> {
-        File::create(self.dir.join(GUESTS).join(guest.name())).map(drop)
+    /// Runs a thaw. A watchdog that finds one in progress cannot confirm that guests are frozen.
+    pub fn while_thawing<T>(&self, thaw: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let file = File::open(self.dir.join("lease"))?;
+        flock(&file, FlockOperation::LockExclusive)?;
+        let result = thaw();
+
+        // Closing would not unlock it while a child that has yet to exec shares the descriptor.
+        flock(&file, FlockOperation::Unlock)?;
+        result
     }
 
-    pub fn remove(&self, guest: &Guest) -> io::Result<()> {
-        match fs::remove_file(self.dir.join(GUESTS).join(guest.name())) {
+    pub fn is_thawing(&self) -> io::Result<bool> {
+        let file = File::open(self.dir.join("lease"))?;
+        match flock(&file, FlockOperation::NonBlockingLockShared) {
+            Ok(()) => Ok(false),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub fn add_to_kill(&self, guest: GuestProcess) -> io::Result<()> {
+        File::create(self.entry(List::Kill, guest)).map(drop)
+    }
+
+    pub fn add_to_freeze(&self, guest: GuestProcess, disks: &HeldDisks) -> io::Result<()> {
+        let staged = self.dir.join(format!("staged-{}", guest.uid));
+        fs::write(&staged, serde_json::to_vec(disks)?)?;
+        fs::rename(staged, self.entry(List::Freeze, guest))
+    }
+
+    pub fn held_disks(&self, guest: GuestProcess) -> io::Result<HeldDisks> {
+        Ok(serde_json::from_slice(&fs::read(self.entry(List::Freeze, guest))?)?)
+    }
+
+    pub fn contains(&self, list: List, guest: GuestProcess) -> io::Result<bool> {
+        self.entry(list, guest).try_exists()
+    }
+
+    pub fn remove(&self, list: List, guest: GuestProcess) -> io::Result<()> {
+        match fs::remove_file(self.entry(list, guest)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
-    pub fn guests(&self) -> io::Result<Vec<Guest>> {
+    pub fn guests(&self, list: List) -> io::Result<Vec<GuestProcess>> {
         let mut guests = Vec::new();
-        for entry in fs::read_dir(self.dir.join(GUESTS))? {
-            guests.extend(entry?.file_name().to_str().and_then(Guest::parse));
+        for entry in fs::read_dir(self.dir.join(list.folder()))? {
+            guests.extend(entry?.file_name().to_str().and_then(parse_file_name));
         }
         Ok(guests)
     }
 
-    /// Records that a guest was fenced. The other watchdog may already have done so.
-    pub fn mark_fenced(&self, guest: &Guest) -> io::Result<()> {
-        File::create(self.dir.join(ENDED).join(guest.name()))?;
-        self.remove(guest)
+    fn entry(&self, list: List, guest: GuestProcess) -> PathBuf {
+        self.dir.join(list.folder()).join(file_name(guest))
     }
 
-    pub fn was_fenced(&self, guest: &Guest) -> bool {
-        self.dir.join(ENDED).join(guest.name()).exists()
+    /// Records why a guest was killed. The other watchdog may already have done so.
+    pub fn record_kill(&self, guest: GuestProcess, reason: &str) -> io::Result<()> {
+        fs::write(self.dir.join(ENDED).join(file_name(guest)), reason)
+    }
+
+    pub fn kill_reason(&self, guest: GuestProcess) -> Option<String> {
+        fs::read_to_string(self.dir.join(ENDED).join(file_name(guest))).ok()
     }
 
     /// Locks a watchdog slot; `None` if another process holds it.
@@ -152,17 +192,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = files("one", dir.path());
         let lease = Lease { number: 3, until: Duration::from_millis(12_345) };
-        let guest = Guest { uid: Uuid::from_u128(7), pid: 42, start_ticks: 9 };
+        let guest = GuestProcess { uid: uuid::Uuid::from_u128(7), pid: 42, start_ticks: 9 };
         first.set_lease(lease).unwrap();
-        first.add(&guest).unwrap();
+        first.add_to_kill(guest).unwrap();
         let next = files("one", dir.path());
-        assert_eq!((next.lease(), next.guests().unwrap()), (Some(lease), vec![guest]));
-        next.mark_fenced(&guest).unwrap();
-        next.mark_fenced(&guest).unwrap();
-        assert!(next.was_fenced(&guest) && next.guests().unwrap().is_empty());
+        assert_eq!((next.lease(), next.guests(List::Kill).unwrap()), (Some(lease), vec![guest]));
+        next.record_kill(guest, "why").unwrap();
+        assert_eq!(next.kill_reason(guest).as_deref(), Some("why"));
         let booted = files("two", dir.path());
-        assert_eq!(booted.lease(), None);
-        assert!(!booted.was_fenced(&guest));
+        assert_eq!((booted.lease(), booted.kill_reason(guest)), (None, None));
     }
 
     #[test]

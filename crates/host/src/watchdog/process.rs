@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_model::cluster::lease::Lease;
+use novacron_model::cluster::lease::{FENCE_MARGIN, Lease};
 use novacron_model::{Error, Result};
 
-use super::FencingWatchdog;
-use super::files::{Files, Guest};
+use super::files::{Files, List};
 use super::watch::SLOTS;
+use super::{ExpiryAction, FencingWatchdog, GuestProcess, HeldDisks, freezer, locks};
 use crate::hardware::{boot_id, since_boot};
-use novacron_model::compute::guest::Handle;
 
 /// After starting a watchdog, lease renewals start no other for this long. On a loaded host, one
 /// takes seconds to lock its slot, and duplicates would delay the guest that it is to guard.
 const STARTUP_TIME: Duration = Duration::from_secs(3);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type Start = dyn Fn(u8) -> io::Result<()> + Send + Sync;
 
@@ -27,8 +27,8 @@ pub struct ProcessWatchdog(Arc<Shared>);
 
 struct Shared {
     files: Files,
-    /// The guests to kill when the lease expires.
-    guests: Mutex<BTreeSet<Guest>>,
+    /// The guests to freeze or kill when the lease expires.
+    guests: Mutex<BTreeSet<GuestProcess>>,
     start: Box<Start>,
     /// When a watchdog was last started, as the time since boot.
     started_at: Mutex<Option<Duration>>,
@@ -42,17 +42,23 @@ impl ProcessWatchdog {
         start: impl Fn(u8) -> io::Result<()> + Send + Sync + 'static,
     ) -> Result<Self> {
         let files = Files::new(dir, boot_id());
-        let guests = files.prepare().and_then(|()| files.guests());
-        let guests = Mutex::new(guests.map_err(|error| failed(&error))?.into_iter().collect());
+        files.prepare().map_err(|error| failed(&error))?;
+
+        let mut guests = BTreeSet::new();
+        for list in [List::Kill, List::Freeze] {
+            guests.extend(files.guests(list).map_err(|error| failed(&error))?);
+        }
+
+        let guests = Mutex::new(guests);
         let started_at = Mutex::default();
         Ok(Self(Arc::new(Shared { files, guests, start: Box::new(start), started_at })))
     }
 
     /// Runs file I/O on a blocking thread, so that a slow disk does not stall other tasks.
-    async fn write(
+    async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Shared) -> io::Result<()> + Send + 'static,
-    ) -> Result<()> {
+        work: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
         let shared = self.0.clone();
         let done = tokio::task::spawn_blocking(move || work(&shared)).await;
         done.map_err(io::Error::other).flatten().map_err(|error| failed(&error))
@@ -70,7 +76,7 @@ impl FencingWatchdog for ProcessWatchdog {
     }
 
     async fn set(&self, lease: Lease) -> Result<()> {
-        self.write(move |shared| {
+        self.blocking(move |shared| {
             shared.files.set_lease(lease)?;
             if shared.guests().is_empty() || shared.is_starting() {
                 return Ok(());
@@ -80,41 +86,122 @@ impl FencingWatchdog for ProcessWatchdog {
         .await
     }
 
-    async fn guard(&self, guest: &Handle) -> Result<()> {
-        let guest = Guest::of(guest);
-        self.write(move |shared| {
-            shared.files.add(&guest)?;
-            shared.guests().insert(guest);
-            shared.start_missing()
+    async fn guard(&self, guest: GuestProcess, action: ExpiryAction) -> Result<()> {
+        self.blocking(move |shared| match action {
+            ExpiryAction::Kill => shared.register_to_kill(guest),
+            ExpiryAction::Freeze(disks) => shared.register_to_freeze(guest, &disks),
         })
         .await
     }
 
-    async fn release(&self, guest: &Handle) -> Result<()> {
-        let guest = Guest::of(guest);
-        self.write(move |shared| {
-            shared.files.remove(&guest)?;
+    async fn release(&self, guest: GuestProcess) -> Result<()> {
+        self.blocking(move |shared| {
+            if shared.may_be_frozen(guest)? {
+                return Err(io::Error::other("the guest is frozen, or is about to be"));
+            }
+            shared.files.remove(List::Kill, guest)?;
+            shared.files.remove(List::Freeze, guest)?;
             shared.guests().remove(&guest);
             Ok(())
         })
         .await
     }
 
-    fn guards(&self, guest: &Handle) -> bool {
-        self.0.guests().contains(&Guest::of(guest))
+    fn guards(&self, guest: GuestProcess) -> bool {
+        self.0.guests().contains(&guest)
     }
 
     fn is_needed(&self) -> bool {
         !self.0.guests().is_empty()
     }
 
-    fn was_fenced(&self, guest: &Handle) -> bool {
-        self.0.files.was_fenced(&Guest::of(guest))
+    async fn frozen_guests(&self) -> Result<Vec<GuestProcess>> {
+        self.blocking(|shared| {
+            // No actor releases a guest whose VM has left the node.
+            shared.guests().retain(|guest| freezer::is_alive(*guest).unwrap_or(true));
+
+            let mut frozen = Vec::new();
+            for guest in shared.files.guests(List::Freeze)? {
+                if freezer::is_frozen(guest)? {
+                    frozen.push(guest);
+                }
+            }
+            Ok(frozen)
+        })
+        .await
+    }
+
+    async fn has_lost_locks(&self, guest: GuestProcess) -> Result<bool> {
+        self.blocking(move |shared| locks::are_lost(guest, &shared.files.held_disks(guest)?)).await
+    }
+
+    async fn thaw(&self, guest: GuestProcess, lease_number: u64) -> Result<()> {
+        self.blocking(move |shared| {
+            // If this thread stalls between the check and the signal, a watchdog kills the guest.
+            shared.files.while_thawing(|| {
+                let lease = shared.files.lease().filter(|lease| lease.number == lease_number);
+                if !lease.is_some_and(|lease| lease.holds(since_boot())) {
+                    return Err(io::Error::other("the lease has expired"));
+                }
+                freezer::thaw(guest)
+            })
+        })
+        .await
+    }
+
+    async fn kill(&self, guest: GuestProcess, reason: &'static str) -> Result<()> {
+        self.blocking(move |shared| {
+            // The record comes first, so that the exit does not count as a crash.
+            let recorded = shared.files.record_kill(guest, reason);
+            freezer::kill(guest).and(recorded)
+        })
+        .await
+    }
+
+    fn kill_reason(&self, guest: GuestProcess) -> Option<String> {
+        self.0.files.kill_reason(guest)
     }
 }
 
 impl Shared {
-    fn guests(&self) -> MutexGuard<'_, BTreeSet<Guest>> {
+    /// A guest that is on both lists is killed. One that is already frozen stays on the other list,
+    /// so that it is still thawed.
+    fn register_to_kill(&self, guest: GuestProcess) -> io::Result<()> {
+        self.files.add_to_kill(guest)?;
+        self.guests().insert(guest);
+        self.start_missing()
+    }
+
+    fn register_to_freeze(&self, guest: GuestProcess, disks: &HeldDisks) -> io::Result<()> {
+        self.files.add_to_freeze(guest, disks)?;
+        self.guests().insert(guest);
+        self.start_missing()?;
+        if !self.files.contains(List::Kill, guest)? {
+            return Ok(());
+        }
+
+        // Until a watchdog of this version runs, an older one may be all that guards the guest.
+        let deadline = since_boot() + STARTUP_TIME;
+        while self.files.lock_slot(SLOTS[0])?.is_some() {
+            if since_boot() > deadline {
+                return Err(io::Error::other("it has not started"));
+            }
+            std::thread::sleep(STARTUP_POLL_INTERVAL);
+        }
+        self.files.remove(List::Kill, guest)
+    }
+
+    /// A watchdog may act on a list that it has read a moment ago.
+    fn may_be_frozen(&self, guest: GuestProcess) -> io::Result<bool> {
+        if !self.files.contains(List::Freeze, guest)? || !freezer::is_alive(guest)? {
+            return Ok(false);
+        }
+        let is_safe =
+            self.files.lease().is_some_and(|lease| lease.holds(since_boot() + FENCE_MARGIN));
+        Ok(!is_safe || freezer::is_frozen(guest)?)
+    }
+
+    fn guests(&self) -> MutexGuard<'_, BTreeSet<GuestProcess>> {
         self.guests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -155,7 +242,11 @@ mod tests {
             Ok(())
         };
         let watchdog = ProcessWatchdog::open(dir.path(), start).unwrap();
-        watchdog.0.guests().insert(Guest { uid: Uuid::from_u128(1), pid: 1, start_ticks: 1 });
+        watchdog.0.guests().insert(GuestProcess {
+            uid: Uuid::from_u128(1),
+            pid: 1,
+            start_ticks: 1,
+        });
         let lease = Lease::requested_at(1, since_boot(), novacron_model::Seconds(5));
         watchdog.set(lease).await.unwrap();
         assert_eq!(starts.load(Ordering::SeqCst), 2);

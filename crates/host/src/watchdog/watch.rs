@@ -1,17 +1,19 @@
-//! The fencing watchdog's main loop: checks the clock and kills guests at the fence deadline.
+//! The fencing watchdog's main loop: checks the clock and stops guests at the fence deadline.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use novacron_base::process::Process;
 use novacron_model::cluster::lease::{FENCE_MARGIN, Lease, UNSTATED_LENGTH};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::files::{Files, Guest};
+use super::files::{Files, List};
+use super::{CLAIM_WATCHER_SLOT, GuestProcess, freezer};
 use crate::hardware::{boot_id, since_boot};
 
+/// The interval between checks whether guests have stopped.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Less urgent work runs once per this many checks: restarting the other watchdog and removing
@@ -19,12 +21,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SLOW_CHECK_TICKS: u64 = 10;
 /// A watchdog exits after this many checks without any guest.
 const IDLE_TICKS: u32 = 100;
-/// The slots of the watchdogs on one node.
-pub(super) const SLOTS: [u8; 2] = [1, 2];
+/// The slots of the watchdogs on one node. Those that cannot freeze guests hold slots 1 and 2.
+pub(super) const SLOTS: [u8; 2] = [3, 4];
 /// Attempts to lock a slot; another process may hold the lock briefly to probe it.
 const TRIES: u32 = 5;
 
-/// The last resort for fencing a guest that cannot be killed.
+/// The last resort for fencing a guest that cannot be stopped.
 pub trait HostReset: Send + Sync {
     /// Resets the host immediately, without flushing disks.
     fn reset(&self);
@@ -48,46 +50,85 @@ impl HostReset for SysrqReset {
     }
 }
 
+/// Starts the process for a slot.
+type Start<'a> = &'a (dyn Fn(u8) -> io::Result<()> + Sync);
+
+/// The registered guests.
+#[derive(Default)]
+struct Guests {
+    to_kill: Vec<GuestProcess>,
+    to_freeze: Vec<GuestProcess>,
+}
+
+impl Guests {
+    fn read(files: &Files) -> io::Result<Self> {
+        // A guest moves between the lists in the other order, so it is seen on at least one.
+        let to_kill = files.guests(List::Kill)?;
+        Ok(Self { to_kill, to_freeze: files.guests(List::Freeze)? })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.to_kill.is_empty() && self.to_freeze.is_empty()
+    }
+}
+
 /// Runs the watchdog for slot `slot` on `dir`. Returns after a period without guests, or if
-/// another watchdog holds the slot. `start` spawns the watchdog for another slot.
+/// another watchdog holds the slot.
 pub async fn watch(
     dir: &Path,
     slot: u8,
     host_reset: &dyn HostReset,
-    start: &(dyn Fn(u8) -> io::Result<()> + Sync),
+    start: Start<'_>,
 ) -> io::Result<()> {
     let files = Files::new(dir, boot_id());
     let Some(mut own) = lock_slot(&files, slot).await? else { return Ok(()) };
+
     // A placeholder until the first complete lease is read.
     let mut lease = Lease::requested_at(0, since_boot(), UNSTATED_LENGTH);
-    let (mut guests, mut idle) = (Vec::new(), 0);
+    let mut guests = Guests::default();
+    let mut idle = 0;
+    let mut was_expired = false;
     for tick in 0_u64.. {
-        lease = files.lease().unwrap_or(lease);
-        guests = match files.guests() {
+        guests = match Guests::read(&files) {
             Err(error) if error.kind() == ErrorKind::NotFound => break,
-            // Keep the previous list: a read error must not spare any guest.
+            // Keep the previous lists: a read error must not spare any guest.
             found => found.unwrap_or(guests),
         };
-        if !lease.holds(since_boot()) && !guests.is_empty() {
+
+        // The clock is read first, so that a delay in between cannot expire a renewed lease.
+        let now = since_boot();
+        lease = files.lease().unwrap_or(lease);
+        let is_expired = !lease.holds(now);
+        if is_expired {
             fence(&files, &guests, lease, host_reset).await;
         }
+
         // Not at once: the daemon starts both watchdogs together.
-        if tick > 0 && tick % SLOW_CHECK_TICKS == 0 && !guests.is_empty() {
+        let is_slow_check = tick > 0 && tick % SLOW_CHECK_TICKS == 0;
+        if is_slow_check && !guests.is_empty() {
             remove_exited(&files, &guests);
-            start_others(&files, slot, start);
+            SLOTS.into_iter().filter(|other| *other != slot).for_each(|other| {
+                start_if_missing(&files, other, start);
+            });
         }
+        if is_expired && (is_slow_check || !was_expired) && !guests.to_freeze.is_empty() {
+            start_if_missing(&files, CLAIM_WATCHER_SLOT, start);
+        }
+        was_expired = is_expired;
+
         idle = if guests.is_empty() { idle + 1 } else { 0 };
         if idle > IDLE_TICKS {
             // A daemon that adds a guest now either finds the slot free, or the guest is seen here.
             drop(own);
-            if files.guests().is_ok_and(|guests| guests.is_empty()) {
+            if Guests::read(&files).is_ok_and(|guests| guests.is_empty()) {
                 break;
             }
             let Some(again) = lock_slot(&files, slot).await? else { break };
             (own, idle) = (again, 0);
         }
+
         let left = lease.fence_deadline().saturating_sub(since_boot());
-        sleep(left.clamp(Duration::from_millis(5), POLL_INTERVAL)).await;
+        sleep(if is_expired { POLL_INTERVAL } else { left.min(POLL_INTERVAL) }).await;
     }
     Ok(())
 }
@@ -102,177 +143,94 @@ async fn lock_slot(files: &Files, slot: u8) -> io::Result<Option<fs::File>> {
     Ok(None)
 }
 
-fn start_others(files: &Files, own: u8, start: &(dyn Fn(u8) -> io::Result<()> + Sync)) {
-    for slot in SLOTS.into_iter().filter(|slot| *slot != own) {
-        let free = files.lock_slot(slot).is_ok_and(|slot| slot.is_some());
-        if free && let Err(error) = start(slot) {
-            log(&format!("the other watchdog cannot be started: {error}"));
-        }
+fn start_if_missing(files: &Files, slot: u8, start: Start<'_>) {
+    let is_free = files.lock_slot(slot).is_ok_and(|slot| slot.is_some());
+    if is_free && let Err(error) = start(slot) {
+        log(&format!("the process for slot {slot} cannot be started: {error}"));
     }
 }
 
-/// Unregisters guests that have exited on their own.
-fn remove_exited(files: &Files, guests: &[Guest]) {
-    for guest in guests {
-        let process = Process::open(guest.pid);
-        let exited = process
-            .is_ok_and(|process| process.is_none_or(|it| it.start_ticks != guest.start_ticks));
-        if exited && let Err(error) = files.remove(guest) {
-            log(&format!("cannot unregister guest {}: {error}", guest.uid));
-        }
-    }
-}
-
-/// Kills the guests and waits for them to exit.
-async fn fence(files: &Files, guests: &[Guest], lease: Lease, host_reset: &dyn HostReset) {
-    let mut dying = Vec::new();
-    for guest in guests {
-        match Process::open(guest.pid) {
-            Ok(Some(process)) if process.start_ticks == guest.start_ticks => {
-                log(&format!("the lease has expired; killing guest {}", guest.uid));
-                if let Err(error) = process.kill() {
-                    log(&format!("guest {} cannot be killed: {error}", guest.uid));
-                }
-                dying.push((guest, process));
+/// Unregisters guests that have exited.
+fn remove_exited(files: &Files, guests: &Guests) {
+    for (list, guests) in [(List::Kill, &guests.to_kill), (List::Freeze, &guests.to_freeze)] {
+        for guest in guests.iter().filter(|guest| has_exited(**guest)) {
+            if let Err(error) = files.remove(list, *guest) {
+                log(&format!("cannot unregister guest {}: {error}", guest.uid));
             }
-            // The guest has exited on its own, or the other watchdog killed it and records that.
-            Ok(_) => {}
-            Err(error) => log(&format!("cannot inspect guest {}: {error}", guest.uid)),
         }
     }
-    let exited = async {
-        for (guest, process) in &dying {
-            process.ended().await;
-            record_fenced(files, guest);
-        }
-    };
-    await_exit_or_reset(exited, lease, host_reset).await;
 }
 
-/// Resets the host unless the guests exit by the end of the lease. Even a late watchdog gives them
-/// at least the kill margin.
-async fn await_exit_or_reset(
-    exited: impl Future<Output = ()>,
-    lease: Lease,
-    host_reset: &dyn HostReset,
-) {
-    let left = lease.until.saturating_sub(since_boot()).max(FENCE_MARGIN);
-    if timeout(left, exited).await.is_err() {
-        log("a killed guest has not exited: it may still run while it is started elsewhere");
+fn has_exited(guest: GuestProcess) -> bool {
+    freezer::is_alive(guest).is_ok_and(|is_alive| !is_alive)
+}
+
+/// Stops the guests, and resets the host unless they have all stopped by the end of the lease. Even
+/// a late watchdog gives them at least the fence margin.
+async fn fence(files: &Files, guests: &Guests, lease: Lease, host_reset: &dyn HostReset) {
+    let deadline = lease.until.max(since_boot() + FENCE_MARGIN);
+    let mut dying = kill_all(&guests.to_kill);
+    let mut running = guests.to_freeze.clone();
+    freeze_all(files, &mut running);
+    while !running.is_empty() && since_boot() < deadline {
+        sleep(CONFIRM_INTERVAL).await;
+        // Under a new lease, the daemon may be thawing them.
+        if files.lease().is_some_and(|lease| lease.holds(since_boot())) {
+            running.clear();
+        }
+        freeze_all(files, &mut running);
+    }
+    let unfrozen = kill_all(&running);
+
+    // Writes come after all signals, because the disk or the reader of the log may be stalled.
+    record_kills(files, &dying, "");
+    record_kills(files, &unfrozen, "it could not be frozen");
+
+    dying.retain(|guest| !has_exited(*guest));
+    while !dying.is_empty() && since_boot() < deadline {
+        sleep(CONFIRM_INTERVAL).await;
+        dying.retain(|guest| !has_exited(*guest));
+    }
+    if !dying.is_empty() || !unfrozen.is_empty() {
         host_reset.reset();
+        log("a guest has not stopped in time: it may still run while it is started elsewhere");
     }
 }
 
-fn record_fenced(files: &Files, guest: &Guest) {
-    if let Err(error) = files.mark_fenced(guest) {
-        log(&format!("cannot record that guest {} was fenced: {error}", guest.uid));
+/// Removes the guests that are certainly frozen from the list.
+fn freeze_all(files: &Files, running: &mut Vec<GuestProcess>) {
+    // A thaw that began under the lease may still undo this freeze. A later one finds it expired.
+    let may_be_thawed = files.is_thawing().unwrap_or(true);
+    running.retain(|guest| !matches!(freezer::freeze(*guest), Ok(true)) || may_be_thawed);
+}
+
+/// Returns the guests that had not exited yet.
+fn kill_all(guests: &[GuestProcess]) -> Vec<GuestProcess> {
+    let alive: Vec<GuestProcess> =
+        guests.iter().copied().filter(|guest| !has_exited(*guest)).collect();
+    let errors: Vec<_> =
+        alive.iter().map(|guest| (guest.uid, freezer::kill(*guest).err())).collect();
+    for (uid, error) in errors {
+        if let Some(error) = error {
+            log(&format!("guest {uid} cannot be killed: {error}"));
+        }
+    }
+    alive
+}
+
+fn record_kills(files: &Files, guests: &[GuestProcess], reason: &str) {
+    for guest in guests {
+        if let Err(error) = files.record_kill(*guest, reason) {
+            log(&format!("cannot record that guest {} was killed: {error}", guest.uid));
+        }
+        log(&format!("the lease has expired; killed guest {}", guest.uid));
     }
 }
 
 /// Logs to the stderr inherited from the daemon. Ignores errors, because the reader may be gone.
-fn log(text: &str) {
+pub(super) fn log(text: &str) {
     let _ = writeln!(io::stderr(), "novacron keeper: {text}");
 }
 
 #[cfg(test)]
-mod tests {
-    use std::process::{Child, Command};
-    use std::sync::atomic::{AtomicU32, Ordering};
-
-    use uuid::Uuid;
-
-    use super::*;
-
-    /// Counts resets instead of performing them.
-    #[derive(Default)]
-    struct ResetCounter(AtomicU32);
-
-    impl HostReset for ResetCounter {
-        fn reset(&self) {
-            self.0.fetch_add(1, Ordering::SeqCst);
-        }
-    }
-
-    fn files(dir: &Path) -> Files {
-        let files = Files::new(dir, boot_id());
-        files.prepare().unwrap();
-        files
-    }
-
-    /// A process that stands in for a guest.
-    fn guest(uid: u128) -> (Child, Guest) {
-        let child = Command::new("sleep").arg("600").spawn().unwrap();
-        let process = Process::open(child.id()).unwrap().unwrap();
-        let guest =
-            Guest { uid: Uuid::from_u128(uid), pid: child.id(), start_ticks: process.start_ticks };
-        (child, guest)
-    }
-
-    #[tokio::test]
-    async fn lease_expiry_kills_only_registered_guests() {
-        let dir = tempfile::tempdir().unwrap();
-        let (files, resets) = (files(dir.path()), ResetCounter::default());
-        let ((mut fenced, leased), (mut spared, _)) = (guest(1), guest(2));
-        let until = since_boot() + FENCE_MARGIN + Duration::from_millis(300);
-        files.set_lease(Lease { number: 1, until }).unwrap();
-        files.add(&leased).unwrap();
-        let watching = watch(dir.path(), 1, &resets, &|_| Ok(()));
-        let seen = async {
-            while !files.was_fenced(&leased) {
-                sleep(Duration::from_millis(5)).await;
-            }
-            since_boot()
-        };
-        let seen = tokio::select! {
-            _ = watching => panic!("the watchdog exited"),
-            seen = seen => seen,
-        };
-        assert!(seen + FENCE_MARGIN >= until, "the guest was killed too early");
-        // Already reaped: in this test the watchdog is its parent.
-        let _ = fenced.wait();
-        assert!(spared.try_wait().unwrap().is_none(), "an unregistered guest keeps running");
-        assert_eq!(resets.0.load(Ordering::SeqCst), 0, "the guest exited in time");
-        spared.kill().unwrap();
-        spared.wait().unwrap();
-    }
-
-    #[tokio::test]
-    async fn renewed_lease_kills_nothing_and_second_watchdog_starts() {
-        let dir = tempfile::tempdir().unwrap();
-        let files = files(dir.path());
-        let (mut child, leased) = guest(1);
-        files.add(&leased).unwrap();
-        let started = AtomicU32::new(0);
-        let start = |slot| {
-            started.fetch_add(u32::from(slot), Ordering::SeqCst);
-            Ok(())
-        };
-        let renewing = async {
-            for number in (0..).take_while(|_| started.load(Ordering::SeqCst) == 0) {
-                let until = since_boot() + FENCE_MARGIN + Duration::from_millis(400);
-                files.set_lease(Lease { number, until }).unwrap();
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::select! {
-            _ = watch(dir.path(), 1, &NoReset, &start) => panic!("the watchdog exited"),
-            () = renewing => {}
-        }
-        assert!(child.try_wait().unwrap().is_none());
-        assert_eq!(started.load(Ordering::SeqCst), 2, "only the other slot");
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
-
-    #[tokio::test]
-    async fn host_is_reset_only_after_kill_margin() {
-        let resets = ResetCounter::default();
-        let late = Lease { number: 1, until: Duration::ZERO };
-        let started = since_boot();
-        await_exit_or_reset(std::future::pending(), late, &resets).await;
-        assert!(since_boot() >= started + FENCE_MARGIN, "a late watchdog still waits");
-        assert_eq!(resets.0.load(Ordering::SeqCst), 1);
-        await_exit_or_reset(std::future::ready(()), late, &resets).await;
-        assert_eq!(resets.0.load(Ordering::SeqCst), 1, "no reset after the guest exits");
-    }
-}
+mod tests;

@@ -5,6 +5,9 @@ use utoipa::ToSchema;
 
 use crate::units::{Seconds, Time};
 
+/// The kind of the event that a frozen guest continues.
+pub const THAWED: &str = "vm.thawed";
+
 /// The longest suspension.
 pub const SUSPENSION_MAX: Seconds = Seconds(24 * 3600);
 

@@ -1,15 +1,15 @@
-//! The fencing watchdog of a simulated machine. It outlives agents, and kills guests when the lease
+//! The fencing watchdog of a simulated machine. It outlives agents, and stops guests when the lease
 //! expires.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_driver::Handle;
 use novacron_driver_sim::SimWorld;
-use novacron_host::watchdog::FencingWatchdog;
-use novacron_model::Result;
+use novacron_host::watchdog::{ExpiryAction, FencingWatchdog, GuestProcess};
 use novacron_model::cluster::lease::Lease;
+use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,9 +28,10 @@ struct Shared {
 #[derive(Default)]
 struct State {
     lease: Option<Lease>,
-    guests: Vec<Handle>,
-    killed: Vec<Handle>,
+    guests: BTreeMap<GuestProcess, ExpiryAction>,
+    killed: BTreeMap<GuestProcess, &'static str>,
     disabled: bool,
+    never_freezes: bool,
 }
 
 impl SimWatchdog {
@@ -47,11 +48,16 @@ impl SimWatchdog {
     pub fn ignore(&self) {
         self.0.lock().disabled = true;
     }
+
+    /// An injected bug: guests are killed instead of frozen.
+    pub fn never_freeze(&self) {
+        self.0.lock().never_freezes = true;
+    }
 }
 
 async fn watch(watchdog: Weak<Shared>) {
     while let Some(watchdog) = watchdog.upgrade() {
-        watchdog.kill_expired();
+        watchdog.fence_if_expired();
         drop(watchdog);
         sleep(POLL_INTERVAL).await;
     }
@@ -66,14 +72,27 @@ impl Shared {
         self.booted.elapsed().mul_f64(self.rate)
     }
 
-    fn kill_expired(&self) {
-        let (now, mut state) = (self.now(), self.lock());
-        if state.disabled || state.lease.is_some_and(|lease| lease.holds(now)) {
+    fn is_alive(&self, guest: GuestProcess) -> bool {
+        self.world.find(guest.uid).is_some_and(|handle| GuestProcess::from(&handle) == guest)
+    }
+
+    fn is_frozen(&self, guest: GuestProcess) -> bool {
+        self.is_alive(guest) && self.world.is_stopped(guest.uid)
+    }
+
+    fn fence_if_expired(&self) {
+        let State { lease, guests, killed, disabled, never_freezes } = &mut *self.lock();
+        if *disabled || lease.is_some_and(|lease| lease.holds(self.now())) {
             return;
         }
-        for guest in std::mem::take(&mut state.guests) {
-            if self.world.kill(&guest) {
-                state.killed.push(guest);
+
+        guests.retain(|guest, _| self.is_alive(*guest));
+        for (guest, action) in guests {
+            if *action == ExpiryAction::Kill || *never_freezes {
+                self.world.crash(guest.uid);
+                killed.insert(*guest, "");
+            } else {
+                self.world.set_stopped(guest.uid, true);
             }
         }
     }
@@ -90,28 +109,55 @@ impl FencingWatchdog for SimWatchdog {
         Ok(())
     }
 
-    async fn guard(&self, guest: &Handle) -> Result<()> {
-        let mut state = self.0.lock();
-        if !state.guests.contains(guest) {
-            state.guests.push(guest.clone());
+    async fn guard(&self, guest: GuestProcess, action: ExpiryAction) -> Result<()> {
+        self.0.lock().guests.insert(guest, action);
+        Ok(())
+    }
+
+    async fn release(&self, guest: GuestProcess) -> Result<()> {
+        if self.0.is_frozen(guest) {
+            return Err(Error::unavailable("the guest is frozen"));
         }
+        self.0.lock().guests.remove(&guest);
         Ok(())
     }
 
-    async fn release(&self, guest: &Handle) -> Result<()> {
-        self.0.lock().guests.retain(|item| item != guest);
-        Ok(())
-    }
-
-    fn guards(&self, guest: &Handle) -> bool {
-        self.0.lock().guests.contains(guest)
+    fn guards(&self, guest: GuestProcess) -> bool {
+        self.0.lock().guests.contains_key(&guest)
     }
 
     fn is_needed(&self) -> bool {
         !self.0.lock().guests.is_empty()
     }
 
-    fn was_fenced(&self, guest: &Handle) -> bool {
-        self.0.lock().killed.contains(guest)
+    async fn frozen_guests(&self) -> Result<Vec<GuestProcess>> {
+        Ok(self.0.lock().guests.keys().copied().filter(|guest| self.0.is_frozen(*guest)).collect())
+    }
+
+    async fn has_lost_locks(&self, _guest: GuestProcess) -> Result<bool> {
+        Ok(false)
+    }
+
+    async fn thaw(&self, guest: GuestProcess, lease_number: u64) -> Result<()> {
+        let lease = self.0.lock().lease.filter(|lease| lease.number == lease_number);
+        if !lease.is_some_and(|lease| lease.holds(self.0.now())) {
+            return Err(Error::unavailable("the lease has expired"));
+        }
+        if self.0.is_alive(guest) {
+            self.0.world.set_stopped(guest.uid, false);
+        }
+        Ok(())
+    }
+
+    async fn kill(&self, guest: GuestProcess, reason: &'static str) -> Result<()> {
+        if self.0.is_alive(guest) {
+            self.0.lock().killed.insert(guest, reason);
+            self.0.world.crash(guest.uid);
+        }
+        Ok(())
+    }
+
+    fn kill_reason(&self, guest: GuestProcess) -> Option<String> {
+        self.0.lock().killed.get(&guest).map(|reason| (*reason).to_owned())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use novacron_base::Backoff;
 use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::migration::SWITCH;
-use novacron_model::compute::vm::{CloudInit, Cpu, LiveChange, Platform, Runtime, VmState};
+use novacron_model::compute::vm::{CloudInit, Cpu, Ha, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
 use novacron_model::{Code, Error, Name, Object, Result, Vm, key};
 use novacron_store::{CommitError, Precondition, Snapshot, object, version};
@@ -17,6 +17,7 @@ use super::decide::decide;
 use super::drain::DrainTimer;
 use super::effect::{self, EffectContext};
 use super::events;
+use super::fencing::{self, GuardedGuest, Registration};
 use super::firmware::Firmware;
 use super::guest_agent::{GuestAgentPoll, GuestAgentProbe};
 use super::machine;
@@ -54,6 +55,8 @@ struct Actor {
     local_state: ActorState,
     /// The handle of the most recently started process, until it is reported.
     started_handle: Option<Handle>,
+    /// What the guest's registration with the watchdogs was last chosen for.
+    registration: Option<Registration>,
     probe: GuestAgentProbe,
     drain: DrainTimer,
     start_order: StartOrder,
@@ -97,6 +100,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         runtime: Runtime::default(),
         local_state: ActorState::default(),
         started_handle: None,
+        registration: None,
         probe: GuestAgentProbe::default(),
         drain: DrainTimer::default(),
         start_order: StartOrder::default(),
@@ -139,6 +143,10 @@ impl Actor {
             return Ok(Next::Leave);
         };
         self.load_runtime(&vm);
+        // A frozen process answers nothing. Its thaw or its end wakes this actor.
+        if node.frozen_guests.contains(vm.meta.uid) {
+            return Ok(Next::Wait(None));
+        }
         // Read this before observing the guest, so that a transfer that completes in between is not
         // mistaken for a broken one.
         self.local_state.migration.transferring = node.transfers.is_active(vm.meta.uid);
@@ -166,16 +174,9 @@ impl Actor {
             self.runtime = runtime.clone();
         }
         self.publish_progress(&state, &vm, observations.guest.as_ref());
-        let effect = match then {
-            Step::Leave => {
-                self.clear_progress();
-                return Ok(Next::Leave);
-            }
-            Step::Wait(_) if predecessor.is_some() => return Ok(Next::Wait(Some(POLL_INTERVAL))),
-            // Keep the progress entry: a later actor continues from it.
-            Step::Wait(None) if observations.guest.is_none() => return Ok(Next::Leave),
-            Step::Wait(time) => return Ok(Next::Wait(time)),
-            Step::Do(effect) => effect,
+        let Step::Do(effect) = then else {
+            let has_guest = observations.guest.is_some();
+            return Ok(self.next_without_effect(&then, predecessor.is_some(), has_guest));
         };
         let handle = observations.guest.as_ref().map(|guest| &guest.handle);
         let (vm, lease) = (&vm, observations.lease);
@@ -197,6 +198,19 @@ impl Actor {
         Ok(self.next_after_effect(&effect, error))
     }
 
+    fn next_without_effect(&self, step: &Step, has_predecessor: bool, has_guest: bool) -> Next {
+        match step {
+            Step::Wait(_) if has_predecessor => Next::Wait(Some(POLL_INTERVAL)),
+            // Keep the progress entry: a later actor continues from it.
+            Step::Wait(None) if !has_guest => Next::Leave,
+            Step::Wait(time) => Next::Wait(*time),
+            Step::Leave | Step::Do(_) => {
+                self.clear_progress();
+                Next::Leave
+            }
+        }
+    }
+
     async fn observe(
         &mut self,
         state: &Snapshot,
@@ -214,14 +228,12 @@ impl Actor {
             ProcessState::Live(guest) => (Some(*guest), None),
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
-        let leases = &self.node.leases;
         let exited = known.or(stored).filter(|_| guest.is_none());
-        if let Some(exited) = exited.as_ref().filter(|exited| leases.guards(exited)) {
-            leases.release(exited).await?;
-        }
-        let lease_expired = exited.is_some_and(|exited| leases.has_ended(&exited));
-        let guarded = guest.as_ref().is_some_and(|guest| leases.guards(&guest.handle));
-        let lease = lease::for_guest(lease_state, vm.spec.ha, guarded);
+        let kill_reason = self.unregister(exited).await?;
+        let lease_expired = kill_reason.is_some();
+        let exit_message =
+            kill_reason.map_or(exit_message, |reason| Some(reason).filter(|text| !text.is_empty()));
+        let lease = self.observe_lease(state, vm, guest.as_ref(), lease_state).await;
         self.track_guest(guest.as_ref());
         self.runtime.outdated_hypervisor = guest.as_ref().is_some_and(|guest| {
             self.node.driver(vm).is_outdated(&guest.handle)
@@ -261,6 +273,42 @@ impl Actor {
             lease_expired,
             io_recovery,
         })
+    }
+
+    /// Unregisters a process that has exited, and returns why it was fenced, if it was.
+    async fn unregister(&self, exited: Option<Handle>) -> Result<Option<String>> {
+        let leases = &self.node.leases;
+        let Some(exited) = exited else { return Ok(None) };
+        if leases.guards(&exited) {
+            leases.release(&exited).await?;
+        }
+        Ok(leases.kill_reason(&exited))
+    }
+
+    /// Also keeps the registration of a guarded guest up to date with its disks.
+    async fn observe_lease(
+        &mut self,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+        guest: Option<&Guest>,
+        lease_state: LeaseState,
+    ) -> GuestLease {
+        let node = &*self.node;
+        let key = self.slot.object_key();
+        let guarded = guest.map(|guest| &guest.handle).filter(|handle| node.leases.guards(handle));
+        let fails_over =
+            vm.spec.ha == Ha::Restart && !fencing::needs_power_fencing(node, state, key, vm);
+        let lease = lease::for_guest(lease_state, fails_over, guarded.is_some());
+
+        // A migration must not wait for a pool, least of all while its guest is paused.
+        let is_settled = self.epoch.is_some() && vm.status.migration.is_none();
+        if let Some(handle) = guarded.filter(|_| lease.needed && is_settled) {
+            let guest = GuardedGuest { node, state, key, vm, runtime: &self.runtime, handle };
+            if let Err(error) = guest.refresh(&mut self.registration).await {
+                tracing::warn!(vm = %key, %error, "cannot prepare the guest for a freeze; retrying");
+            }
+        }
+        lease
     }
 
     /// The disks and images that the guest has to wait for on this node.

@@ -9,6 +9,7 @@ use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
+use super::fencing::GuardedGuest;
 use super::firmware::Firmware;
 use super::snapshot_disks::SnapshotDisks;
 use super::view::{Effect, GuestLease};
@@ -34,6 +35,11 @@ pub(super) struct EffectContext<'a> {
 impl<'a> EffectContext<'a> {
     pub fn firmware(self) -> Firmware<'a> {
         Firmware { node: self.node, state: self.state, key: self.key, vm: self.vm }
+    }
+
+    pub fn guarded_guest(self, handle: &'a Handle) -> GuardedGuest<'a> {
+        let Self { node, state, key, vm, runtime, .. } = self;
+        GuardedGuest { node, state, key, vm, runtime, handle }
     }
 }
 
@@ -196,11 +202,11 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
 }
 
 async fn register_with_watchdog(context: EffectContext<'_>) -> Result<()> {
-    let Some(Fencing::KillProcess) = context.node.driver(context.vm).fencing() else {
+    let Some(Fencing::SignalProcess) = context.node.driver(context.vm).fencing() else {
         let driver = context.vm.spec.driver;
         return Err(Error::unsupported(format!("driver {driver} cannot fence its guests")));
     };
-    context.node.leases.guard(live_handle(context)?).await
+    context.guarded_guest(live_handle(context)?).register().await
 }
 
 /// Registers a guest that was started paused with the fencing watchdogs if needed, then lets it run.

@@ -5,17 +5,18 @@
 //! gets `ha: restart`, its guest is bound before the report; when it loses the setting, the report
 //! comes first.
 
-use novacron_model::compute::vm::{Ha, Runtime};
+use novacron_model::compute::vm::Runtime;
 
 use super::view::{Effect, GuestLease};
 use crate::cluster::lease::LeaseState;
 
-pub(super) fn for_guest(lease_state: LeaseState, ha: Ha, guarded: bool) -> GuestLease {
+/// `fails_over` says that the VM restarts elsewhere as soon as its node is lost.
+pub(super) fn for_guest(lease_state: LeaseState, fails_over: bool, guarded: bool) -> GuestLease {
     let held = match lease_state {
         LeaseState::Leased(lease) => Some(lease.number),
         LeaseState::Alone | LeaseState::Missing => None,
     };
-    GuestLease { needed: ha == Ha::Restart && lease_state != LeaseState::Alone, held, guarded }
+    GuestLease { needed: fails_over && lease_state != LeaseState::Alone, held, guarded }
 }
 
 /// Binds a live guest to the lease, or releases it.

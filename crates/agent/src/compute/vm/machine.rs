@@ -127,7 +127,7 @@ fn readiness(
     Disks::Ready
 }
 
-pub(super) fn volume_of(state: &Snapshot, key: &Key, disk: &Disk) -> Result<Object<Volume>> {
+pub(crate) fn volume_of(state: &Snapshot, key: &Key, disk: &Disk) -> Result<Object<Volume>> {
     let volume = disk.volume.as_ref();
     let volume =
         volume.ok_or_else(|| Error::internal(format!("disk \"{}\" has no volume", disk.name)))?;

@@ -12,7 +12,7 @@ mod post_copy;
 
 use std::time::Duration;
 
-use novacron_driver::Phase;
+use novacron_driver::{Handle, Phase};
 use novacron_driver::{MigrationProgress, TransferState};
 use novacron_model::compute::vm::{
     Migration, MigrationSide, MigrationStats, MigrationStep, SideState,
@@ -84,6 +84,14 @@ pub fn is_incoming(node: &Name, vm: &Object<Vm>) -> bool {
     let targets_node =
         |migration: &Migration| migration.to == *node && migration.step.is_in_progress();
     !is_here && vm.status.migration.as_ref().is_some_and(targets_node)
+}
+
+/// Whether a process of a VM that is placed elsewhere receives its guest, or serves its memory.
+pub fn is_part_of_migration(node: &Name, vm: &Object<Vm>, process: &Handle) -> bool {
+    let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
+    let has_left = |migration: &Migration| migration.split && migration.from == *node;
+    let is_serving = vm.status.migration.as_ref().is_some_and(has_left);
+    is_serving && process.epoch < epoch || is_incoming(node, vm) && process.epoch > epoch
 }
 
 /// A migration's progress as this node sees it. `file_progress` is the file bytes sent and their

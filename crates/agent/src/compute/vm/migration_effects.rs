@@ -46,7 +46,7 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     context.firmware().prepare_incoming().await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed {
-        node.leases.guard(&handle).await?;
+        context.guarded_guest(&handle).register().await?;
     }
     Ok(handle)
 }
@@ -183,7 +183,7 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
         .map_err(|error| Error::internal(format!("cannot read the switchover: {error}")))?;
     // A daemon may have died after starting the process and before registering it.
     if context.lease.needed && !context.lease.guarded {
-        node.leases.guard(live_handle(context)?).await?;
+        context.guarded_guest(live_handle(context)?).register().await?;
     }
     prepare_disks(context).await?;
     node.commit(switch).await.map_err(|error| not_stored(&error))?;

@@ -47,10 +47,15 @@ pub fn back_off(restarts: u32) -> Seconds {
     Seconds(doubled.min(BACK_OFF_MAX.0))
 }
 
-/// The pause before another attempt to open locked disks: short for three minutes, which is twice
-/// the default lease of an NFS server.
+/// The pause before another attempt to open locked disks: shortest while the previous node
+/// kills its frozen guest, and short for three minutes, which is twice the default lease of an NFS
+/// server.
 pub fn lock_retry(attempts: u32) -> Seconds {
-    if attempts < 60 { Seconds(3) } else { BACK_OFF_MAX }
+    match attempts {
+        0 => Seconds(1),
+        1..60 => Seconds(3),
+        _ => BACK_OFF_MAX,
+    }
 }
 
 /// Milliseconds until an attempt that is due at `due`. A wall clock that was set back cannot extend

@@ -103,7 +103,7 @@ fn unexpected_exit(view: &View<'_>) -> (ExitCause, Option<String>) {
         return (ExitCause::Requested, None);
     }
     if view.lease_expired {
-        return (ExitCause::Lease, None);
+        return (ExitCause::Lease, view.exit_message.map(str::to_owned));
     }
     let exit_message = view.exit_message.unwrap_or("its process exited without a message");
     (ExitCause::Crash, Some(exit_message.to_owned()))

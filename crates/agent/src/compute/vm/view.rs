@@ -89,7 +89,7 @@ pub struct GuestLease {
     pub needed: bool,
     /// The number of the currently valid lease.
     pub held: Option<u64>,
-    /// The fencing watchdog kills the live process when the lease expires.
+    /// The fencing watchdog stops the live process when the lease expires.
     pub guarded: bool,
 }
 
@@ -247,7 +247,7 @@ pub enum Effect {
     Pause,
     Resume,
     Reset,
-    /// Register the process with the fencing watchdog, which kills it if the lease expires.
+    /// Register the process with the fencing watchdog, which stops it if the lease expires.
     RegisterWithWatchdog,
     /// Unregister the process, so that it outlives the lease.
     UnregisterFromWatchdog,

@@ -15,7 +15,7 @@
 //!
 //! A pool's founder can be replaced only after its node is removed. Events must name the node as
 //! their actor. The records that a permission depends on must be unchanged at commit, and the
-//! worker's own preconditions may refer only to objects that it writes.
+//! worker's own preconditions may refer only to objects that it writes or that are on its node.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,10 @@ pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Preco
     // The rotation of a volume's key must not overlap a migration of its VM.
     let vms: Vec<_> = touched.iter().filter_map(|key| encryption::vm_key(state, key)).collect();
     touched.extend(vms);
-    match txn.preconditions.iter().find(|it| !refers_to(it, &touched)) {
+    let is_allowed = |precondition: &Precondition| {
+        object_of(precondition).is_some_and(|key| touched.contains(key) || writer.is_on_node(key))
+    };
+    match txn.preconditions.iter().find(|precondition| !is_allowed(precondition)) {
         Some(precondition) => Err(format!(
             "node \"{node}\" may not use precondition {precondition:?}: it is a worker"
         )),
@@ -216,17 +219,21 @@ impl Writer<'_> {
         let scope = if subject.project.is_some() { Scope::Project } else { Scope::Cluster };
         let object_key =
             key::prefix_of(&subject.kind, scope, project.map(|it| it.meta.uid)) + &subject.name;
+        touched.contains(&object_key) || self.is_on_node(&object_key)
+    }
+
+    fn is_on_node(&self, object_key: &str) -> bool {
         let node_row = row(index::NODE, self.node);
-        touched.contains(&object_key)
-            || self.state.object_records(&object_key).iter().any(|it| it.index.contains(&node_row))
+        self.state.object_records(object_key).iter().any(|record| record.index.contains(&node_row))
     }
 }
 
-fn refers_to(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {
+/// The key of the object that a precondition refers to.
+fn object_of(precondition: &Precondition) -> Option<&str> {
     match precondition {
         Precondition::Absent(key) | Precondition::At(key, _) | Precondition::Present(key) => {
-            touched.contains(key.object_key())
+            Some(key.object_key())
         }
-        Precondition::NoIndex(..) | Precondition::NoIndexBeside(..) => false,
+        Precondition::NoIndex(..) | Precondition::NoIndexBeside(..) => None,
     }
 }

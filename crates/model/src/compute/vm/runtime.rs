@@ -27,8 +27,8 @@ pub struct Runtime {
     /// The epoch of the last start or start attempt.
     #[serde(default)]
     pub epoch: u64,
-    /// Any process of the VM is killed when the node's lease expires, so the VM may be started
-    /// elsewhere once the node is lost.
+    /// Any process of the VM is frozen or killed when the node's lease expires, so the VM may be
+    /// started elsewhere once the node is lost.
     #[serde(default)]
     pub leased: bool,
     /// Persisted driver handle: the driver and the data that it needs to reattach to the guest.

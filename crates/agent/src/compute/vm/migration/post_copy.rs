@@ -55,7 +55,7 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
         // The process has not released its disks yet.
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
         Some((TransferState::PostCopy { .. }, _)) if timed_out => run_effect(Effect::Destroy),
-        // The lease exists to kill guests that could run, and this one cannot.
+        // The lease exists to stop guests that could run, and this one cannot.
         _ if view.lease.guarded => run_effect(Effect::UnregisterFromWatchdog),
         Some((TransferState::PostCopy { .. }, _)) if !view.local_state.migration.transferring => {
             run_effect(Effect::ResumePostCopy)

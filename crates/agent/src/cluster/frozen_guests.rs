@@ -1,0 +1,304 @@
+//! Thaws or kills the guests that the watchdogs have frozen.
+//!
+//! ```text
+//!  frozen ─┬─ its VM was given to another node ─▶ killed
+//!          ├─ no lease ─────────────────────────▶ stays frozen
+//!          └─ a commit proves that the VM is still here ─▶ thawed, if that lease is still valid
+//! ```
+//!
+//! This runs apart from the VM's actor, which may be waiting for the frozen process to respond.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_host::watchdog::{FencingWatchdog, GuestProcess};
+use novacron_model::cluster::ha::THAWED;
+use novacron_model::storage::replication::SET;
+use novacron_model::{Error, Kind, Level, Name, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{debug, warn};
+use uuid::Uuid;
+
+use super::lease::LeaseState;
+use super::rejoin;
+use crate::compute::vm::{is_part_of_migration, machine};
+use crate::node::{Node, object_key_of};
+use crate::report;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long after a change of the lease a watchdog may still be freezing guests.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// The interval at other times.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The VMs whose guests were frozen at the last check.
+#[derive(Default)]
+pub(crate) struct FrozenGuests {
+    seen: Mutex<BTreeSet<Uuid>>,
+    /// Those that have a task, which ends once they are no longer frozen.
+    attended: Mutex<BTreeSet<GuestProcess>>,
+}
+
+impl FrozenGuests {
+    pub fn contains(&self, vm: Uuid) -> bool {
+        lock(&self.seen).contains(&vm)
+    }
+}
+
+fn lock<T>(set: &Mutex<T>) -> MutexGuard<'_, T> {
+    set.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Looks for frozen guests until the agent shuts down.
+pub(crate) async fn run(node: Arc<Node>) {
+    let Some(leasing) = node.config.leasing.clone() else { return };
+    let mut alert_until = Instant::now() + SETTLE_TIME;
+    let mut is_first_check = true;
+    loop {
+        if let Err(error) = check(&node, &leasing.watchdog, is_first_check).await {
+            warn!(%error, "cannot look for frozen guests");
+        }
+        is_first_check = false;
+
+        let is_alert = Instant::now() < alert_until || !lock(&node.frozen_guests.seen).is_empty();
+        tokio::select! {
+            () = node.shutdown.cancelled() => return,
+            () = node.leases.changed.notified() => alert_until = Instant::now() + SETTLE_TIME,
+            () = sleep(if is_alert { POLL_INTERVAL } else { IDLE_POLL_INTERVAL }) => {}
+        }
+    }
+}
+
+async fn check(
+    node: &Arc<Node>,
+    watchdog: &Arc<dyn FencingWatchdog>,
+    is_first: bool,
+) -> Result<()> {
+    let frozen = if watchdog.is_needed() { watchdog.frozen_guests().await? } else { Vec::new() };
+    let uids: BTreeSet<Uuid> = frozen.iter().map(|guest| guest.uid).collect();
+    let previous = std::mem::replace(&mut *lock(&node.frozen_guests.seen), uids.clone());
+    for uid in previous.difference(&uids) {
+        node.actors.wake_guest(*uid);
+    }
+
+    for guest in frozen {
+        if lock(&node.frozen_guests.attended).insert(guest) {
+            warn!(uid = %guest.uid, "the guest is frozen, because the node's lease has expired");
+            node.spawn(FrozenGuest::new(node, watchdog, guest, is_first).attend());
+        }
+    }
+    Ok(())
+}
+
+/// What to do with a frozen guest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Thaw,
+    Wait,
+    Kill(&'static str),
+}
+
+const GIVEN_AWAY: &str = "its VM is no longer on this node";
+
+fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Handle) -> Verdict {
+    let placement = vm.status.placement.clone().unwrap_or_default();
+    let is_placed_here = placement.node.as_ref() == Some(node);
+
+    // Such a process runs no code of the guest unless the migration gives it the VM.
+    if !is_placed_here && is_part_of_migration(node, vm, guest) {
+        return Verdict::Thaw;
+    }
+    if !is_placed_here || vm.meta.deleting.is_some() {
+        return Verdict::Kill(GIVEN_AWAY);
+    }
+    if guest.epoch > placement.epoch {
+        return Verdict::Wait;
+    }
+    if !placement.owns_epoch(guest.epoch) {
+        return Verdict::Kill(GIVEN_AWAY);
+    }
+
+    let has_other_primary = |volume: &Object<Volume>| {
+        let in_use = volume.status.replication().filter(|(at, _)| at.pool == volume.spec.pool);
+        in_use.is_some() && volume.status.location.iter().any(|location| location.node != *node)
+    };
+    if volumes.iter().any(has_other_primary) {
+        return Verdict::Kill("another copy of its volume was promoted");
+    }
+    Verdict::Thaw
+}
+
+struct FrozenGuest {
+    node: Arc<Node>,
+    watchdog: Arc<dyn FencingWatchdog>,
+    process: GuestProcess,
+    found_at: Instant,
+    /// It was frozen before this daemon started.
+    is_inherited: bool,
+    /// A check of its locks, which lasts for as long as the file server does not respond.
+    lock_check: Option<AbortOnDropHandle<Result<bool>>>,
+}
+
+impl FrozenGuest {
+    fn new(
+        node: &Arc<Node>,
+        watchdog: &Arc<dyn FencingWatchdog>,
+        process: GuestProcess,
+        is_inherited: bool,
+    ) -> Self {
+        Self {
+            node: node.clone(),
+            watchdog: watchdog.clone(),
+            process,
+            found_at: Instant::now(),
+            is_inherited,
+            lock_check: None,
+        }
+    }
+
+    async fn attend(mut self) {
+        let node = self.node.clone();
+        let uid = self.process.uid;
+        let resolve = async {
+            while node.frozen_guests.contains(uid) {
+                match self.step().await {
+                    Ok(true) => break,
+                    Ok(false) => {}
+                    Err(error) => debug!(%uid, %error, "the guest stays frozen for now"),
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+
+            // A check that began before the thaw may still list the guest.
+            sleep(POLL_INTERVAL).await;
+        };
+        node.shutdown.run_until_cancelled(resolve).await;
+        lock(&node.frozen_guests.attended).remove(&self.process);
+    }
+
+    /// Returns whether the guest was thawed or killed.
+    async fn step(&mut self) -> Result<bool> {
+        let node = self.node.clone();
+        // Read the lease before the state; the `lease` module explains why.
+        let lease_number = match node.leases.now() {
+            LeaseState::Leased(lease) => Some(lease.number),
+            LeaseState::Alone => Some(0),
+            LeaseState::Missing => None,
+        };
+        let state = node.store.snapshot();
+
+        let Some((vm_key, vm)) = find_vm(&node, &state, self.process.uid)? else {
+            return self.kill(GIVEN_AWAY).await;
+        };
+        let Some(guest) = node.driver(&vm).find(vm.meta.uid).await? else { return Ok(true) };
+        let volumes = open_volumes(&state, &vm_key, &vm);
+        match verdict(&node.config.node, &vm, &volumes, &guest) {
+            Verdict::Kill(reason) => return self.kill(reason).await,
+            Verdict::Wait => return Ok(false),
+            Verdict::Thaw => {}
+        }
+
+        // After a recovery or a fence, this state may not know who else runs the VM.
+        let may_run = rejoin::start_blocker(node.name(), &state).is_none();
+        let Some(lease_number) = lease_number.filter(|_| may_run) else { return Ok(false) };
+        match self.has_lost_locks().await {
+            None => return Ok(false),
+            Some(true) => return self.kill("the file server has released its locks").await,
+            Some(false) => {}
+        }
+
+        let txn = self.thaw_txn(&state, &vm_key, &vm, &volumes)?;
+        node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+        self.watchdog.thaw(self.process, lease_number).await?;
+        node.driver(&vm).correct_clock(&guest);
+        warn!(vm = %vm_key, "thawed the guest: its VM is still on this node");
+        Ok(true)
+    }
+
+    /// `None` while the file server has not responded.
+    async fn has_lost_locks(&mut self) -> Option<bool> {
+        let watchdog = self.watchdog.clone();
+        let process = self.process;
+        let check = self.lock_check.get_or_insert_with(|| {
+            AbortOnDropHandle::new(tokio::spawn(
+                async move { watchdog.has_lost_locks(process).await },
+            ))
+        });
+        let result = timeout(POLL_INTERVAL, check).await.ok()?;
+        self.lock_check = None;
+
+        // No other node has opened the disks, so a guest without locks only fails its next I/O.
+        Some(result.ok()?.unwrap_or_else(|error| {
+            warn!(uid = %process.uid, %error, "cannot check the locks of a frozen guest");
+            false
+        }))
+    }
+
+    /// Commits only if the verdict was reached on the newest state.
+    fn thaw_txn(
+        &self,
+        state: &Snapshot,
+        vm_key: &Key,
+        vm: &Object<Vm>,
+        volumes: &[Object<Volume>],
+    ) -> Result<Txn> {
+        let mut records =
+            Vec::from(["placement", "migration"].map(|name| key::section(vm_key.as_str(), name)));
+        if vm.status.placement.iter().any(|at| at.node.as_ref() == Some(&self.node.config.node)) {
+            for volume in volumes.iter().filter(|volume| volume.status.replication().is_some()) {
+                let volume_key = object_key_of(state, volume)?;
+                records
+                    .extend([SET, "location"].map(|name| key::section(volume_key.as_str(), name)));
+            }
+        }
+
+        // A full disk must not keep a guest frozen.
+        let mut txn = Txn::new().freeing().require(rejoin::unfenced(self.node.name(), state));
+        txn.preconditions.extend(records.iter().map(|record| report::unchanged(state, record)));
+
+        let node = self.node.name();
+        let cause = if self.is_inherited {
+            format!("while the daemon of node \"{node}\" was down")
+        } else {
+            let seconds = self.found_at.elapsed().as_secs();
+            format!("for at least {seconds} s while node \"{node}\" had no contact with a leader")
+        };
+        let text = format!("VM \"{}\" was frozen {cause}, and continues", vm.name());
+        report::add_event(&mut txn, &self.node, vm, Level::Warning, THAWED, text)?;
+        Ok(txn)
+    }
+
+    async fn kill(&self, reason: &'static str) -> Result<bool> {
+        warn!(uid = %self.process.uid, reason, "killing a frozen guest");
+        self.watchdog.kill(self.process, reason).await?;
+        Ok(true)
+    }
+}
+
+/// The VM with this uid among those that are assigned to the node.
+fn find_vm(node: &Node, state: &Snapshot, uid: Uuid) -> Result<Option<(Key, Object<Vm>)>> {
+    // Its actor knows its key, unless it has been renamed or has left.
+    let prefix = format!("{}/", Vm::KIND);
+    let known = node.actors.guest_key(uid);
+    let assigned = state.indexed(key::NODE_INDEX, node.name(), "");
+    for vm_key in known.into_iter().chain(assigned).filter(|key| key.as_str().starts_with(&prefix))
+    {
+        if let Some(vm) = object::by_key::<Vm>(state, vm_key.as_str())?
+            && vm.meta.uid == uid
+        {
+            return Ok(Some((vm_key, vm)));
+        }
+    }
+    Ok(None)
+}
+
+/// The volumes that the guest has open. A worker does not see those of a VM that has left it.
+fn open_volumes(state: &Snapshot, vm_key: &Key, vm: &Object<Vm>) -> Vec<Object<Volume>> {
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let disks = hardware.map_or(&vm.spec.disks, |hardware| &hardware.disks);
+    disks.iter().filter_map(|disk| machine::volume_of(state, vm_key, disk).ok()).collect()
+}
