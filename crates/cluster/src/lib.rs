@@ -36,6 +36,7 @@ mod membership;
 mod messages;
 mod peer_services;
 mod peers;
+pub mod planned_restart;
 mod port;
 mod registration;
 mod removal;

@@ -139,7 +139,7 @@ impl Node {
         // Keep new files private: other users, including the guests' users, must not read them.
         umask(Mode::RWXG | Mode::RWXO);
         tokio::spawn(allocator::trim_periodically());
-        let shutdown = process::shutdown_on_signal()?;
+        let signalled = process::shutdown_on_signal()?;
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
         let status = NodeStatus::new(data.path().join(STOP_REASON_FILE));
         state::restore::finish(data.path())?;
@@ -150,6 +150,7 @@ impl Node {
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
         role.peers().set_node(role.agent_deps().node);
+        let shutdown = role.shutdown_after(signalled);
         let settings = config.metrics.settings();
         let metrics = NodeMetrics::open(settings, data.path(), role.store(), role.member())?;
         Ok(Self {

@@ -7,11 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use novacron_cluster::{
     AgentDeps, Member, Membership, PeerDirectory, PeerServices, Worker, clock, identity,
+    planned_restart,
 };
 use novacron_control::cluster::member::was_assigned;
 use novacron_model::{Error, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, RemoteStore, Store};
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -88,6 +90,21 @@ impl Role {
                 Ok(SyncOutcome::Synced)
             }
         }
+    }
+
+    /// A token that is cancelled after `requested`, once this node may begin to stop.
+    pub fn shutdown_after(&self, requested: CancellationToken) -> CancellationToken {
+        let Self::Replica { member, store } = self else { return requested };
+        let shutdown = CancellationToken::new();
+        let (node, store, trigger) = (member.name.clone(), store.clone(), shutdown.clone());
+        tokio::spawn(async move {
+            requested.cancelled().await;
+            if let Err(error) = planned_restart::before_stop(&store, &node).await {
+                warn!(%error, "HA guests on other nodes may be frozen until this node returns");
+            }
+            trigger.cancel();
+        });
+        shutdown
     }
 
     /// Renews a worker's credentials, and returns once it has been promoted to a replica. Never
@@ -208,6 +225,9 @@ async fn sync_replica(
     }
     // A node that has just joined is a member before its replica shows that.
     member.register().await?;
+    if let Err(error) = planned_restart::after_start(store, &member.name).await {
+        warn!(%error, "HA stays suspended until the time for this restart has run out");
+    }
     // The node must start on a full disk too; the name is then recovered from the state.
     if is_founder && let Err(error) = Membership::save_founder_name(data, &member.name) {
         warn!(%error, "cannot store the node's name");
