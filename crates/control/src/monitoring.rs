@@ -13,6 +13,7 @@ mod dashboard;
 pub mod evaluate;
 mod finding;
 mod host_health;
+mod interruptions;
 pub mod notify;
 mod predictions;
 pub mod quorum_loss;

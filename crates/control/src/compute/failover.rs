@@ -11,6 +11,7 @@
 //! that the health record and the VM's last runtime report are unchanged, so a race with a
 //! returning node is decided atomically.
 
+use novacron_model::cluster::ha::FAILED_OVER;
 use novacron_model::compute::vm::{Ha, Placement, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -129,7 +130,7 @@ fn fail_over(
     let (reference, state) = (vm.reference(), if lost.status.is_off() { "fenced" } else { "lost" });
     let text =
         format!("{} is failing over: node \"{}\" is {state}", display_ref(&reference), lost.name());
-    let (actor, level, kind, object) = (CONTROL, Level::Warning, "vm.rescued", Some(reference));
+    let (actor, level, kind, object) = (CONTROL, Level::Warning, FAILED_OVER, Some(reference));
     events::note(&mut txn, now, EventDraft { actor, level, kind, object, text })?;
     Ok(txn)
 }

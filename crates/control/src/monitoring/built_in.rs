@@ -10,7 +10,7 @@ use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seco
 use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
-use super::{Finding, checks, host_health, predictions};
+use super::{Finding, checks, host_health, interruptions, predictions};
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
 use crate::storage::replication::monitoring as replication;
@@ -42,6 +42,7 @@ pub enum Check {
 
 pub const ALL: &[BuiltIn] = &[
     checks::NODE_DOWN,
+    interruptions::RULE,
     checks::QUORUM_AT_RISK,
     bmc::checks::UNREACHABLE,
     super::quorum_loss::RULE,
@@ -84,6 +85,7 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (host_health::DISK_FAILING.name, host_health::is_supported),
     (host_health::NIC_DOWN.name, host_health::is_supported),
     (host_health::CLOCK_SKEW.name, host_health::is_supported),
+    (interruptions::RULE.name, interruptions::is_supported),
 ];
 
 /// Whether every cluster has a built-in rule of this name.

@@ -7,6 +7,8 @@ use crate::units::{Seconds, Time};
 
 /// The kind of the event that a frozen guest continues.
 pub const THAWED: &str = "vm.thawed";
+/// The kind of the event that a VM is given to another node.
+pub const FAILED_OVER: &str = "vm.rescued";
 
 /// The longest suspension.
 pub const SUSPENSION_MAX: Seconds = Seconds(24 * 3600);
