@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::cluster::bmc::BmcSpec;
 use novacron_model::cluster::bmc::address::BmcAddress;
 use novacron_model::cluster::bmc::power::PowerState;
@@ -71,12 +71,14 @@ pub async fn tool_version() -> Result<String> {
 }
 
 async fn run(command: Command) -> Result<tool::Output> {
-    tool::run(command, Kill::OnDropOrParentExit, Some(TIMEOUT)).await.map_err(|error| match error {
-        tool::Error::Io(error) if error.kind() == ErrorKind::NotFound => {
-            Error::unsupported("ipmitool is not installed")
-                .hint("install the package ipmitool on that node")
+    tool::run(command, Kill::OnDropOrParentExit, Limit::After(TIMEOUT)).await.map_err(|error| {
+        match error {
+            tool::Error::Io(error) if error.kind() == ErrorKind::NotFound => {
+                Error::unsupported("ipmitool is not installed")
+                    .hint("install the package ipmitool on that node")
+            }
+            error => Error::unavailable(format!("ipmitool failed: {error}")),
         }
-        error => Error::unavailable(format!("ipmitool failed: {error}")),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::process::Command;
@@ -60,7 +60,10 @@ pub async fn read(previous: &[DiskHealth]) -> Vec<DiskHealth> {
 async fn smartctl(arguments: &[&str]) -> Option<Value> {
     let mut command = Command::new("smartctl");
     command.arg("--json").args(arguments);
-    serde_json::from_slice(&tool::run(command, Kill::OnDrop, Some(TIMEOUT)).await.ok()?.stdout).ok()
+    serde_json::from_slice(
+        &tool::run(command, Kill::OnDrop, Limit::After(TIMEOUT)).await.ok()?.stdout,
+    )
+    .ok()
 }
 
 fn parse(device: &str, report: &Value) -> Option<DiskHealth> {

@@ -82,7 +82,7 @@ impl Namespace {
         let failed = |reason: String| Error::unavailable(format!("{program} failed: {reason}"));
         let mut command = self.command(program);
         command.args(arguments);
-        let output = tool::run_blocking(command, input.as_bytes());
+        let output = tool::run_blocking(command, input.as_bytes(), tool::QUICK);
         let output = output.map_err(|error| failed(error.to_string()))?;
         if output.status.success() {
             return Ok(output.stdout_text());

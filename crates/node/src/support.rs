@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Response};
 use novacron_api::Cluster;
 use novacron_api::agents::ByteStream;
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, ReplicaClusterApi, clock};
 use novacron_model::cluster::MemberView;
@@ -75,7 +75,7 @@ impl LocalReport {
         let _turn = ONE_AT_A_TIME.lock().await;
         let mut command = Command::new("/proc/self/exe");
         command.arg0("novacron").args(&self.doctor_arguments).env_remove("NOTIFY_SOCKET");
-        match tool::run(command, Kill::OnDrop, Some(DOCTOR_TIMEOUT)).await {
+        match tool::run(command, Kill::OnDrop, Limit::After(DOCTOR_TIMEOUT)).await {
             // Its standard error can quote a line of the settings file.
             Ok(output) if output.stdout.is_empty() => format!("doctor failed: {}\n", output.status),
             Ok(output) => output.stdout_text(),

@@ -11,6 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use novacron_base::process::die_with_parent;
+use novacron_base::tool::{Limit, LoggedRun};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
@@ -300,6 +301,7 @@ impl QemuImg {
         command.args(args.iter().skip(1)).envs(TOOL_ENVIRONMENT).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with_parent(&mut command);
+        let _logged = LoggedRun::start(command.as_std(), Limit::After(limits.time));
         let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
         limits.apply_to(&child)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());

@@ -11,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use novacron_base::tool;
 use novacron_model::{Error, Result};
 use tokio::net::UnixListener;
 
@@ -63,7 +64,9 @@ fn group_id(name: &str) -> Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
-    let found = Command::new("getent").args(["group", "--", name]).output();
+    let mut getent = Command::new("getent");
+    getent.args(["group", "--", name]);
+    let found = tool::run_blocking(getent, b"", tool::QUICK);
     let found = found.ok().filter(|found| found.status.success());
     let line = found.and_then(|found| String::from_utf8(found.stdout).ok()).unwrap_or_default();
     line.split(':').nth(2).and_then(|number| number.parse().ok()).ok_or_else(|| {

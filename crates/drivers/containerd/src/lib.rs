@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_driver_container::engine::{
     Engine, Execution, Launch, Limits, Status, UserNamespace, explain_start,
 };
@@ -99,7 +99,12 @@ impl Engine for Containerd {
         let mut command = tokio::process::Command::new(&self.ctr);
         command.arg("--address").arg(&self.client.socket).args(["--namespace", NAMESPACE]);
         command.args(["images", "import", "--snapshotter", SNAPSHOTTER]).arg(archive);
-        let output = tool::run(command, Kill::OnDrop, None).await;
+        let output = tool::run(
+            command,
+            Kill::OnDrop,
+            Limit::Never("it takes as long as the image is large"),
+        )
+        .await;
         let output = output.map_err(|error| {
             Error::unavailable(format!("cannot run ctr: {error}"))
                 .hint("it is installed with containerd; set [containers] ctr to its path")

@@ -17,7 +17,7 @@ use http::Method;
 use http_body_util::{BodyDataStream, BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_driver_container::engine::{
     Engine, ExecProcess, ExecState, Execution, IdRange, Launch, Limits, Status, UserNamespace,
     explain_start,
@@ -90,7 +90,7 @@ async fn set_hostname(pid: u32, name: &str) -> Result<()> {
     let script = r#"printf %s "$1" > /proc/sys/kernel/hostname"#;
     let mut command = tokio::process::Command::new("nsenter");
     command.arg(format!("--uts=/proc/{pid}/ns/uts")).args(["sh", "-c", script, "sh", name]);
-    let reason = match tool::run(command, Kill::OnDrop, None).await {
+    let reason = match tool::run(command, Kill::OnDrop, Limit::After(tool::QUICK)).await {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => output.stderr.trim().to_owned(),
         Err(error) => format!("cannot run nsenter: {error}"),

@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::units::Bytes;
 use serde::Serialize;
 use tokio::process::Command;
@@ -103,7 +103,7 @@ async fn tpm(config: &Config, guests_start: bool) -> Finding {
 async fn version(program: &Path) -> Option<String> {
     let mut command = Command::new(program);
     command.arg("--version");
-    let output = tool::run(command, Kill::OnDrop, Some(VERSION_TIMEOUT)).await.ok()?;
+    let output = tool::run(command, Kill::OnDrop, Limit::After(VERSION_TIMEOUT)).await.ok()?;
     let text = output.stdout_text();
     output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
 }

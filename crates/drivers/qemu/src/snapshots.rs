@@ -2,7 +2,7 @@
 //! `qemu-img` for a stopped one. A snapshot's name is its tag.
 
 use async_trait::async_trait;
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
@@ -226,7 +226,13 @@ impl QemuHypervisor {
         let mut command = Command::new(self.qemu_img_binary());
         keys::pass(command.args(args), key)?;
         command.arg(options + &keys::options(key));
-        let output = tool::run(command, Kill::OnDropOrParentExit, None).await.map_err(|error| {
+        let output = tool::run(
+            command,
+            Kill::OnDropOrParentExit,
+            Limit::Never("it takes as long as the disk is large, and a kill leaks clusters"),
+        )
+        .await
+        .map_err(|error| {
             Error::unavailable(format!("qemu-img cannot be run: {error}"))
                 .hint("install qemu-utils")
         })?;

@@ -6,6 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::compute::host_device::DeviceBus;
 use novacron_model::{Error, Result};
 
@@ -216,9 +217,15 @@ fn prepare_run(machine: &Machine, run: &RunDir) -> Result<()> {
 
 /// The version from `--version`, such as `10.0.2`.
 pub(super) async fn version(binary: &Path) -> Result<String> {
-    let output = tokio::process::Command::new(binary).arg("--version").output().await;
-    let output = output.map_err(|error| no_qemu(binary, &error))?;
-    let text = String::from_utf8_lossy(&output.stdout);
+    let mut command = tokio::process::Command::new(binary);
+    command.arg("--version");
+    let output = tool::run(command, Kill::OnDrop, Limit::After(tool::QUICK)).await;
+    let output = output.map_err(|error| match error {
+        tool::Error::Io(error) => no_qemu(binary, &error),
+        timeout @ tool::Error::Timeout(_) => no_qemu(binary, &std::io::Error::other(timeout)),
+    })?;
+
+    let text = output.stdout_text();
     let mut args = text.split_whitespace().skip_while(|arg| *arg != "version");
     let version = args.nth(1).map(str::to_owned);
     version.ok_or_else(|| {

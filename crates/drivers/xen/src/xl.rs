@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_network::namespace::find_program;
 use tokio::process::Command;
@@ -134,7 +134,7 @@ async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
     let shown = format!("{program} {}", arguments.join(" "));
     let mut command = command(program)?;
     command.args(arguments);
-    let output = tool::run(command, Kill::OnDrop, Some(TIMEOUT)).await;
+    let output = tool::run(command, Kill::OnDrop, Limit::After(TIMEOUT)).await;
     let output = output.map_err(|error| run_error(&shown, error))?;
     if !output.status.success() {
         let reason = failure_reason(output.stderr.as_bytes());

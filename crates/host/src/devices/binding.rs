@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
 use novacron_base::file::AtomicFile;
+use novacron_base::tool;
 use novacron_model::compute::host_device::{AssignedDevice, DeviceBus};
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -151,7 +152,9 @@ impl DeviceClaims {
         if !bus.join("drivers").join(VFIO).exists() {
             // Not every `modprobe` loads the IOMMU back end with it. If this fails, the check below
             // names the cause.
-            let _ = Command::new("modprobe").args(["-a", VFIO, "vfio_iommu_type1"]).output();
+            let mut modprobe = Command::new("modprobe");
+            modprobe.args(["-a", VFIO, "vfio_iommu_type1"]);
+            let _ = tool::run_blocking(modprobe, b"", tool::QUICK);
         }
         if !bus.join("drivers").join(VFIO).exists() {
             return Err(io::Error::other("the kernel module vfio-pci cannot be loaded"));

@@ -131,7 +131,7 @@ fn element(address: IpAddr, until: i64, now: i64) -> String {
 fn nft(script: &str) -> io::Result<()> {
     let mut command = Command::new("nft");
     command.args(["-f", "-"]);
-    let output = tool::run_blocking(command, script.as_bytes()).map_err(|error| {
+    let output = tool::run_blocking(command, script.as_bytes(), tool::QUICK).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot run nft, from the package nftables: {error}"))
     })?;
     if output.status.success() {

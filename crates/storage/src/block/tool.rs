@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::Duration;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit, LoggedRun};
 use novacron_model::{Code, Error, Result};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
@@ -46,6 +46,8 @@ pub(crate) async fn run_holding(
     operation: &str,
     package: &str,
 ) -> Result<ToolOutput> {
+    let limit = Limit::Never("the lock must not be released while the command can still write");
+    let _logged = LoggedRun::start(command.as_std(), limit);
     let output = async { command.env("LC_ALL", "C").stdin(lock.try_clone()?).output().await };
     let output = output.await.map_err(|error| cannot_run(operation, package, &error))?;
     Ok(ToolOutput {
@@ -68,12 +70,13 @@ async fn capture(
     limit: Duration,
 ) -> Result<ToolOutput> {
     command.env("LC_ALL", "C");
-    let output = tool::run(command, kill, Some(limit)).await.map_err(|error| match error {
-        tool::Error::Timeout(_) => {
-            Error::unavailable(format!("`{operation}` did not finish in {} s", limit.as_secs()))
-        }
-        tool::Error::Io(error) => cannot_run(operation, package, &error),
-    })?;
+    let output =
+        tool::run(command, kill, Limit::After(limit)).await.map_err(|error| match error {
+            tool::Error::Timeout(_) => {
+                Error::unavailable(format!("`{operation}` did not finish in {} s", limit.as_secs()))
+            }
+            tool::Error::Io(error) => cannot_run(operation, package, &error),
+        })?;
     Ok(ToolOutput {
         operation: operation.to_owned(),
         code: output.status.code(),

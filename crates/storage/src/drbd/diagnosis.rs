@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::Error;
 use tokio::process::Command;
 
@@ -64,7 +65,9 @@ fn hides_copies(setting: &str) -> bool {
 }
 
 async fn has_module() -> bool {
-    let dry_run = Command::new("modprobe").args(["--dry-run", "drbd"]).output().await;
+    let mut modprobe = Command::new("modprobe");
+    modprobe.args(["--dry-run", "drbd"]);
+    let dry_run = tool::run(modprobe, Kill::OnDrop, Limit::After(tool::QUICK)).await;
     dry_run.is_ok_and(|output| output.status.success())
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use novacron_base::tool::{self, Kill};
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
@@ -78,7 +78,12 @@ impl QemuImg {
         keys::pass(command.args(args), key)?;
         command.args(["--image-opts", "--"]).arg(top_layer(path, key)).args(name);
         command.env("LC_ALL", "C");
-        let output = tool::run(command, Kill::OnDropOrParentExit, None).await;
+        let output = tool::run(
+            command,
+            Kill::OnDropOrParentExit,
+            Limit::Never("a kill leaves the bitmaps of the disk inconsistent"),
+        )
+        .await;
         let output = output.map_err(|error| self.spawn_error(&error))?;
         if output.status.success() {
             Ok(output.stdout)

@@ -1,9 +1,8 @@
 //! Converts a guest in place with `virt-v2v`, which mounts its disks in a VM of its own.
 
 use std::fmt::Write;
-use std::process::Stdio;
 
-use novacron_base::process::die_with_parent;
+use novacron_base::tool::{self, Kill, Limit};
 use novacron_driver::backup::DiskLayers;
 use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::Firmware;
@@ -53,15 +52,14 @@ pub(super) async fn run(
     if accelerator == Accelerator::Tcg {
         command.env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
     }
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    die_with_parent(&mut command);
-    let output = command.output().await;
+    let limit = Limit::Never("a conversion takes minutes to hours, and can be cancelled");
+    let output = tool::run(command, Kill::OnDropOrParentExit, limit).await;
     let output =
         output.map_err(|error| Error::unsupported(format!("{program} cannot be run: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
-    let reason = failure(&String::from_utf8_lossy(&output.stderr));
+    let reason = failure(&output.stderr);
     Err(Error::conflict(format!(
         "virt-v2v failed: {}",
         reason.unwrap_or_else(|| output.status.to_string())
