@@ -47,6 +47,9 @@ pub struct AgentConfig {
     /// Lease handling; set for a node that may belong to a cluster.
     pub leasing: Option<LeaseConfig>,
     pub timing: Timing,
+    /// Runs all work except the lease, because a call to a pool or a driver can block its thread.
+    /// Without one, the caller's runtime does.
+    pub work_runtime: Option<tokio::runtime::Handle>,
 }
 
 /// Facts about the host, reported unchanged.

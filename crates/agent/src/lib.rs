@@ -63,8 +63,8 @@ impl Agent {
         node.spawn(cluster::host_report::run(node.clone()));
         node.spawn(cluster::host_command::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
-        node.spawn(cluster::lease::run(node.clone()));
-        node.spawn(cluster::frozen_guests::run(node.clone()));
+        node.spawn_on_this_runtime(cluster::lease::run(node.clone()));
+        node.spawn_on_this_runtime(cluster::frozen_guests::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(storage::replica::run(node.clone()));
         node.spawn(network::run(node.clone()));
@@ -139,13 +139,19 @@ impl AgentHandle {
         length: Option<u64>,
         content: ByteStream,
     ) -> Result<()> {
-        storage::upload::whole(&self.node, image, length, content).await
+        let node = self.node.clone();
+        let image = image.clone();
+        self.node
+            .run(async move { storage::upload::whole(&node, &image, length, content).await })
+            .await
     }
 
     /// Imports a file that a local client has opened as an image's content. Returns once the import
     /// has succeeded or failed.
     pub async fn upload_file(&self, image: &Object<Image>, file: File) -> Result<()> {
-        storage::upload::file(&self.node, image, file).await
+        let node = self.node.clone();
+        let image = image.clone();
+        self.node.run(async move { storage::upload::file(&node, &image, file).await }).await
     }
 
     /// Receives a part of an image's content, starting at `offset` of `total` bytes. Received bytes
@@ -156,13 +162,17 @@ impl AgentHandle {
         (offset, total): (u64, u64),
         content: ByteStream,
     ) -> Result<Uploaded> {
-        storage::upload::part(&self.node, image, storage::pool::Part { offset, total, content })
-            .await
+        let node = self.node.clone();
+        let image = image.clone();
+        let part = storage::pool::Part { offset, total, content };
+        self.node.run(async move { storage::upload::part(&node, &image, part).await }).await
     }
 
     /// The progress of an image's upload.
     pub async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded> {
-        storage::upload::uploaded(&self.node, image).await
+        let node = self.node.clone();
+        let image = image.clone();
+        self.node.run(async move { storage::upload::uploaded(&node, &image).await }).await
     }
 
     /// Exports a volume, or one of its snapshots, as one file. The file is fully staged when this
@@ -173,7 +183,10 @@ impl AgentHandle {
         snapshot: Option<&str>,
         into: DiskFormat,
     ) -> Result<Content> {
-        storage::export::volume(&self.node, volume, snapshot, into).await
+        let node = self.node.clone();
+        let volume = volume.clone();
+        let snapshot = snapshot.map(str::to_owned);
+        self.node.run(async move { storage::export::volume(&node, &volume, snapshot.as_deref(), into).await }).await
     }
 
     /// Lists a directory inside a backup.
@@ -182,7 +195,10 @@ impl AgentHandle {
         backup: &Object<Backup>,
         path: &[String],
     ) -> Result<FileListing> {
-        crate::backup::files::list(&self.node, backup, path).await
+        let node = self.node.clone();
+        let backup = backup.clone();
+        let path = path.to_vec();
+        self.node.run(async move { crate::backup::files::list(&node, &backup, &path).await }).await
     }
 
     /// Also returns whether the content is the tar archive of a directory.
@@ -191,18 +207,34 @@ impl AgentHandle {
         backup: &Object<Backup>,
         path: &[String],
     ) -> Result<(Content, bool)> {
-        crate::backup::files::download(&self.node, backup, path).await
+        let node = self.node.clone();
+        let backup = backup.clone();
+        let path = path.to_vec();
+        self.node
+            .run(async move { crate::backup::files::download(&node, &backup, &path).await })
+            .await
     }
 
     /// Exports a whole VM, or one of its snapshots, as a bundle that can be imported.
     pub async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {
-        storage::export::vm::export(&self.node, vm, snapshot).await
+        let node = self.node.clone();
+        let vm = vm.clone();
+        let snapshot = snapshot.map(str::to_owned);
+        self.node
+            .run(async move { storage::export::vm::export(&node, &vm, snapshot.as_deref()).await })
+            .await
     }
 
     /// The files of a ready image in one of this node's pools, for another node.
     pub async fn send_image(&self, pool: &str, image: Uuid) -> Result<ByteStream> {
-        let state = self.node.store.snapshot();
-        self.node.pool(&state, pool).await?.require_images()?.send_image(image).await
+        let node = self.node.clone();
+        let pool = pool.to_owned();
+        self.node
+            .run(async move {
+                let pool = node.pool(&node.store.snapshot(), &pool).await?;
+                pool.require_images()?.send_image(image).await
+            })
+            .await
     }
 
     /// The number of objects that have an actor. Idle VMs have none.

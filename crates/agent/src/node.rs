@@ -10,9 +10,10 @@ use novacron_model::{
     Error, Kind, Object, Pool as PoolKind, Project, ProjectName, Result, Time, Vm, key,
 };
 use novacron_store::{CommitError, Key, Snapshot, Store, Txn, object};
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{Instrument, Span};
 use uuid::Uuid;
 
@@ -141,6 +142,26 @@ impl Node {
 
     /// Spawns a background task that is cancelled when the agent is killed.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let _entered = self.config.work_runtime.as_ref().map(Handle::enter);
+        self.spawn_on_this_runtime(work);
+    }
+
+    /// Runs a caller's request with the agent's other work. It is cancelled with its caller.
+    pub fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> impl Future<Output = Result<T>> + Send {
+        // Some requests are large, and would be copied into each caller's future.
+        let work = Box::pin(work);
+        async move {
+            let Some(runtime) = &self.config.work_runtime else { return work.await };
+            let task = AbortOnDropHandle::new(runtime.spawn(work.in_current_span()));
+            task.await.map_err(|error| Error::internal(error.to_string()))?
+        }
+    }
+
+    /// Like [`Self::spawn`], for the work that guests depend on. It must never block.
+    pub fn spawn_on_this_runtime(&self, work: impl Future<Output = ()> + Send + 'static) {
         let killed = self.killed.clone();
         let work = async move {
             killed.run_until_cancelled(work).await;

@@ -65,8 +65,16 @@ pub async fn start_agent(
         load: Arc::new(HostLoad),
         leasing: Some(lease_config(config, data, lessor)?),
         timing: timing(config),
+        work_runtime: Some(work_runtime()?),
     };
     Ok(Agent::start(agent, store.clone()))
+}
+
+/// Threads for the agent's work, so that a hung pool cannot stop Raft or the leases. They are never
+/// joined, since one may hang.
+fn work_runtime() -> Result<tokio::runtime::Handle> {
+    let runtime = Box::leak(Box::new(crate::runtime()?));
+    Ok(runtime.handle().clone())
 }
 
 /// Sets up lease renewal and the fencing watchdog.

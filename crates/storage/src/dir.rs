@@ -312,7 +312,7 @@ impl DirPool {
     /// Returns the path of an existing volume.
     pub async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
         let path = self.volume_path(uid, format);
-        if path.exists() {
+        if tokio::fs::metadata(&path).await.is_ok() {
             return Ok(path);
         }
         self.verify().await?;

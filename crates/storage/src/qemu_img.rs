@@ -157,7 +157,7 @@ impl QemuImg {
 
     /// Verifies the tables of a qcow2 disk.
     pub async fn check(&self, path: &Path) -> Result<Check> {
-        let size = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let size = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: 0, time: time_for(size) };
         let args = ["check", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str()]].concat();
@@ -230,7 +230,7 @@ impl QemuImg {
     pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
         self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
-        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         // Allow for the tables of the new part; snapshots keep their own tables as well.
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: TIMEOUT };
@@ -253,7 +253,7 @@ impl QemuImg {
         key: Option<&VolumeKey>,
     ) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
-        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: now.saturating_add(64 << 20), time: TIMEOUT };
         let (name, format) = (base.0, base.1.as_str());
         let disk = top_layer(path, key);
@@ -271,7 +271,7 @@ impl QemuImg {
         key: Option<&VolumeKey>,
     ) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), image.is_some())?;
-        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: max_file_size(Bytes(now)), time: time_for(now) };
         let image = image.map(|image| (image.path.as_path(), image.format));
         let layers = layers::options((path, DiskFormat::Qcow2), image) + &keys::options(key);

@@ -88,7 +88,7 @@ async fn check(
     for guest in frozen {
         if lock(&node.frozen_guests.attended).insert(guest) {
             warn!(uid = %guest.uid, "the guest is frozen, because the node's lease has expired");
-            node.spawn(FrozenGuest::new(node, watchdog, guest, is_first).attend());
+            node.spawn_on_this_runtime(FrozenGuest::new(node, watchdog, guest, is_first).attend());
         }
     }
     Ok(())

@@ -121,6 +121,7 @@ impl SimNode {
                 simulated: true,
             },
             host_commands: None,
+            work_runtime: None,
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),
             remote_connector: self.options.remote_connector.clone(),
