@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use novacron_control::cluster::worker::WorkerPolicy;
 use novacron_leader::Leases;
@@ -13,7 +12,6 @@ use novacron_raft::transport::PeerConnections;
 use novacron_raft::{Options, RaftStore};
 use novacron_store::{Store, ViewServer, object};
 use tokio::sync::{Mutex, watch};
-use tracing::warn;
 
 use crate::clock::HostClocks;
 use crate::key_file::KeyFile;
@@ -23,11 +21,6 @@ use crate::{
     AgentDeps, ClusterConfig, Membership, PeerDirectory, PeerServices, leases, membership, rpc,
     worker_rpc,
 };
-
-/// Lifetime of a member's certificate.
-const CERT_LIFETIME: Duration = Duration::from_hours(30 * 24);
-/// Interval at which the certificate is renewed.
-pub const CERT_RENEWAL_INTERVAL: Duration = Duration::from_hours(10 * 24);
 
 /// This node as a cluster member that holds a replica of the state.
 pub struct Member {
@@ -155,25 +148,9 @@ impl Member {
         let handler = Arc::new(rpc::ReplicaRpcHandler { member: self.clone() });
         let (address, is_new) = self.port.open(&self.identity, handler).await?;
         if is_new {
-            tokio::spawn(self.clone().renew_certificate_periodically());
             tokio::spawn(worker_rpc::send_heartbeats(self.clone()));
         }
         Ok(address)
-    }
-
-    async fn renew_certificate_periodically(self: Arc<Self>) {
-        while self
-            .port
-            .stop
-            .run_until_cancelled(tokio::time::sleep(CERT_RENEWAL_INTERVAL))
-            .await
-            .is_some()
-        {
-            let _no_rotation = self.trusted_cas.lock().await;
-            if let Err(error) = self.renew_certificate(&self.authority()) {
-                warn!(%error, "the member's certificate was not renewed");
-            }
-        }
     }
 
     fn renew_certificate(&self, authority: &Authority) -> Result<()> {
@@ -207,5 +184,5 @@ fn issue_certificate(
     number: u64,
 ) -> Result<rustls::pki_types::CertificateDer<'static>> {
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-    authority.issue(key, names, Purpose::Member, CERT_LIFETIME)
+    authority.issue(key, names, Purpose::Member)
 }

@@ -140,8 +140,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let old = Authority::load_or_create(dir.path()).unwrap();
         let key = MemberKey::load_or_create(&dir.path().join("key")).unwrap();
-        let validity = std::time::Duration::from_hours(1);
-        let signed = old.issue(&key.public(), Vec::new(), Purpose::Member, validity).unwrap();
+        let signed = old.issue(&key.public(), Vec::new(), Purpose::Member).unwrap();
         let identity = Identity::new(old.certificate().clone(), &key, signed).unwrap();
         let load = || TrustedCas::load(dir.path(), old.pem(), identity.trust().clone()).unwrap();
         let [first, second] = [1, 2].map(|serial| {

@@ -20,17 +20,14 @@ use novacron_store::{Selection, Snapshot, Store, object};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::AgentDeps;
 use crate::ClusterConfig;
 use crate::check_in::{CHECK_IN, accept_address};
 use crate::error::Context;
-use crate::member::CERT_RENEWAL_INTERVAL;
-use crate::messages::{
-    CERTIFICATE, CLUSTER, Contact, Credentials, KEYS, decode_base64, encode_base64,
-};
+use crate::messages::{CERTIFICATE, CLUSTER, Credentials, KEYS, decode_base64, encode_base64};
 use crate::peer_services::{PeerCaller, PeerServices};
 use crate::peers::PeerDirectory;
 use crate::port::Port;
@@ -110,7 +107,7 @@ impl Worker {
     /// Keeps the worker's certificate and list of replicas up to date. Returns once the node has
     /// been promoted and its data directory is that of a replica.
     pub async fn run_until_promoted(&self, store: &dyn Store) {
-        let (mut known, mut due) = (None, Instant::now());
+        let mut known = None;
         loop {
             let state = store.snapshot();
             let members = Selection::Prefix(key::prefix::<MemberKind>(None));
@@ -125,17 +122,17 @@ impl Worker {
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
-                (known, due) = (Some(current), Instant::now() + CERT_RENEWAL_INTERVAL);
+                known = Some(current);
             }
             let listed = self.peers.member(self.number);
             if listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote()) {
                 let Err(error) = self.promote().await else { return };
                 warn!(%error, "failed to fetch the cluster's keys for promotion to voter");
-                due = Instant::now() + RETRY_DELAY;
+                sleep(RETRY_DELAY).await;
+                continue;
             }
-            tokio::select! {
-                () = sleep_until(due) => known = None,
-                Some(_) = changes.next() => {}
+            if changes.next().await.is_none() {
+                return std::future::pending().await;
             }
         }
     }
@@ -213,12 +210,13 @@ fn certificate(credentials: &Credentials) -> Result<CertificateDer<'static>> {
     Ok(CertificateDer::from(der))
 }
 
-/// The replicas listed in this node's view of the state.
-fn listed_replicas(state: &Snapshot) -> Vec<Contact> {
+/// The number, address and version of each replica in this node's view of the state. The version
+/// counts because replicas of release 0.3 issue certificates that expire.
+fn listed_replicas(state: &Snapshot) -> Vec<(u64, String, Option<u32>)> {
     let members = object::list::<MemberKind>(state, None).into_iter();
     let replicas = members.filter(|member| member.spec.replica);
     replicas
-        .map(|member| Contact { number: member.spec.number, address: member.spec.address })
+        .map(|member| (member.spec.number, member.spec.address, member.status.version))
         .collect()
 }
 

@@ -43,8 +43,6 @@ use crate::{Member, ReplicaClusterApi, keys, register_node};
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Interval between heartbeats to workers.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Lifetime of a worker's certificate. A worker that was offline for longer must join again.
-const CERT_LIFETIME: Duration = Duration::from_hours(366 * 24);
 
 /// Handles a request from the worker with this member number.
 pub async fn handle_request(
@@ -279,7 +277,7 @@ fn vm_on_node(state: &Snapshot, vm: &str, node: &str) -> Option<Object<Vm>> {
 pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Credentials> {
     let names = vec![member_name(number)];
     let authority = member.authority();
-    let certificate = authority.issue(key, names, Purpose::Member, CERT_LIFETIME)?;
+    let certificate = authority.issue(key, names, Purpose::Member)?;
     let members = object::list::<MemberKind>(&member.store()?.snapshot(), None);
     let replicas = members.into_iter().filter(|member| member.spec.replica);
     let contact = |member: Object<MemberKind>| Contact {

@@ -1,4 +1,4 @@
-//! The cluster CA: stored on voters, and replaced by a rotation. It issues time-limited certificates.
+//! The cluster CA: stored on voters, and replaced by a rotation. It issues the certificates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 use crate::certificate_error;
 
-/// The tolerated clock skew in a cluster: new certificates are backdated by this much.
+/// The tolerated clock skew of clients: server certificates are backdated by this much.
 const SKEW: Duration = Duration::from_hours(24);
 
 /// How many earlier CAs clients may still trust.
@@ -29,9 +29,10 @@ const PEM_LINE_BYTES: usize = 48;
 /// The permitted use of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// To serve browsers and the CLI.
-    Server,
-    /// To serve other members, and to call them.
+    /// To serve browsers and the CLI, for this long. They refuse certificates with long lives.
+    Server(Duration),
+    /// To serve other members, and to call them. It is valid at any time, so that no wrong clock
+    /// can lock a member out. Its holder loses access with its membership, or with a new CA.
     Member,
 }
 
@@ -141,13 +142,12 @@ impl Authority {
         fingerprint(&self.certificate)
     }
 
-    /// Issues a certificate for the holder of a key, valid from now for `validity`.
+    /// Issues a certificate for the holder of a key.
     pub fn issue(
         &self,
         holder: &impl PublicKeyData,
         names: Vec<String>,
         purpose: Purpose,
-        validity: Duration,
     ) -> Result<CertificateDer<'static>> {
         let mut params = CertificateParams::new(names).map_err(certificate_error)?;
         params.distinguished_name.push(DnType::CommonName, "NovaCron");
@@ -156,11 +156,17 @@ impl Authority {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
         params.use_authority_key_identifier_extension = true;
-        let now =
-            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_err(certificate_error)?;
+
         let epoch = date_time_ymd(1970, 1, 1);
-        params.not_before = epoch + now.saturating_sub(SKEW);
-        params.not_after = epoch + now + validity;
+        if let Purpose::Server(validity) = purpose {
+            let now = SystemTime::UNIX_EPOCH.elapsed().map_err(certificate_error)?;
+            params.not_before = epoch + now.saturating_sub(SKEW);
+            params.not_after = epoch + now + validity;
+        } else {
+            params.not_before = epoch;
+            params.not_after = date_time_ymd(9999, 12, 31);
+        }
+
         let issuer = Issuer::new(ca_params(), &self.key);
         let signed = params.signed_by(holder, &issuer).map_err(certificate_error)?;
         Ok(signed.der().clone())

@@ -1,4 +1,4 @@
-//! A member's identity: its own key, and a certificate that the CA renews while the member runs.
+//! A member's identity: its own key, and a certificate from the cluster CA.
 
 use std::fs;
 use std::path::Path;
@@ -214,7 +214,8 @@ impl ResolvesClientCert for CertResolver {
 mod tests {
     use std::time::Duration;
 
-    use rustls::pki_types::ServerName;
+    use rustls::pki_types::{ServerName, UnixTime};
+    use rustls::server::danger::ClientCertVerifier;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -227,6 +228,19 @@ mod tests {
         (directory, made)
     }
 
+    #[test]
+    fn a_member_certificate_is_valid_whatever_the_clock_says() {
+        let (_directory, ca) = authority();
+        let member = identity(&ca, 1);
+        let certificate = &member.resolver.current().cert[0];
+
+        for years_since_1970 in [0, 31, 57, 130] {
+            let clock = UnixTime::since_unix_epoch(Duration::from_hours(years_since_1970 * 8766));
+            let verified = member.trust.verify_client_cert(certificate, &[], clock);
+            assert!(verified.is_ok(), "{years_since_1970}: {verified:?}");
+        }
+    }
+
     fn identity(ca: &Authority, number: u64) -> Identity {
         named(ca, vec![member_name(number), ANY_MEMBER.to_owned()])
     }
@@ -234,8 +248,7 @@ mod tests {
     fn named(ca: &Authority, names: Vec<String>) -> Identity {
         let directory = tempfile::tempdir().unwrap();
         let key = MemberKey::load_or_create(&directory.path().join("member.key")).unwrap();
-        let validity = Duration::from_hours(1);
-        let signed = ca.issue(&key.public(), names, Purpose::Member, validity).unwrap();
+        let signed = ca.issue(&key.public(), names, Purpose::Member).unwrap();
         Identity::new(ca.certificate().clone(), &key, signed).unwrap()
     }
 
@@ -313,7 +326,7 @@ mod tests {
         let key = MemberKey::load_or_create(&path).unwrap();
         let issue = |number, key: &MemberKey| {
             let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-            ca.issue(&key.public(), names, Purpose::Member, Duration::from_hours(1)).unwrap()
+            ca.issue(&key.public(), names, Purpose::Member).unwrap()
         };
         let seen = Identity::new(ca.certificate().clone(), &key, issue(1, &key)).unwrap();
         seen.renew(ca.certificate(), &MemberKey::load_or_create(&path).unwrap(), issue(9, &key))

@@ -49,7 +49,7 @@ struct Member {
 fn identity(ca: &Authority, number: u64, dir: &TempDir) -> Identity {
     let key = MemberKey::load_or_create(&dir.path().join("member.key")).expect("makes a key");
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-    let signed = ca.issue(&key.public(), names, Purpose::Member, Duration::from_hours(1));
+    let signed = ca.issue(&key.public(), names, Purpose::Member);
     Identity::new(ca.certificate().clone(), &key, signed.expect("signs")).expect("fits")
 }
 

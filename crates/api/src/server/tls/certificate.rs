@@ -175,7 +175,7 @@ fn read_files(files: &TlsFiles) -> Result<(Chain, PrivateKeyDer<'static>)> {
 
 fn issue(ca: &Authority, names: &[String]) -> Result<(Chain, PrivateKeyDer<'static>)> {
     let key = KeyPair::generate().map_err(|error| Error::internal(format!("TLS: {error}")))?;
-    let signed = ca.issue(&key, names.to_vec(), Purpose::Server, LIFETIME)?;
+    let signed = ca.issue(&key, names.to_vec(), Purpose::Server(LIFETIME))?;
     let private = PrivateKeyDer::try_from(key.serialize_der()).map_err(Error::internal)?;
     Ok(([&[signed], ca.cross_certificates()].concat(), private))
 }

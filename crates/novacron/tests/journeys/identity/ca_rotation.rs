@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use hyper::Request;
 use novacron_model::{Keyring, Secret};
@@ -45,7 +44,7 @@ impl Impostor {
         let ca = Authority::load(&data.join("tls")).unwrap().unwrap();
         let key = MemberKey::load_or_create(&data.join("forged.key")).unwrap();
         let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-        let signed = ca.issue(&key.public(), names, Purpose::Member, Duration::from_hours(1));
+        let signed = ca.issue(&key.public(), names, Purpose::Member);
         let identity = Identity::new(ca.certificate().clone(), &key, signed.unwrap()).unwrap();
         Self { identity, runtime: Runtime::new().unwrap() }
     }

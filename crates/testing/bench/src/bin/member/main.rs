@@ -30,7 +30,6 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles other members' calls once the store is open.
@@ -95,7 +94,7 @@ async fn identity(dir: &Path, own: &Path, number: u64) -> Result<Identity> {
     };
     let key = MemberKey::load_or_create(&own.join("member.key"))?;
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-    let certificate = ca.issue(&key.public(), names, Purpose::Member, CERTIFICATE_LIFETIME)?;
+    let certificate = ca.issue(&key.public(), names, Purpose::Member)?;
     Ok(Identity::new(ca.certificate().clone(), &key, certificate)?)
 }
 
