@@ -21,28 +21,53 @@ use novacron_pki::{ANY_MEMBER, MemberKey};
 use novacron_raft::transport::{connect_pinned, full};
 use novacron_raft::{Options, RaftStore};
 use novacron_store::Store;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::ClusterConfig;
 use crate::error::{Context, internal, with_causes};
 use crate::messages::{Admission, JOIN, JoinRequest, encode_base64};
 use crate::{Membership, address, keys, membership};
-use crate::{files, identity, trusted_cas};
+use crate::{files, identity, trusted_cas, worker};
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Joins the cluster that the invitation names. Does nothing if this node has already joined, so
-/// that it can be restarted with the same command line.
+/// that it can be restarted with the same command line, unless it is a worker that needs a new
+/// certificate.
 pub async fn join(config: &ClusterConfig, data: &Path, invitation: &JoinString) -> Result<()> {
-    if Membership::read(data)?.is_some() {
-        info!("this node has already joined a cluster; the join token is ignored");
+    if let Some(membership) = Membership::read(data)? {
+        if !membership.worker || worker::has_usable_certificate(data) {
+            info!("this node has already joined a cluster; the join token is ignored");
+        } else if let Err(error) = rejoin(config, data, membership, invitation).await {
+            // The daemon must still start: the fault may be in this host's clock.
+            warn!(%error, "this node's certificate is unusable, and it could not get a new one");
+        }
         return Ok(());
     }
+
     let name = config.name.clone().map_or_else(identity::node_name, Ok)?;
     check_empty(data, &name).await?;
-    let admission = request_admission(advertised_address(config)?, data, name, invitation).await?;
+    let address = advertised_address(config)?;
+    let admission = request_admission(address, data, name, None, invitation).await?;
     membership::write(&admission_file(data), &admission)?;
     finish_join(data)
+}
+
+/// Replaces a worker's certificate. Everything else in its data directory stays.
+async fn rejoin(
+    config: &ClusterConfig,
+    data: &Path,
+    membership: Membership,
+    invitation: &JoinString,
+) -> Result<()> {
+    let address = advertised_address(config)?;
+    let number = Some(membership.number);
+    let admission = request_admission(address, data, membership.name, number, invitation).await?;
+
+    let credentials = admission.worker.context("the cluster sent no certificate")?;
+    membership::write(&membership::credentials_file(data), &credentials)?;
+    info!("rejoined the cluster with a new certificate");
+    Ok(())
 }
 
 /// Completes a join whose admission has been persisted, if there is one. Every step is idempotent.
@@ -148,6 +173,7 @@ pub async fn request_admission(
     address: String,
     data: &Path,
     name: Name,
+    rejoin_as: Option<u64>,
     invitation: &JoinString,
 ) -> Result<Admission> {
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
@@ -159,6 +185,7 @@ pub async fn request_admission(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         remote: true,
         max_version: novacron_store::version::KNOWN,
+        rejoin_as,
     };
     let cluster_address = &invitation.address;
     let unreachable = || {

@@ -29,6 +29,9 @@ pub struct JoinRequest {
     /// The newest cluster version that the node supports.
     #[serde(rename = "knows", default = "first_version")]
     pub max_version: u32,
+    /// The member number of a worker that needs a new certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin_as: Option<u64>,
 }
 
 fn first_version() -> u32 {

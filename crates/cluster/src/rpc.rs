@@ -2,6 +2,7 @@
 //! in `worker_rpc`, named routes, and join requests from unauthenticated nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,6 +18,7 @@ use novacron_pki::{PublicKey, Trust};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, full, refuse};
 use novacron_store::{CommitError, Store};
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use crate::check_in::CHECK_IN;
@@ -29,6 +31,9 @@ use crate::{Member, worker_rpc};
 use crate::{clock, identity};
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// How long a rejoin waits for the leader to notice that the worker's last daemon has stopped.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct ReplicaRpcHandler {
     pub member: Arc<Member>,
@@ -171,7 +176,7 @@ impl ReplicaRpcHandler {
             key: key.fingerprint(),
             remote: join.remote,
         };
-        let joined = self.add_member(&join.secret, &joining, join.max_version).await?;
+        let joined = self.add_member(&join, &joining).await?;
         info!(name = %join.name, number = joined.number, version = %join.version, "node joined");
         let worker = || worker_rpc::credentials(&self.member, &key, joined.number);
         Ok(Admission {
@@ -185,14 +190,10 @@ impl ReplicaRpcHandler {
     }
 
     /// Adds the node as a member. The join is planned again if the state changes before the commit.
-    async fn add_member(
-        &self,
-        secret: &str,
-        joining: &Joining,
-        max_version: u32,
-    ) -> Result<Joined> {
+    async fn add_member(&self, join: &JoinRequest, joining: &Joining) -> Result<Joined> {
         let store = self.member.store()?;
-        let hash = novacron_api::sha256_hex(secret);
+        let hash = novacron_api::sha256_hex(&join.secret);
+        let deadline = Instant::now() + SILENCE_TIMEOUT;
         let _guard = self.member.join_lock.lock().await;
         loop {
             let state = store.snapshot();
@@ -207,8 +208,18 @@ impl ReplicaRpcHandler {
                 project: None,
                 published: Published::default(),
             };
-            let joined = member::join(&mut request, &hash, joining)?;
-            member::version::check(&state, &joining.name, max_version)?;
+            let joined = match join.rejoin_as {
+                Some(number) => member::rejoin(&mut request, &hash, joining, number),
+                None => member::join(&mut request, &hash, joining),
+            };
+            let joined = match joined {
+                Err(error) if error.code == Code::Unavailable && Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+                joined => joined?,
+            };
+            member::version::check(&state, &joining.name, join.max_version)?;
             if joined.txn.is_empty() {
                 return Ok(joined);
             }

@@ -17,8 +17,9 @@ use novacron_pki::{Identity, MemberKey, Trust};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, full, refuse};
 use novacron_store::{Selection, Snapshot, Store, object};
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -179,7 +180,8 @@ pub async fn join_as_worker(
     address: String,
     token: &JoinString,
 ) -> Result<ReplicaLink> {
-    let admission = joining::request_admission(address.clone(), data, name.clone(), token).await?;
+    let admission =
+        joining::request_admission(address.clone(), data, name.clone(), None, token).await?;
     let credentials = admission.worker.context("the join token is not a worker token")?;
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
     let connections = Arc::new(PeerConnections::new(tls_identity(&credentials, &key)?.client()?));
@@ -188,10 +190,23 @@ pub async fn join_as_worker(
     Ok(link)
 }
 
+/// Whether this worker has a certificate that fits its key and is valid now.
+pub fn has_usable_certificate(data: &Path) -> bool {
+    let verify = || -> Result<bool> {
+        let credentials = read_credentials(data)?;
+        let key = MemberKey::load_or_create(&membership::key_file(data))?;
+        let identity = tls_identity(&credentials, &key)?;
+        let certificate = certificate(&credentials)?;
+        Ok(identity.trust().verify_client_cert(&certificate, &[], UnixTime::now()).is_ok())
+    };
+    verify().unwrap_or(false)
+}
+
 fn read_credentials(data: &Path) -> Result<Credentials> {
     let file = membership::credentials_file(data);
-    membership::read(&file)?
-        .with_context(|| format!("{} is missing: join the cluster again", file.display()))
+    membership::read(&file)?.with_context(|| {
+        format!("{} is missing: start with --join and a new token", file.display())
+    })
 }
 
 /// Builds the node's TLS identity from its credentials.

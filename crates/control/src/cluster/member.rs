@@ -18,7 +18,7 @@ mod unfinished;
 pub mod version;
 mod voters;
 
-pub use join::{Joined, Joining, join};
+pub use join::{Joined, Joining, join, rejoin};
 pub use learner::add_learner;
 pub use numbers::was_assigned;
 pub use recover::recover;

@@ -195,6 +195,33 @@ fn worker_never_gets_a_replica() {
 }
 
 #[test]
+fn only_a_current_worker_rejoins_and_it_uses_up_the_token() {
+    let mut world = one_member();
+    let worker = Joining { remote: true, ..joining("n2") };
+    for secret in ["aa", "bb"] {
+        let spec = JoinTokenSpec { role: MemberRole::Worker, ..JoinTokenSpec::default() };
+        issue_token(&mut world, secret, spec).unwrap();
+    }
+    join_as(&mut world, "aa", &worker).unwrap();
+    let voter = world.list::<Member>().into_iter().find(|member| member.spec.replica).unwrap();
+    let mut rejoin = |joining: &Joining, number| {
+        world.submit(|request| {
+            let joined = member::rejoin(request, "bb", joining, number)?;
+            assert_eq!((joined.number, joined.replica), (number, false));
+            Ok(Admitted { txn: joined.txn, task: None })
+        })
+    };
+
+    let as_voter = Joining { name: Name::new(voter.name()).unwrap(), ..worker.clone() };
+    assert!(error_text(rejoin(&as_voter, voter.spec.number)).contains("holds a replica"));
+    assert!(error_text(rejoin(&worker, 3)).contains("no longer a member"));
+
+    rejoin(&worker, 2).unwrap();
+    let other_key = Joining { key: "f".repeat(64), ..worker };
+    assert!(error_text(rejoin(&other_key, 2)).contains("used up"));
+}
+
+#[test]
 fn seven_eligible_members_get_replicas() {
     let mut world = one_member();
     let gets_replica = |world: &mut World, name: &str| {

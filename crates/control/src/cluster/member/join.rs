@@ -8,6 +8,8 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use super::numbers;
 use crate::admission::{Request, display_keys, require_unchanged, require_unchanged_record};
+use crate::cluster::fence::require_still_lost;
+use crate::cluster::host_operation::is_responding;
 use crate::cluster::join_token::{self, REUSED, USED};
 use crate::index::{self, row};
 
@@ -41,14 +43,8 @@ pub struct Joined {
 /// Admits a node with a token whose secret has this hex SHA-256. A retry with the same key and name
 /// gets the same response, because the first one may have been lost.
 pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> Result<Joined> {
-    let token = join_token::find(request.state, request.now, token_hash).ok_or_else(|| {
-        token_error(
-            "the join token is not known: it has expired, was deleted or is of another cluster",
-        )
-    })?;
-    crate::cluster::ca_rotation::check_not_rotating(request.state)?;
-    let is_retry = |used: &&JoinUse| used.key == joining.key && used.member == joining.name;
-    if let Some(earlier) = token.status.uses().find(is_retry) {
+    let token = find_token(request, token_hash)?;
+    if let Some(earlier) = token.status.uses().find(|used| is_same_node(used, joining)) {
         return repeat_response(request.state, earlier);
     }
     check_uses_left(&token)?;
@@ -63,6 +59,70 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     add_member(request, &mut txn, joining, spec)?;
     record_token_use(request, &mut txn, &token, joining)?;
     Ok(Joined { txn, number, role, replica })
+}
+
+/// Admits a worker again under its old number, so that it can get a new certificate and keep its
+/// VMs. Fails with [`Code::Unavailable`] while that node still renews its lease.
+pub fn rejoin(
+    request: &mut Request<'_>,
+    token_hash: &str,
+    joining: &Joining,
+    number: u64,
+) -> Result<Joined> {
+    let token = find_token(request, token_hash)?;
+    let name = joining.name.as_str();
+    let member = object::get::<Member>(request.state, None, name)?;
+    let Some(member) = member.filter(|member| member.spec.number == number) else {
+        let message = format!("node \"{name}\" is no longer a member");
+        return Err(Error::conflict(message).hint("join with an empty data directory"));
+    };
+    if member.spec.replica {
+        let message = format!("member \"{name}\" holds a replica, and cannot rejoin");
+        return Err(Error::conflict(message).hint("remove it, and join it as a new node"));
+    }
+
+    // Such a member may get the cluster's keys, which a worker's token must not lead to.
+    if member.spec.role.may_vote() && !token.spec.role.may_vote() {
+        return Err(token_error(format!(
+            "member \"{name}\" needs a token for a role that may vote"
+        )));
+    }
+
+    // A use by an earlier member of this name gives no right to this one.
+    let mut txn = Txn::new();
+    let is_retry = |used: &JoinUse| is_same_node(used, joining) && used.at >= member.meta.created;
+    if !token.status.uses().any(is_retry) {
+        check_uses_left(&token)?;
+        require_silent(&mut txn, request.state, name)?;
+        require_unchanged(&mut txn, None, &member);
+        record_token_use(request, &mut txn, &token, joining)?;
+        let text = format!("node \"{name}\" rejoined the cluster from {}", joining.address);
+        request.record_event(&mut txn, "member.joined", &member.reference(), text)?;
+    }
+    Ok(Joined { txn, number, role: member.spec.role, replica: false })
+}
+
+/// Keeps a token from being used to take the place of a working node.
+fn require_silent(txn: &mut Txn, state: &Snapshot, name: &str) -> Result<()> {
+    if object::get::<Node>(state, None, name)?.as_ref().is_some_and(is_responding) {
+        return Err(Error::unavailable(format!("node \"{name}\" is still running")));
+    }
+    require_still_lost(txn, state, name);
+    Ok(())
+}
+
+fn find_token(request: &Request<'_>, token_hash: &str) -> Result<Object<JoinToken>> {
+    let token = join_token::find(request.state, request.now, token_hash).ok_or_else(|| {
+        token_error(
+            "the join token is not known: it has expired, was deleted or is of another cluster",
+        )
+    })?;
+    crate::cluster::ca_rotation::check_not_rotating(request.state)?;
+    Ok(token)
+}
+
+fn is_same_node(used: &JoinUse, joining: &Joining) -> bool {
+    used.key == joining.key && used.member == joining.name
 }
 
 /// If there are enough replicas, a node gets none until its vote is needed.
