@@ -2,12 +2,15 @@
 
 use novacron_model::monitoring::chain::{ChainEntry, Hash, Head};
 use novacron_model::monitoring::history::{EntryAttributes, Filter, Stream};
-use novacron_model::{Result, Time};
+use novacron_model::{Result, Seconds, Time};
 use serde_json::value::RawValue;
 use sqlx::any::AnyRow;
 use sqlx::{Any, AssertSqlSafe, Row, Transaction};
 
 use crate::database::Database;
+use crate::sync::oldest;
+
+const DAY: Seconds = Seconds(24 * 60 * 60);
 
 /// Rows per insert statement. There are few sizes, so that few statements are prepared.
 const SIZES: [usize; 3] = [256, 16, 1];
@@ -133,6 +136,30 @@ impl Database {
         );
         let statement = statement.bind(now.0.max(1)).bind(stream.name()).bind(signed(from));
         statement.execute(&self.pool).await.map(drop).map_err(|error| self.failed(&error))
+    }
+
+    /// Deletes the entries that are older than the retention period `keep`; zero means forever.
+    ///
+    /// Days on which nothing was logged do not count. A clock that jumps ahead by years therefore
+    /// ages the log by one day.
+    pub async fn prune_expired(&self, keep: Seconds, now: Time) -> Result<()> {
+        if keep.0 == 0 {
+            return Ok(());
+        }
+
+        // Today is not over, so it comes on top of the retained days.
+        let retained_days = signed(keep.0.div_ceil(DAY.0));
+        let day_millis = Time(0).plus(DAY).0;
+        let statement = "SELECT DISTINCT time / $1 AS day FROM entries \
+            ORDER BY day DESC LIMIT 1 OFFSET $2";
+        let query = sqlx::query(statement).bind(day_millis).bind(retained_days);
+        let first_day = query.fetch_optional(&self.pool).await;
+        let Some(first_day) = first_day.map_err(|error| self.failed(&error))? else {
+            return Ok(());
+        };
+
+        let first_retained = Time(signed(number(&first_day, 0)) * day_millis);
+        self.prune(oldest(keep, now).min(first_retained)).await
     }
 
     /// Deletes entries older than `before`, except the newest of them. That one marks where the

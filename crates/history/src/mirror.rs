@@ -57,7 +57,7 @@ pub async fn mirror(sync: &HistorySync, url: &str, on_status: impl Fn(MirrorStat
 /// Prunes expired entries, and backfills those that this node obtained after it had mirrored later
 /// ones.
 async fn sync_mirror(sync: &HistorySync, database: &Database) -> Result<()> {
-    database.prune(sync.oldest()).await?;
+    sync.prune(database).await?;
     for stream in Stream::ALL {
         backfill(&sync.database, database, stream, sync.oldest()).await?;
     }

@@ -64,7 +64,7 @@ impl HistorySync {
         loop {
             let mut result = self.catch_up_all().await;
             if result.is_ok() && prune <= Instant::now() {
-                result = self.database.prune(self.oldest()).await;
+                result = self.prune(&self.database).await;
                 prune = Instant::now() + PRUNE_EVERY;
             }
             match &result {
@@ -80,6 +80,10 @@ impl HistorySync {
                 Some(Ok(_)) => {}
             }
         }
+    }
+
+    pub(crate) async fn prune(&self, database: &Database) -> Result<()> {
+        database.prune_expired(self.keep, self.now()).await
     }
 
     /// The start of the retention period.

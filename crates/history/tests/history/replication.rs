@@ -2,7 +2,7 @@
 
 use novacron_history::backfill;
 use novacron_model::monitoring::history::{Filter, Stream};
-use novacron_model::{Level, Time};
+use novacron_model::{Level, Seconds, Time};
 use novacron_store::Store;
 
 use crate::state::{DAY, actors, append_entries, copy, embedded, store_with_entries, verify};
@@ -133,4 +133,20 @@ async fn prune_keeps_the_newest_expired_entry() {
     assert_eq!(verify(&database).await.entries, 1);
     append_entries(&store, "ana", 2, 10_000).await;
     assert_eq!(copy(&store.snapshot(), &database).await, 2, "copying resumes after pruning");
+}
+
+#[tokio::test]
+async fn a_clock_that_jumps_ahead_does_not_expire_the_log() {
+    // One entry a day, for 20 days.
+    let (dir, store) = (tempfile::tempdir().unwrap(), store_with_entries("ana", 20).await);
+    let database = embedded(&dir).await;
+    copy(&store.snapshot(), &database).await;
+    let days = |count: u64| Seconds(count * 86_400);
+
+    database.prune_expired(days(30), Time(999 * DAY)).await.unwrap();
+    assert_eq!(verify(&database).await.entries, 20);
+
+    database.prune_expired(days(5), Time(999 * DAY)).await.unwrap();
+    let result = database.verify(Stream::Audit, Vec::new(), Time(15 * DAY)).await.unwrap();
+    assert_eq!((result.first, result.faults), (Some(14), Vec::new()));
 }
