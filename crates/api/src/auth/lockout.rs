@@ -33,7 +33,7 @@ impl Source {
 impl Attempts {
     /// The time until which this source is locked out.
     pub fn locked(&self, source: &Source, now: Time) -> Option<Time> {
-        self.lock().get(source).map(|lock| lock.until).filter(|until| *until > now)
+        backoff::locked_until(self.lock().get(source)?, now)
     }
 
     pub fn failed(&self, source: Source, now: Time) {

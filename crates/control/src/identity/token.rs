@@ -40,6 +40,9 @@ pub fn is_valid(state: &Snapshot, now: Time, token: &Object<Token>) -> bool {
         })
 }
 
+/// How long after its expiry an API token is still removed.
+const REMOVAL_WINDOW: Seconds = Seconds(24 * 60 * 60);
+
 /// Providers do not report removed users, so an SSO user must have signed in recently.
 fn is_admitted_by_provider(user: &Object<User>, now: Time) -> bool {
     let Some(identity) = &user.status.identity else { return true };
@@ -47,12 +50,17 @@ fn is_admitted_by_provider(user: &Object<User>, now: Time) -> bool {
     identity.blocked_reason.is_none() && last.is_some_and(|last| now < last.at.plus(SSO_VALIDITY))
 }
 
-/// Removes a token when it expires.
+/// Removes a token when it expires. An API token that is found long after its expiry is refused but
+/// kept, because the clock may be wrong and its holder cannot just sign in again.
 pub(crate) fn plan(state: &Snapshot, token: &Object<Token>, now: Time) -> Plan {
     let Some(expires) = token.spec.expires else { return Plan::default() };
     if expires > now {
         return Plan::wake(expires);
     }
+    if token.spec.purpose == TokenPurpose::Api && now > expires.plus(REMOVAL_WINDOW) {
+        return Plan::default();
+    }
+
     let mut txn = Txn { frees: true, ..Txn::new() };
     object::remove(&mut txn, state, None, token);
     Plan::commit(txn)

@@ -22,19 +22,34 @@ pub fn next(before: Option<&SignInLock>, free: u32, now: Time) -> SignInLock {
     SignInLock { failures, until: now.plus(wait) }
 }
 
+/// The end of a lock that is in force.
+pub fn locked_until(lock: &SignInLock, now: Time) -> Option<Time> {
+    Some(lock.until).filter(|until| *until > now && !is_forgotten(lock, now))
+}
+
 /// The error for a sign-in attempt during the backoff.
 pub fn too_early(until: Time, now: Time) -> Error {
     let wait = until.since(now).div_ceil(1000).max(1);
     Error::new(Code::TooMany, "too many failed sign-in attempts").hint(format!("wait {wait} s"))
 }
 
+/// Whether a lock is long over, or was set by a clock that was far ahead.
 pub fn is_forgotten(lock: &SignInLock, now: Time) -> bool {
-    lock.until.plus(RESET_AFTER) <= now
+    lock.until.plus(RESET_AFTER) <= now || lock.until > now.plus(WAIT_MAX).plus(RESET_AFTER)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_set_by_a_wrong_clock_does_not_last() {
+        let now = Time(1_000_000);
+        let lock = |wait| SignInLock { failures: 20, until: now.plus(wait) };
+
+        assert_eq!(locked_until(&lock(WAIT_MAX), now), Some(now.plus(WAIT_MAX)));
+        assert_eq!(locked_until(&lock(Seconds(86_400)), now), None);
+    }
 
     #[test]
     fn backoff_doubles_up_to_15_minutes_and_then_expires() {

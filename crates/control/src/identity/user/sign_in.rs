@@ -45,7 +45,7 @@ impl Account {
     }
 
     pub fn locked(&self, now: Time) -> Option<Time> {
-        self.user.status.lock.as_ref().map(|lock| lock.until).filter(|until| *until > now)
+        backoff::locked_until(self.user.status.lock.as_ref()?, now)
     }
 
     /// Reads the account again, and fails if it has changed or is locked. Requires that the
@@ -103,8 +103,9 @@ pub fn refuse(
     let name = account.user.name();
     let user = object::expect::<User>(request.state, None, name)?;
     // Concurrent failures locked the account: respond as for a correct password.
-    if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > request.now) {
-        return Err(backoff::too_early(lock.until, request.now));
+    let lock = user.status.lock.as_ref();
+    if let Some(until) = lock.and_then(|lock| backoff::locked_until(lock, request.now)) {
+        return Err(backoff::too_early(until, request.now));
     }
     let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
     let user_key = key::object::<User>(None, name);
