@@ -12,14 +12,14 @@
 //! returning node is decided atomically.
 
 use novacron_model::cluster::ha::FAILED_OVER;
-use novacron_model::compute::vm::{Ha, Placement, Run, Runtime, VmState};
+use novacron_model::compute::vm::{Ha, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::cluster::fence::require_still_lost;
 use crate::compute::scheduler::{self, NodeCache};
-use crate::compute::vm::{self, PLACEMENT, is_live};
+use crate::compute::vm::{self, is_live, put_placement_reason};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index;
 use crate::plan::Plan;
@@ -148,11 +148,7 @@ fn report_reason(
     for (vm, reason) in reasons.filter(differs).take(BATCH) {
         let project = ProjectRef::of(state, &vm)?;
         let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-        let placement = Placement { reason, ..vm.status.placement.unwrap_or_default() };
-        let section = key::section(&vm_key, PLACEMENT);
-        require_unchanged_record(&mut txn, state, &section);
-        let rows = state.get(&section).map(|record| record.index.to_vec()).unwrap_or_default();
-        object::put_section(&mut txn, state, &vm_key, PLACEMENT, &placement, rows)?;
+        put_placement_reason(&mut txn, state, &vm_key, &vm, reason)?;
     }
     if !txn.is_empty() {
         require_still_lost(&mut txn, state, node.name());

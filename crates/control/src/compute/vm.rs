@@ -45,6 +45,7 @@ mod migrate;
 pub(crate) mod ports;
 mod power;
 pub mod remote;
+mod removed_node;
 pub(crate) mod replicas;
 pub(crate) mod reservation;
 mod restore;
@@ -162,7 +163,10 @@ pub(crate) fn plan(
     if let Some(txn) = scheduler::sync_index_rows(state, vm_key, &vm)? {
         return Ok(Plan::commit(txn));
     }
-    if node(&vm).is_some() {
+    if let Some(node) = node(&vm) {
+        if object::get::<novacron_model::Node>(state, None, node.as_str())?.is_none() {
+            return removed_node::plan(state, vm_key, &vm, node, now, cache);
+        }
         let copies = replicas::plan(state, vm_key, &vm, now)?;
         if copies.txn.is_some() {
             return Ok(copies);
@@ -192,6 +196,27 @@ fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
 /// The node's name, once it has one.
 pub(crate) fn node(vm: &Object<Vm>) -> Option<&novacron_model::Name> {
     vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref())
+}
+
+/// Records why a placed VM cannot run, if that has changed.
+pub(crate) fn put_placement_reason(
+    txn: &mut Txn,
+    state: &Snapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+    reason: Option<String>,
+) -> Result<()> {
+    let mut placement = vm.status.placement.clone().unwrap_or_default();
+    if placement.reason == reason {
+        return Ok(());
+    }
+
+    placement.reason = reason;
+    let section = novacron_model::key::section(vm_key, PLACEMENT);
+    let rows = state.get(&section).map(|record| record.index.to_vec()).unwrap_or_default();
+    crate::admission::require_unchanged_record(txn, state, &section);
+    object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)?;
+    Ok(())
 }
 
 /// Whether another node can continue with the VM's UEFI variables and TPM state: the store has a

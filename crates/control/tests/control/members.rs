@@ -4,10 +4,12 @@ use expect_test::expect;
 use novacron_control::Admitted;
 use novacron_control::cluster::join_token;
 use novacron_control::cluster::member::{self, Joining, version};
+use novacron_control::compute::vm;
 use novacron_control::storage::volume_move;
 use novacron_model::cluster::join_token::JoinTokenSpec;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::vm::VmState;
 use novacron_model::compute::vm::start_era;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::volume_search::RESULT;
@@ -461,6 +463,28 @@ fn node_with_objects_cannot_be_removed() {
         r#"unsupported node "n2" can be deleted only by removing its cluster member; `novacron cluster remove n2`"#
     ]]
     .assert_eq(&error_text(direct));
+}
+
+#[test]
+fn a_vm_of_a_removed_node_moves_once_it_was_stopped() {
+    let mut world = three_members();
+    super::failover::launch(&mut world, "web", &json!({}));
+    let (old_node, _) = super::failover::node_and_epoch(&world, "web");
+
+    remove(&mut world, &old_node, true).unwrap();
+    world.run_planners();
+    let reason = world.get::<Vm>("web").status.reason.unwrap();
+    assert!(reason.ends_with("stop the VM and start it again"), "{reason}");
+
+    let stop = novacron_model::request::StopRequest::default();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &stop)).unwrap();
+    world.run_planners();
+    assert_eq!(world.get::<Vm>("web").status.state, VmState::Stopped);
+
+    world.vm_action("web", vm::start).unwrap();
+    world.run();
+    assert_ne!(super::failover::node_and_epoch(&world, "web").0, old_node);
+    assert_eq!(world.get::<Vm>("web").status.state, VmState::Running);
 }
 
 #[test]

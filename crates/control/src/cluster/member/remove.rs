@@ -2,19 +2,21 @@
 //!
 //! Objects on the node block the removal. A forced removal, for a machine that will not return,
 //! proceeds anyway: its VMs, volumes and images stay listed on it, can be deleted without it, and
-//! release their allocation one by one.
+//! release their allocation one by one. VMs that can run elsewhere move when they are started.
 
 use novacron_model::storage::{image, pool};
 use novacron_model::{
-    Bmc, Error, Image, Member, Network, Node, Object, Pool, Result, Vm, key, network,
+    Bmc, Error, Image, Member, Name, Network, Node, Object, Pool, Result, Vm, Volume, key, network,
 };
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::{check_other_voters, numbers};
-use crate::admission::{Admitted, DeleteOptions, Request, display_keys};
-use crate::cluster::bmc;
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, display_keys};
+use crate::cluster::{bmc, fence};
+use crate::compute::vm::is_live;
 use crate::events::display_ref;
 use crate::index::{self, row};
+use crate::storage::san;
 
 pub(super) fn remove(
     request: &mut Request<'_>,
@@ -24,9 +26,12 @@ pub(super) fn remove(
     let (state, name) = (request.state, member.name());
     check_other_voters(state, member, "name")?;
     let mut txn = Txn::new().freeing();
-    if !options.force {
+    if options.force {
+        check_harmless(state, &mut txn, member)?;
+    } else {
         check_empty(state, &mut txn, name)?;
     }
+
     numbers::touch(&mut txn, state)?;
     object::remove(&mut txn, state, None, member);
     if let Some(node) = object::get::<Node>(state, None, name)? {
@@ -38,6 +43,50 @@ pub(super) fn remove(
     let text = format!("{} was removed with its node", display_ref(&member_ref));
     request.record_event(&mut txn, "member.removed", &member_ref, text)?;
     Ok(Admitted::done(txn))
+}
+
+/// Requires that the node is fenced if it may still write to storage that other nodes use. It
+/// could not be fenced after its removal.
+fn check_harmless(state: &Snapshot, txn: &mut Txn, member: &Object<Member>) -> Result<()> {
+    let name = member.name();
+    let Some(node) = object::get::<Node>(state, None, name)? else { return Ok(()) };
+    if node.status.is_off() {
+        fence::require_still_lost(txn, state, name);
+        return Ok(());
+    }
+
+    let hint = format!(
+        "drain the node; or power it off, and confirm that with `novacron node fence {name}`"
+    );
+    // The changes that a recovery has discarded may have started any VM there.
+    if member.status.awaited.is_some() && san::has_pool(state) {
+        let message = format!("node \"{name}\" may still be writing to a SAN pool");
+        return Err(Error::conflict(message).hint(hint));
+    }
+    for vm in vms_on(state, name).iter().filter(|vm| is_live(vm)) {
+        if let Some(pool) = surviving_pool(state, vm)? {
+            let vm = display_ref(&vm.reference());
+            let message =
+                format!("{vm} may still run on node \"{name}\" and write to pool \"{pool}\"");
+            return Err(Error::conflict(message).hint(hint));
+        }
+    }
+    Ok(())
+}
+
+/// A pool with a disk of the VM that remains usable without the VM's node.
+fn surviving_pool(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Name>> {
+    let project = ProjectRef::of(state, vm)?.uid;
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let Some(volume) = object::get::<Volume>(state, Some(project), name.as_str())? else {
+            continue;
+        };
+        let pool = object::get::<Pool>(state, None, volume.spec.pool.as_str())?;
+        if pool.is_some_and(|pool| pool.spec.survives_node_loss()) {
+            return Ok(Some(volume.spec.pool));
+        }
+    }
+    Ok(None)
 }
 
 /// Requires that the node has no objects, now or at commit.
