@@ -3,8 +3,8 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::NetworkSpec;
 use novacron_model::network::uplink::{
-    NODES, ROLLOUT, UplinkMode, UplinkNode, UplinkPhase, UplinkRollout, UplinkSpec, UplinkState,
-    UplinkStatus, link_id,
+    NODES, ROLLOUT, UplinkLink, UplinkMode, UplinkNode, UplinkPhase, UplinkRollout, UplinkSpec,
+    UplinkState, UplinkStatus, link_id,
 };
 use novacron_model::request::Draft;
 use novacron_model::{Error, Node, Object, Result, Uplink, key};
@@ -90,6 +90,16 @@ impl Resource for Uplink {
         });
         <Self as novacron_model::Kind>::summarize(&uplink.meta, &uplink.spec, &mut uplink.status);
         let status = &mut uplink.status;
+        if let Some(node) = rollout.filter(|node| !is_responding(state, node.as_str())) {
+            status.reason = Some(format!(
+                "the change waits for node \"{node}\", which is not responding; if its machine is \
+                 off, run `novacron node fence {node}`"
+            ));
+            for report in status.nodes.iter_mut().filter(|report| report.node == node) {
+                report.link = UplinkLink::Down;
+            }
+        }
+
         let is_awaited = |node: &Object<Node>| {
             host_operation::is_responding(node) && status.on(node.name()).is_none()
         };
