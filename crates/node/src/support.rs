@@ -108,6 +108,15 @@ pub fn bundle(member: Arc<Member>, local: Arc<LocalReport>) -> ByteStream {
     futures::stream::once(async move { Ok(build(&member, &local).await?.into()) }).boxed()
 }
 
+/// An archive with only this node's report, for a worker that reaches no voter.
+pub fn local_bundle(local: Arc<LocalReport>) -> ByteStream {
+    let build = async move {
+        let files = in_node_directory(&local.node, local.files().await);
+        Ok(pack_in_background(files).await?.into())
+    };
+    futures::stream::once(build).boxed()
+}
+
 async fn build(member: &Arc<Member>, local: &LocalReport) -> Result<Vec<u8>> {
     let view = ReplicaClusterApi { member: member.clone() }.view().await;
     let mut files = state_files(&member.peers.snapshot()?, &json!(view));
@@ -120,12 +129,19 @@ async fn build(member: &Arc<Member>, local: &LocalReport) -> Result<Vec<u8>> {
         };
         let report =
             report.unwrap_or_else(|error| [("error.txt".into(), format!("{error}\n"))].into());
-        let in_directory = |(name, text)| (format!("nodes/{}/{name}", other.name), text);
-        report.into_iter().map(in_directory).collect::<Files>()
+        in_node_directory(&other.name, report)
     };
     let reports = futures::stream::iter(view.members).map(report);
     let reports: Vec<Files> = reports.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
     files.extend(reports.into_iter().flatten());
+    pack_in_background(files).await
+}
+
+fn in_node_directory(node: &str, report: Files) -> Files {
+    report.into_iter().map(|(name, text)| (format!("nodes/{node}/{name}"), text)).collect()
+}
+
+async fn pack_in_background(files: Files) -> Result<Vec<u8>> {
     let packed = tokio::task::spawn_blocking(move || pack(&files)).await;
     let failed = |error: &dyn std::fmt::Display| Error::internal(format!("cannot pack: {error}"));
     packed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))

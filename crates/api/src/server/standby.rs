@@ -1,8 +1,10 @@
-//! The API of a node that cannot serve yet: every request gets a 503 with the reason.
+//! The API of a node that cannot serve yet. It gives a support bundle to local administrators;
+//! every other request gets a 503 with the reason.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -43,13 +45,7 @@ impl StandbyServer {
         })?;
         let (_, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
         let tls = tls::setup(config, &config.listen)?;
-        let respond = move |Extension(peer): Extension<Peer>| {
-            let reason = reason.borrow().clone();
-            std::future::ready(unavailable(reason, matches!(peer, Peer::Unix { .. })))
-        };
-        let router = Router::new()
-            .route("/healthz", get(crate::endpoints::system::healthz))
-            .fallback(respond);
+        let router = router(config, reason);
         let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
         let serving = Serving { router, closing, connections: connections.clone() };
         connections.spawn(serving.clone().unix(socket, config.group.is_some()));
@@ -74,6 +70,30 @@ impl StandbyServer {
             }
         }
     }
+}
+
+fn router(config: &ApiConfig, reason: watch::Receiver<Error>) -> Router {
+    let refuse = move |Extension(peer): Extension<Peer>| {
+        let reason = reason.borrow().clone();
+        std::future::ready(unavailable(reason, matches!(peer, Peer::Unix { .. })))
+    };
+
+    let create_bundle = config.support_bundle.clone();
+    let refuse_bundle = refuse.clone();
+    let bundle = move |Extension(peer): Extension<Peer>| async move {
+        if !matches!(peer, Peer::Unix { .. }) {
+            return refuse_bundle(Extension(peer)).await;
+        }
+        match create_bundle() {
+            Ok(content) => Body::from_stream(content).into_response(),
+            Err(error) => unavailable(error, true),
+        }
+    };
+
+    Router::new()
+        .route("/healthz", get(crate::endpoints::system::healthz))
+        .route("/v1/system/support-bundle", get(bundle))
+        .fallback(refuse)
 }
 
 fn unavailable(reason: Error, is_local: bool) -> Response {

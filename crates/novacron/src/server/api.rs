@@ -28,7 +28,13 @@ pub async fn start(node: &Node) -> Result<ServerHandle> {
 
 /// Reports to clients why the node cannot serve yet.
 pub async fn start_standby(node: &Node) -> Result<StandbyServer> {
-    StandbyServer::start(&role_config(node), node.status.subscribe())
+    let mut config = role_config(node);
+    if let Role::Worker { .. } = node.role {
+        let report = crate::services::support::local_report(node);
+        config.support_bundle = Arc::new(move || Ok(support::local_bundle(report.clone())));
+    }
+
+    StandbyServer::start(&config, node.status.subscribe())
         .await
         .with_context(|| format!("cannot serve on {}", node.config.api.listen))
 }
