@@ -7,7 +7,9 @@ use novacron_host::commands::HostCommands;
 use novacron_model::cluster::host::{
     COMMAND, COMMAND_RESULT, HostAction, HostCommandRequest, HostCommandResult,
 };
-use novacron_model::{Error, Node as NodeKind, Result, Seconds, key};
+use novacron_model::compute::driver::Driver;
+use novacron_model::compute::vm::requirements;
+use novacron_model::{Error, Node as NodeKind, Result, Seconds, Vm, key};
 use novacron_store::{Key, Selection, Snapshot, object};
 use tokio::time::{sleep, timeout};
 
@@ -103,7 +105,10 @@ async fn run_command(
         store_result(node, node_key, request, &result).await?;
     }
     tracing::info!(command = request.action.setting(), "running a command of the host");
-    let ended = commands.run(request.task, request.action, is_same_boot).await;
+    let mut ended = commands.run(request.task, request.action, is_same_boot).await;
+    if ended.is_ok() && request.action == HostAction::Update {
+        ended = test_drivers(node).await;
+    }
     if let Err(error) = &ended {
         tracing::warn!(%error, "a command of the host has failed");
     }
@@ -111,6 +116,26 @@ async fn run_command(
     result.needs_reboot = novacron_host::system::reboot_reason().is_some();
     result.error = ended.err().map(|error| error.message);
     store_result(node, node_key, request, &result).await
+}
+
+/// Fails if an update has taken away something that this node's VMs need.
+async fn test_drivers(node: &Node) -> Result<()> {
+    let broken = |cause: &str| Error::unavailable(format!("after the update, {cause}"));
+    let vms = object::indexed::<Vm>(&node.store.snapshot(), key::NODE_INDEX, node.name());
+
+    for driver in node.drivers.enabled() {
+        let before = driver.capabilities();
+        let after = driver.self_test().await.map_err(|error| broken(&error.message))?;
+
+        for vm in vms.iter().filter(|vm| Driver::of_name(before.driver) == Some(vm.spec.driver)) {
+            let known = requirements::unmet(vm, &before.lacks, &before.machine_types);
+            let unmet = requirements::unmet(vm, &after.lacks, &after.machine_types);
+            if let Some(new) = unmet.iter().find(|problem| !known.contains(problem)) {
+                return Err(broken(&format!("{new}, which VM \"{}\" needs", vm.name())));
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn store_result(

@@ -106,6 +106,12 @@ pub trait Hypervisor: Send + Sync + 'static {
         false
     }
 
+    /// Tests the software that is installed now, and returns what it can do. Fails if it could not
+    /// start any guest.
+    async fn self_test(&self) -> Result<Capabilities> {
+        Ok(self.capabilities().clone())
+    }
+
     /// The version that new guests get, if it can differ from that in [`Self::capabilities`].
     async fn installed_version(&self) -> Option<String> {
         None

@@ -203,6 +203,15 @@ struct Shared {
     guest_locks: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
+/// The features for which the host's software is missing now.
+fn missing_features(features: &probe::QemuFeatures) -> Vec<&'static str> {
+    vm_state::missing()
+        .chain((!tpm::is_installed()).then_some("tpm"))
+        .chain((!offline::can_convert()).then_some(VIRT_V2V))
+        .chain(features.lacks.iter().copied())
+        .collect()
+}
+
 impl QemuHypervisor {
     /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
     /// background task it starts trims logs.
@@ -220,7 +229,8 @@ impl QemuHypervisor {
             Some(wanted) if wanted != detected => (wanted, "set in the configuration".to_owned()),
             _ => (detected, detection_reason),
         };
-        let (features, cpu) = probe::query(&config.binary, accelerator, &config.cpu_without).await;
+        let (features, cpu) =
+            probe::query(&config.binary, "none", accelerator, &config.cpu_without).await;
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
         let root = rustix::process::geteuid().is_root();
@@ -256,11 +266,7 @@ impl QemuHypervisor {
             reason,
             max_cpus: CPUS_MAX,
             optional: CAPABILITIES.into_iter().chain(bridges).chain(post_copy).collect(),
-            lacks: vm_state::missing()
-                .chain((!tpm::is_installed()).then_some("tpm"))
-                .chain((!offline::can_convert()).then_some(VIRT_V2V))
-                .chain(shared.features.lacks.iter().copied())
-                .collect(),
+            lacks: missing_features(&shared.features),
             cpu: cpu.as_ref().ok().cloned(),
             machine_types: shared.features.machine_types.clone(),
         };
@@ -351,6 +357,17 @@ impl Hypervisor for QemuHypervisor {
 
     fn is_outdated(&self, handle: &Handle) -> bool {
         handle.process().is_some_and(installed::is_replaced)
+    }
+
+    async fn self_test(&self) -> Result<Capabilities> {
+        let features =
+            probe::self_test(&self.shared.config.binary, self.shared.accelerator).await?;
+        let lacks = missing_features(&features);
+        Ok(Capabilities {
+            lacks,
+            machine_types: features.machine_types,
+            ..self.capabilities.clone()
+        })
     }
 
     async fn installed_version(&self) -> Option<String> {

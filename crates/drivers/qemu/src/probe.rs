@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use novacron_base::process::die_with_parent;
 use novacron_host::hardware::Accelerator;
+use novacron_model::Error;
 use novacron_model::compute::vm::Cpu;
 use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::cpu;
 use super::qmp::{Qmp, QmpError};
+use super::{cpu, start};
 
 /// The timeout for queries that normally take under 100 ms.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,10 +51,28 @@ pub(super) fn is_in_path(program: &str) -> bool {
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
 
-/// Queries a QEMU with no machine. Returns its features and its largest CPU, excluding the CPU
-/// features in `without`, or the reason why that CPU is unknown.
+/// Proves that QEMU can build a machine and load its BIOS, and that `qemu-img` runs.
+pub(super) async fn self_test(
+    binary: &Path,
+    accelerator: Accelerator,
+) -> novacron_model::Result<QemuFeatures> {
+    for program in [binary, Path::new("qemu-img")] {
+        start::version(program).await?;
+    }
+
+    let (features, cpu) = query(binary, "q35", accelerator, &[]).await;
+    if features.machine_types.is_empty() {
+        let cause = cpu.err().unwrap_or_else(|| "it has no Q35 machine".to_owned());
+        return Err(Error::unsupported(format!("QEMU cannot start a guest: {cause}")));
+    }
+    Ok(features)
+}
+
+/// Queries a paused QEMU. Returns its features and its largest CPU, excluding the CPU features in
+/// `without`, or the reason why that CPU is unknown.
 pub(super) async fn query(
     binary: &Path,
+    machine: &str,
     accelerator: Accelerator,
     without: &[String],
 ) -> (QemuFeatures, Result<Cpu, String>) {
@@ -65,7 +84,7 @@ pub(super) async fn query(
         // QEMU does not exit when its monitor is closed.
         die_with_parent(&mut command);
         let _qemu = command
-            .args(["-machine", "none", "-accel", accelerator.as_str(), "-nodefaults"])
+            .args(["-machine", machine, "-accel", accelerator.as_str(), "-nodefaults"])
             .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
             .stdin(Stdio::from(remote.try_clone()?))
             .stdout(Stdio::from(remote))
@@ -176,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_installed_qemu_reports_its_features() {
-        let (features, cpu) = query(Path::new(DEFAULT_BINARY), Accelerator::Tcg, &[]).await;
+        let (features, cpu) = query(Path::new(DEFAULT_BINARY), "q35", Accelerator::Tcg, &[]).await;
         assert!(features.machine_types.iter().any(|name| name == "pc-q35-7.2"), "{features:?}");
         assert!(features.lacks.is_empty() && !features.no_json_netdev, "{features:?}");
         assert_eq!(cpu.unwrap().kvm, None);

@@ -51,6 +51,7 @@ pub mod migration;
 pub mod numa;
 pub mod platform;
 pub mod remote;
+pub mod requirements;
 pub mod runtime;
 pub mod schedule;
 

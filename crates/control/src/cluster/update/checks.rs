@@ -4,8 +4,9 @@ use novacron_model::cluster::MemberView;
 use novacron_model::cluster::host::HostAction;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::update::{ClusterUpdateRequest, RebootPolicy};
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::placement::DryRunVm;
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::{Run, requirements};
 use novacron_model::network::uplink::UplinkLink;
 use novacron_model::storage::replication::{Replica, ReplicaState};
 use novacron_model::{
@@ -109,9 +110,31 @@ pub(super) fn witnesses(view: &ClusterView) -> impl Iterator<Item = String> {
     witnesses.map(|member| format!("the witness \"{}\" is not updated", member.name))
 }
 
-/// What is wrong with the node's pools and uplinks.
-pub(super) fn faults(state: &Snapshot, node: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+/// What the node's hypervisors lack for its VMs, including those that a drain has moved away.
+fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
+    let Some(report) = &node.status.report else { return Vec::new() };
+    let vms =
+        [index::NODE, index::AWAY].map(|index| object::indexed::<Vm>(state, index, node.name()));
+
+    let mut unmet = Vec::new();
+    for vm in vms.iter().flatten() {
+        let mut hypervisors = report.hypervisors.iter();
+        match hypervisors.find(|found| Driver::of_name(&found.driver) == Some(vm.spec.driver)) {
+            Some(found) => {
+                unmet.extend(requirements::unmet(vm, &found.lacks, &found.machine_types));
+            }
+            None => unmet.push(format!("the {} driver is missing", vm.spec.driver)),
+        }
+    }
+    unmet.sort();
+    unmet.dedup();
+    unmet
+}
+
+/// What is wrong with the node's hypervisors, pools and uplinks.
+pub(super) fn faults(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
+    let mut faults = unmet_requirements(state, node);
+    let node = node.name();
     for pool in object::list::<Pool>(state, None) {
         if pool.status.on(node).is_some_and(|usage| usage.error.is_some()) {
             faults.push(format!("pool \"{}\" is unusable", pool.name()));

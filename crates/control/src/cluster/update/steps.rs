@@ -194,7 +194,7 @@ impl Updater<'_> {
         }
         entry.is_drained = self.was_drained_by_update(node);
         if !entry.is_drained {
-            entry.preexisting_faults = checks::faults(self.state, node.name());
+            entry.preexisting_faults = checks::faults(self.state, node);
         }
         let drains_first = self.update.request.reboot == RebootPolicy::Always;
         Progress::Next(if drains_first { UpdateStep::Draining } else { UpdateStep::Updating })
@@ -304,7 +304,7 @@ impl Updater<'_> {
         if self.now < self.update.step_started_at.plus(SETTLE_TIME) {
             return Progress::Working(format!("checking node \"{name}\""));
         }
-        let mut faults = checks::faults(self.state, name).into_iter();
+        let mut faults = checks::faults(self.state, node).into_iter();
         match faults.find(|fault| !entry.preexisting_faults.contains(fault)) {
             Some(fault) => Progress::Blocked(format!("{fault} on node \"{name}\"")),
             None => Progress::Next(UpdateStep::Restoring),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use novacron_model::compute::driver::Driver;
-use novacron_model::compute::vm::{Firmware, VmNodeSelector, VmSpec};
+use novacron_model::compute::vm::VmNodeSelector;
 use novacron_model::network::NetworkKind;
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::project::PlacementPolicy;
@@ -153,7 +153,7 @@ pub(crate) fn placement_constraints(
     let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
     let mut constraints = PlacementConstraints {
         driver: vm.spec.driver,
-        features: required_features(&vm.spec),
+        features: vm.spec.required_features(),
         on: vm.spec.on.clone(),
         initial_node: vm
             .spec
@@ -246,13 +246,4 @@ fn constrain_by_volume(
     images.extend(volume.spec.image.clone());
     constraints.unplaced_volumes.push((volume_key, volume));
     Ok(())
-}
-
-fn required_features(spec: &VmSpec) -> Vec<&'static str> {
-    let firmware = match spec.firmware {
-        Firmware::Bios => None,
-        Firmware::Uefi => Some("uefi"),
-        Firmware::UefiSecure => Some("uefi_secure"),
-    };
-    firmware.into_iter().chain(spec.tpm.then_some("tpm")).collect()
 }
