@@ -7,8 +7,11 @@ use novacron_model::cluster::update::{
     ClusterUpdate, ClusterUpdatePlan, ClusterUpdateRequest, CurrentUpdate, NodeUpdate,
     NodeUpdatePlan, RebootPolicy, UpdateStep,
 };
-use novacron_model::task::Action;
-use novacron_model::{ClusterView, Error, Name, Node, Object, Result, Seconds, Task, Time, key};
+use novacron_model::task::{Action, TaskState};
+use novacron_model::tenancy::project;
+use novacron_model::{
+    ClusterView, Error, Name, Node, Object, Project, Result, Seconds, Task, Time, key,
+};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::host_operation::{self, HostOperation};
@@ -19,6 +22,8 @@ pub(super) use steps::plan;
 /// The task's status section.
 pub(super) const SECTION: &str = "update";
 const NODE_TIMEOUT: std::ops::RangeInclusive<Seconds> = Seconds(10)..=Seconds(86_400);
+/// After this time there may be new packages, so a run no longer continues an interrupted one.
+const CONTINUATION_WINDOW: Seconds = Seconds(86_400);
 
 /// What an update would do now, and why it would be refused.
 pub fn dry_run(
@@ -38,7 +43,14 @@ pub fn dry_run(
         plan.problems
             .push(format!("task {} is updating or shutting down the cluster", task.name()));
     }
+    let finished = finished_earlier(state, body, now)?;
     for node in &selected(state, view, &body.nodes)? {
+        if finished.iter().any(|entry| entry.node.as_str() == node.name()) {
+            let name = node.name();
+            plan.warnings.push(format!("node \"{name}\" is skipped: the last run has updated it"));
+            continue;
+        }
+
         plan.problems.extend(checks::before_update(node, body));
         let (migrations, blocked_vms) =
             if reboots { checks::drain_forecast(state, node, now)? } else { (0, Vec::new()) };
@@ -53,6 +65,27 @@ pub fn dry_run(
         plan.warnings.extend(checks::witnesses(view));
     }
     Ok(plan)
+}
+
+/// The nodes that an interrupted update has finished, if this request continues that update.
+fn finished_earlier(
+    state: &Snapshot,
+    body: &ClusterUpdateRequest,
+    now: Time,
+) -> Result<Vec<NodeUpdate>> {
+    let project = object::expect::<Project>(state, None, project::DEFAULT)?;
+    let tasks = object::list::<Task>(state, Some(project.meta.uid)).into_iter();
+    let ended = tasks.filter_map(|task| task.status.outcome.zip(task.status.update));
+    let Some((outcome, last)) = ended.max_by_key(|(outcome, _)| outcome.finished) else {
+        return Ok(Vec::new());
+    };
+
+    let continues = outcome.state != TaskState::Succeeded
+        && now < outcome.finished.plus(CONTINUATION_WINDOW)
+        && last.request.reboot == body.reboot
+        && body.nodes.is_empty();
+    let done = last.nodes.into_iter().filter(|entry| entry.step == UpdateStep::Done);
+    Ok(if continues { done.collect() } else { Vec::new() })
 }
 
 /// The nodes with these names, or all, with the leader last.
@@ -88,12 +121,16 @@ pub fn start(
         is_drained: false,
         preexisting_faults: Vec::new(),
     };
+    // Skipped nodes are listed as done, so that a third run skips them too.
+    let mut nodes = finished_earlier(request.state, body, request.now)?;
+    nodes.extend(plan.nodes.into_iter().map(waiting));
+
     let update = ClusterUpdate {
         request: body.clone(),
         is_paused: false,
         step_started_at: request.now,
         summary: "starting".to_owned(),
-        nodes: plan.nodes.into_iter().map(waiting).collect(),
+        nodes,
     };
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     object::put_section(&mut txn, request.state, &task_key, SECTION, &update, Vec::new())?;

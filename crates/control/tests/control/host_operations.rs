@@ -23,6 +23,8 @@ struct Site {
     /// The commands that the hosts have run.
     journal: Vec<String>,
     needs_reboot: &'static [&'static str],
+    /// The hosts whose commands fail.
+    broken: &'static [&'static str],
 }
 
 impl Site {
@@ -43,7 +45,7 @@ impl Site {
             ..MemberView::default()
         };
         let view = ClusterView::of(None, 1, NODES.map(member).into());
-        let mut site = Self { world, view, journal: Vec::new(), needs_reboot: &[] };
+        let mut site = Self { world, view, journal: Vec::new(), needs_reboot: &[], broken: &[] };
         for node in NODES {
             site.boot(node);
         }
@@ -105,7 +107,7 @@ impl Site {
             action: request.action,
             is_finished: true,
             needs_reboot,
-            error: None,
+            error: self.broken.contains(&node).then(|| "it failed".to_owned()),
         };
         self.world.report(&self.world.key::<Node>(node), "host_command_result", &result);
         if request.action == HostAction::Reboot {
@@ -131,6 +133,27 @@ fn only_a_node_that_needs_a_reboot_is_drained() {
     assert_eq!(site.world.outcome(task), "succeeded");
     assert_eq!(site.journal, ["Update b+web", "Reboot b", "Update c", "Update a"]);
     assert_eq!(site.in_maintenance(), [""; 0]);
+}
+
+#[test]
+fn a_second_run_skips_the_nodes_that_the_first_has_finished() {
+    let mut site = Site::new(4);
+    site.broken = &["c"];
+    for expected in [&["Update b+web", "Update c"][..], &["Update c"]] {
+        let task = site.update(RebootPolicy::Never, false).unwrap();
+        site.run(30);
+        assert!(site.world.outcome(task).starts_with("failed"));
+        assert_eq!(std::mem::take(&mut site.journal), expected);
+    }
+
+    site.broken = &[];
+    site.update(RebootPolicy::Never, false).unwrap();
+    site.run(30);
+    assert_eq!(std::mem::take(&mut site.journal), ["Update c", "Update a"]);
+
+    site.update(RebootPolicy::Never, false).unwrap();
+    site.run(40);
+    assert_eq!(site.journal.len(), 3, "a run after a complete one takes every node");
 }
 
 #[test]
