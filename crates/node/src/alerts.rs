@@ -3,6 +3,7 @@
 mod certificate;
 mod health;
 mod hosts;
+mod networks;
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use health::{ClockSkew, FailingDisks};
 pub use hosts::{HostDirectory, LocalHost};
+pub use networks::DeadNetworks;
 
 /// Serves the facts of this host on every node, and runs alerting on a replica.
 pub struct AlertService {
@@ -47,7 +49,7 @@ impl NodeService for AlertService {
                 run_alerting(store, alerting).await;
             }
         };
-        let work = futures::future::join(alerting, self.host.watch_disks());
+        let work = futures::future::join(alerting, self.host.watch_health());
         stop.run_until_cancelled(Box::pin(work)).await;
         Ok(())
     }

@@ -49,6 +49,7 @@ pub const ALL: &[BuiltIn] = &[
     host_health::DISK_FAILING,
     host_health::NIC_DOWN,
     host_health::CLOCK_SKEW,
+    host_health::NETWORK_DOWN,
     checks::POOL_FILLING,
     replication::DEGRADED,
     san::DEGRADED,
@@ -86,6 +87,7 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (host_health::NIC_DOWN.name, host_health::is_supported),
     (host_health::CLOCK_SKEW.name, host_health::is_supported),
     (interruptions::RULE.name, interruptions::is_supported),
+    (host_health::NETWORK_DOWN.name, interruptions::is_supported),
 ];
 
 /// Whether every cluster has a built-in rule of this name.

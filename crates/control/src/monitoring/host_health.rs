@@ -1,4 +1,4 @@
-//! The built-in rules for the disks, NICs and clocks of the hosts.
+//! The built-in rules for the disks, networks and clocks of the hosts.
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::alert::Severity;
@@ -29,6 +29,14 @@ pub(super) const CLOCK_SKEW: BuiltIn = BuiltIn {
     description: "The clock of a host is more than a second from those of the others.",
     severity: Severity::Warning,
     pending: Seconds(120),
+    check: Check::Source,
+};
+
+pub(super) const NETWORK_DOWN: BuiltIn = BuiltIn {
+    name: "network-down",
+    description: "A host's cluster network, data network or encrypted overlay carries no traffic.",
+    severity: Severity::Critical,
+    pending: Seconds(60),
     check: Check::Source,
 };
 

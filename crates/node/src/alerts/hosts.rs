@@ -1,5 +1,5 @@
 //! The facts about each host that alerting needs: its addresses, which the routes of projects must
-//! not reach, when its certificate expires, the health of its disks, and its clock.
+//! not reach, when its certificate expires, the health of its disks and networks, and its clock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,17 +21,19 @@ use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::network::host_nic::{HostNicLink, HostNicUsage};
 use novacron_model::{Member as MemberKind, Node, Object, Result, Seconds, Time};
 use novacron_raft::transport::{Body, full};
-use novacron_store::{Store, object};
+use novacron_store::{Snapshot, Store, object};
 use novacron_trace::recorder;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
 use super::certificate::certificate_expiry;
+use super::networks::{self, FailedPath};
 
 const ROUTE: &str = "host-facts";
 const FACTS_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 const SMART_INTERVAL: Duration = Duration::from_mins(10);
 /// After a slower response, the reported time says too little about the clock.
 const ROUND_TRIP_MAX_MS: u64 = 500;
@@ -44,6 +46,8 @@ pub(super) struct Facts {
     #[serde(default)]
     pub disks: Vec<DiskHealth>,
     #[serde(default)]
+    pub failed_paths: Vec<FailedPath>,
+    #[serde(default)]
     time: Option<Time>,
 }
 
@@ -52,15 +56,33 @@ pub struct LocalHost {
     certificate: ServedCertificate,
     store: Arc<dyn Store>,
     disks: watch::Sender<Vec<DiskHealth>>,
+    failed_paths: watch::Sender<Vec<FailedPath>>,
 }
 
 impl LocalHost {
     pub fn new(certificate: ServedCertificate, store: Arc<dyn Store>) -> Self {
-        Self { certificate, store, disks: watch::Sender::default() }
+        Self {
+            certificate,
+            store,
+            disks: watch::Sender::default(),
+            failed_paths: watch::Sender::default(),
+        }
     }
 
-    /// Reads the disks periodically, and never returns.
-    pub(super) async fn watch_disks(&self) {
+    /// Checks the disks and the networks periodically, and never returns.
+    pub(super) async fn watch_health(&self) {
+        tokio::join!(self.watch_disks(), self.watch_networks());
+    }
+
+    async fn watch_networks(&self) {
+        loop {
+            let failed_paths = networks::probe(&self.store.snapshot(), recorder::node()).await;
+            self.failed_paths.send_replace(failed_paths);
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    async fn watch_disks(&self) {
         loop {
             let previous = self.disks.borrow().clone();
             self.disks.send_replace(smart::read(&previous).await);
@@ -102,6 +124,7 @@ impl LocalHost {
             addresses,
             certificate_expires: certificate_expiry(&self.certificate),
             disks,
+            failed_paths: self.failed_paths.borrow().clone(),
             time: Some(clock::now()),
         }
     }
@@ -155,6 +178,10 @@ impl HostDirectory {
         Self { member, local, known: Mutex::default(), clocks: std::sync::Mutex::default() }
     }
 
+    pub(super) fn state(&self) -> Result<Snapshot> {
+        self.member.peers.snapshot()
+    }
+
     /// The recent measurements of the members' clocks. Only the leader makes them.
     pub(super) fn clock_offsets(&self) -> Vec<(String, i64)> {
         let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -196,6 +223,7 @@ impl HostDirectory {
             tokio::time::timeout(REQUEST_TIMEOUT, self.fetch(&name)),
             tokio::time::timeout(REQUEST_TIMEOUT, tokio::net::lookup_host(&member.spec.address)),
         );
+        let old = old.map(|old| Facts { failed_paths: Vec::new(), ..old });
         let mut facts = reported.ok().flatten().or(old).unwrap_or_default();
         // The advertised address may belong to a NAT gateway, and is known without a response.
         if let Ok(Ok(advertised)) = resolved {
