@@ -141,13 +141,13 @@ pub const POWERSHELL_TESTS: Phase = Phase::new("Hyper-V script in PowerShell", |
 });
 
 pub const SIMULATION: Phase =
-    Phase::new("simulation, optimized", |shell| simulate(shell, "1000", &[]));
+    Phase::new("simulation, optimized", |shell| simulate(shell, "100", &[]));
 
 /// Turns on openraft's assertions on its own state, which are slow.
 pub const SIMULATION_WITH_ASSERTIONS: Phase = Phase::new("simulation, with assertions", |shell| {
     let assertions = "profile.simulation.package.validit.debug-assertions=true";
     let filter = "test(/^fault_simulation::random_faults/)";
-    simulate(shell, "100", &["-E", filter, "--config", assertions])
+    simulate(shell, "10", &["-E", filter, "--config", assertions])
 });
 
 pub const SOAK: Phase = Phase::new("soak test", |shell| {

@@ -61,7 +61,7 @@ impl SimUser {
         object::get(&state, project, name)
     }
 
-    async fn admit(
+    pub async fn admit(
         &self,
         mut decide: impl FnMut(&mut Request<'_>) -> Result<Admitted>,
     ) -> Result<Option<Uuid>> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_driver::Handle;
 use novacron_driver_sim::SimWorld;
 use novacron_host::watchdog::{ExpiryAction, FencingWatchdog, GuestProcess};
 use novacron_model::cluster::lease::Lease;
@@ -32,7 +33,10 @@ struct State {
     killed: BTreeMap<GuestProcess, &'static str>,
     disabled: bool,
     never_freezes: bool,
+    before_kill: Option<KillObserver>,
 }
+
+type KillObserver = Box<dyn Fn(&Handle) + Send>;
 
 impl SimWatchdog {
     /// Starts a watchdog that runs until its last clone is dropped; must be called within a
@@ -42,6 +46,11 @@ impl SimWatchdog {
         let watchdog = Self(Arc::new(shared));
         tokio::spawn(watch(Arc::downgrade(&watchdog.0)));
         watchdog
+    }
+
+    /// Shows each guest that is about to be killed to `observer`.
+    pub fn observe_kills(&self, observer: impl Fn(&Handle) + Send + 'static) {
+        self.0.lock().before_kill = Some(Box::new(observer));
     }
 
     /// An injected bug: the lease is ignored.
@@ -81,20 +90,30 @@ impl Shared {
     }
 
     fn fence_if_expired(&self) {
-        let State { lease, guests, killed, disabled, never_freezes } = &mut *self.lock();
-        if *disabled || lease.is_some_and(|lease| lease.holds(self.now())) {
+        let state = &mut *self.lock();
+        if state.disabled || state.lease.is_some_and(|lease| lease.holds(self.now())) {
             return;
         }
 
-        guests.retain(|guest, _| self.is_alive(*guest));
-        for (guest, action) in guests {
-            if *action == ExpiryAction::Kill || *never_freezes {
-                self.world.crash(guest.uid);
-                killed.insert(*guest, "");
+        state.guests.retain(|guest, _| self.is_alive(*guest));
+        for (guest, action) in state.guests.clone() {
+            if action == ExpiryAction::Kill || state.never_freezes {
+                self.kill(state, guest, "");
             } else {
                 self.world.set_stopped(guest.uid, true);
             }
         }
+    }
+
+    fn kill(&self, state: &mut State, guest: GuestProcess, reason: &'static str) {
+        let Some(handle) = self.world.find(guest.uid).filter(|_| self.is_alive(guest)) else {
+            return;
+        };
+        if let Some(observer) = &state.before_kill {
+            observer(&handle);
+        }
+        state.killed.insert(guest, reason);
+        self.world.crash(guest.uid);
     }
 }
 
@@ -150,10 +169,7 @@ impl FencingWatchdog for SimWatchdog {
     }
 
     async fn kill(&self, guest: GuestProcess, reason: &'static str) -> Result<()> {
-        if self.0.is_alive(guest) {
-            self.0.lock().killed.insert(guest, reason);
-            self.0.world.crash(guest.uid);
-        }
+        self.0.kill(&mut self.0.lock(), guest, reason);
         Ok(())
     }
 

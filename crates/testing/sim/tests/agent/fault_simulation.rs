@@ -9,7 +9,7 @@
 //!
 //! A seed fixes the random choices, but not the order of tasks that are ready at the same time, so
 //! a failure may take several runs to reproduce. `NOVACRON_SEED=17` selects the seed and
-//! `NOVACRON_RUNS=200` the number of runs.
+//! `NOVACRON_RUNS=20` the number of full runs. Without the latter, there are three short ones.
 
 mod clients;
 mod convergence;
@@ -30,16 +30,19 @@ use tokio::time::sleep;
 use crate::test_cluster::{InjectedBug, TestCluster, run_simulated};
 use oracle::{EventCounts, Oracle, Property};
 
-const FAULTS_PER_RUN: u64 = 20;
+/// Some bugs need a cluster that has been through many elections and failovers.
+const FAULTS_PER_RUN: u64 = 200;
+/// For unoptimized builds, and for injected bugs, which show early.
+const FAULTS_PER_SHORT_RUN: u64 = 20;
 /// Maximum intervals between faults: within a commit, a migration or an election, and longer than a
 /// lease.
-const FAULT_INTERVALS_MS: [u64; 5] = [30, 500, 2_000, 3_000, 12_000];
-const RUN_TIMEOUT: Duration = Duration::from_mins(15);
+const FAULT_INTERVALS_MS: [u64; 6] = [30, 500, 2_000, 3_000, 12_000, 30_000];
+const RUN_TIMEOUT: Duration = Duration::from_hours(2);
 /// Each injected bug shows in at least one run in ten, so this many runs cannot miss it by chance.
 const RUNS_TO_CATCH: u64 = 300;
 
 /// Runs one simulation to its end, or until the given property is violated.
-fn run_seed(seed: u64, injected_bug: Option<(InjectedBug, Property)>) -> Arc<Oracle> {
+fn run_seed(seed: u64, faults: u64, injected_bug: Option<(InjectedBug, Property)>) -> Arc<Oracle> {
     // Shown if the run panics.
     println!("seed {seed}");
     run_simulated(async {
@@ -47,7 +50,7 @@ fn run_seed(seed: u64, injected_bug: Option<(InjectedBug, Property)>) -> Arc<Ora
             TestCluster::seeded(3 + seed % 3, seed, injected_bug.map(|(fault, _)| fault)).await;
         let oracle = Oracle::of(&cluster);
         tokio::select! {
-            () = run_workload(&mut cluster, &oracle, Rng::new(seed)) => {}
+            () = run_workload(&mut cluster, &oracle, faults, Rng::new(seed)) => {}
             () = sleep(RUN_TIMEOUT) => {
                 oracle.record(Property::Converges, Err("the run timed out".to_owned()));
             }
@@ -57,7 +60,7 @@ fn run_seed(seed: u64, injected_bug: Option<(InjectedBug, Property)>) -> Arc<Ora
     })
 }
 
-async fn run_workload(cluster: &mut TestCluster, oracle: &Arc<Oracle>, mut rng: Rng) {
+async fn run_workload(cluster: &mut TestCluster, oracle: &Arc<Oracle>, faults: u64, mut rng: Rng) {
     users::launch(cluster).await;
     let mut workload = JoinSet::new();
     users::spawn(cluster, &mut rng, &mut workload);
@@ -67,7 +70,7 @@ async fn run_workload(cluster: &mut TestCluster, oracle: &Arc<Oracle>, mut rng: 
     if rng.below(2) == 0 {
         cluster.network.lose_silently();
     }
-    for _ in 0..FAULTS_PER_RUN {
+    for _ in 0..faults {
         faults::inject(cluster, oracle, &mut rng).await;
         let longest = rng.pick(&FAULT_INTERVALS_MS);
         sleep(Duration::from_millis(longest / 3 + rng.below(longest * 2 / 3))).await;
@@ -94,7 +97,7 @@ fn seeds() -> Vec<u64> {
 #[test]
 fn a_migration_continues_after_its_targets_disk_has_failed() {
     for seed in [630, 896] {
-        let oracle = run_seed(seed, None);
+        let oracle = run_seed(seed, FAULTS_PER_SHORT_RUN, None);
         assert!(oracle.is_ok(), "seed {seed}:\n{}", oracle.report());
     }
 }
@@ -102,14 +105,16 @@ fn a_migration_continues_after_its_targets_disk_has_failed() {
 #[test]
 fn random_faults_violate_no_property() {
     let (mut counts, seeds) = (EventCounts::default(), seeds());
+    let is_long = std::env::var_os("NOVACRON_RUNS").is_some();
+    let faults = if is_long { FAULTS_PER_RUN } else { FAULTS_PER_SHORT_RUN };
     for seed in &seeds {
-        let oracle = run_seed(*seed, None);
+        let oracle = run_seed(*seed, faults, None);
         assert!(oracle.is_ok(), "seed {seed}:\n{}", oracle.report());
         oracle.count(&mut counts);
     }
     println!("{counts:?}");
     // Runs that make no progress would prove nothing.
-    if seeds.len() >= 50 && seeds[0] != seeds[1] {
+    if seeds.len() >= 10 && seeds[0] != seeds[1] {
         for (what, minimum) in
             [("writes", 2500), ("vm.migrated", 200), ("vm.rescued", 20), ("volume.synced", 100)]
         {
@@ -121,7 +126,8 @@ fn random_faults_violate_no_property() {
 fn is_caught(fault: InjectedBug, property: Property) -> bool {
     // A member that detects divergent logs may panic, which does not count.
     let catches = |seed| {
-        std::panic::catch_unwind(|| run_seed(seed, Some((fault, property))).is_broken(property))
+        let run = || run_seed(seed, FAULTS_PER_SHORT_RUN, Some((fault, property)));
+        std::panic::catch_unwind(|| run().is_broken(property))
     };
     (0..RUNS_TO_CATCH).any(|seed| catches(seed).unwrap_or(false))
 }
@@ -150,6 +156,11 @@ fn a_renewal_by_a_deposed_leader_is_caught() {
 #[test]
 fn an_ignored_lease_is_caught() {
     assert!(is_caught(InjectedBug::IgnoredLeases, Property::RunsOnce));
+}
+
+#[test]
+fn a_needless_kill_is_caught() {
+    assert!(is_caught(InjectedBug::KillsInsteadOfFreezes, Property::NoNeedlessKills));
 }
 
 #[test]

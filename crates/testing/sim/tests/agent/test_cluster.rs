@@ -20,10 +20,12 @@ use std::time::Duration;
 
 use novacron_control::cluster::member::was_assigned;
 use novacron_control::cluster::node::register;
+use novacron_control::cluster::settings;
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::cluster::node::NodeSpec;
+use novacron_model::cluster::settings::ClusterSettingsPatch;
 use novacron_model::storage::pool::{PoolKind, PoolSpec};
-use novacron_model::{Bytes, Member, Name, Object, Pool, Vm};
+use novacron_model::{Bytes, Member, Name, Object, Pool, Result, Seconds, Vm};
 use novacron_raft_sim::{Cluster, Faults, Rng, SimNetwork, fast_options};
 use novacron_sim::{Options, SimDrbd, SimNode, SimUser, SimWatchdog};
 use novacron_store::{Key, Put, Store, Txn, object, version};
@@ -159,6 +161,15 @@ impl TestCluster {
             version::active(cluster.user.store.snapshot().state()) == version::KNOWN
         })
         .await;
+
+        // The cost of a test grows with its simulated time.
+        self.set_ha_timeout(Seconds(5)).await.unwrap();
+    }
+
+    pub async fn set_ha_timeout(&self, timeout: Seconds) -> Result<()> {
+        let patch =
+            ClusterSettingsPatch { ha_timeout_seconds: Some(timeout), ..Default::default() };
+        self.user.admit(|request| Ok(settings::update(request, patch)?.0)).await.map(drop)
     }
 
     /// Cuts only the replication links of a node, until the network is healed.

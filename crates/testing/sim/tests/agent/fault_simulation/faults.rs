@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use novacron_control::cluster::ha_suspension;
 use novacron_control::cluster::member::{demote, promote};
-use novacron_model::Member;
+use novacron_model::cluster::ha::SuspendHaRequest;
 use novacron_model::cluster::member::MemberRole;
+use novacron_model::{Member, Seconds};
 use novacron_raft_sim::{Faults, Rng};
 
 use super::oracle::Oracle;
@@ -43,9 +45,14 @@ enum Fault {
     /// A witness joins, or is removed if there is one.
     Witness,
     Fence,
+    /// No member reaches any other.
+    SwitchOutage,
+    SetHaTimeout,
+    SuspendHa,
+    ResumeHa,
 }
 
-const FAULTS: [Fault; 22] = [
+const FAULTS: [Fault; 26] = [
     Fault::Kill,
     Fault::Stop,
     Fault::PowerCut,
@@ -68,6 +75,10 @@ const FAULTS: [Fault; 22] = [
     Fault::Witness,
     Fault::Witness,
     Fault::Fence,
+    Fault::SwitchOutage,
+    Fault::SetHaTimeout,
+    Fault::SuspendHa,
+    Fault::ResumeHa,
 ];
 
 /// Injects one random fault, more often on the leader than on other members.
@@ -85,6 +96,7 @@ pub async fn inject(cluster: &mut TestCluster, oracle: &Oracle, rng: &mut Rng) {
         Fault::Blackout => black_out(cluster, &all).await,
         Fault::Pause => cluster.pause(member_id, Duration::from_millis(rng.below(12_000))),
         Fault::Isolate => cluster.network.isolate(member_id),
+        Fault::SwitchOutage => all.iter().for_each(|member_id| cluster.network.isolate(*member_id)),
         Fault::Split => partition(cluster, &[member_id, other], &all),
         Fault::CutLink => partition(cluster, &[member_id], &[other]),
         Fault::OneWay => cluster.network.cut(other, member_id),
@@ -108,6 +120,11 @@ pub async fn inject(cluster: &mut TestCluster, oracle: &Oracle, rng: &mut Rng) {
         // Operator requests may be refused.
         Fault::Promote => drop(cluster.user.act::<Member>(name(member_id).as_str(), promote).await),
         Fault::Demote => drop(cluster.user.act::<Member>(name(member_id).as_str(), demote).await),
+        Fault::SetHaTimeout => {
+            drop(cluster.set_ha_timeout(Seconds(rng.pick(&[5, 5, 15, 25]))).await);
+        }
+        Fault::SuspendHa => suspend_ha(cluster, Seconds(1 + rng.below(40))).await,
+        Fault::ResumeHa => drop(cluster.user.admit(|request| ha_suspension::resume(request)).await),
         Fault::Witness => change_witness(cluster).await,
         Fault::Fence => {
             for member_id in
@@ -117,6 +134,11 @@ pub async fn inject(cluster: &mut TestCluster, oracle: &Oracle, rng: &mut Rng) {
             }
         }
     }
+}
+
+async fn suspend_ha(cluster: &TestCluster, duration_seconds: Seconds) {
+    let body = SuspendHaRequest { duration_seconds };
+    drop(cluster.user.admit(|request| ha_suspension::suspend(request, body)).await);
 }
 
 async fn black_out(cluster: &mut TestCluster, all: &[u64]) {

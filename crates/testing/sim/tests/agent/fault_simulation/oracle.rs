@@ -31,6 +31,8 @@ pub enum Property {
     Streams,
     /// No VM runs twice.
     RunsOnce,
+    /// Fencing kills a guest only when its VM has been given to another node.
+    NoNeedlessKills,
     /// No guest runs on, or may start on, a copy that lacks an acknowledged write.
     Replicated,
     /// No counter is beyond its limit, or differs from what it counts.
@@ -135,6 +137,8 @@ impl Oracle {
             Property::RunsOnce,
             self.guest_monitor.violations().pop_first().map_or(Ok(()), Err),
         );
+        let needless_kill = self.guest_monitor.needless_kills().pop();
+        self.record(Property::NoNeedlessKills, needless_kill.map_or(Ok(()), Err));
         self.record(Property::Counters, check_capacity(&self.store.snapshot()));
         self.record(Property::NoPanics, PANIC.take().map_or(Ok(()), Err));
     }

@@ -1,16 +1,18 @@
 //! Checks every guest of every machine, on each guest event and periodically.
 //!
 //! A VM runs once if no two of its guests run at the same time, none runs after one of a later
-//! epoch, and each runs in an epoch that the store assigned to its node.
+//! epoch, and each runs in an epoch that the store assigned to its node. Fencing may kill a guest
+//! only if the store no longer assigns its epoch to its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt;
-use novacron_driver::Hypervisor;
+use novacron_driver::{Handle, Hypervisor};
 use novacron_driver_sim::{SimHypervisor, SimWorld};
 use novacron_model::Vm;
+use novacron_model::compute::vm::Placement;
 use novacron_store::{Store, object};
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -25,6 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct GuestMonitor {
     store: Arc<ClusterStore>,
     seen: Arc<Mutex<Seen>>,
+    needless_kills: Arc<Mutex<Vec<String>>>,
 }
 
 #[derive(Default)]
@@ -37,7 +40,7 @@ struct Seen {
 
 impl GuestMonitor {
     pub fn new(store: Arc<ClusterStore>) -> Self {
-        let guest_monitor = Self { store, seen: Arc::default() };
+        let guest_monitor = Self { store, seen: Arc::default(), needless_kills: Arc::default() };
         let monitor = guest_monitor.clone();
         tokio::spawn(async move {
             loop {
@@ -62,6 +65,21 @@ impl GuestMonitor {
     /// Descriptions of guests that ran when they must not have.
     pub fn violations(&self) -> BTreeSet<String> {
         self.seen.lock().unwrap().violations.clone()
+    }
+
+    /// Descriptions of guests that fencing has killed although they still owned their VM.
+    pub fn needless_kills(&self) -> Vec<String> {
+        self.needless_kills.lock().unwrap().clone()
+    }
+
+    pub fn check_kill(&self, member_id: u64, guest: &Handle) {
+        let is_owner = self.placement(guest.uid).is_some_and(|placement| {
+            placement.node == Some(name(member_id)) && placement.owns_epoch(guest.epoch)
+        });
+        if is_owner {
+            let kill = format!("{} was killed on n{member_id}, which still has it", guest.uid);
+            self.needless_kills.lock().unwrap().push(kill);
+        }
     }
 
     fn check(&self) {
@@ -90,9 +108,12 @@ impl GuestMonitor {
     }
 
     fn was_given(&self, uid: Uuid, epoch: u64, member_id: u64) -> bool {
-        let vms = object::list::<Vm>(&self.store.snapshot(), None);
-        let placement =
-            vms.into_iter().find(|vm| vm.meta.uid == uid).and_then(|vm| vm.status.placement);
+        let placement = self.placement(uid);
         placement.is_some_and(|now| (now.epoch, now.node) == (epoch, Some(name(member_id))))
+    }
+
+    fn placement(&self, uid: Uuid) -> Option<Placement> {
+        let vms = object::list::<Vm>(&self.store.snapshot(), None);
+        vms.into_iter().find(|vm| vm.meta.uid == uid)?.status.placement
     }
 }

@@ -28,8 +28,10 @@ pub enum InjectedBug {
     DoubleVotes,
     /// A member that believes it is the leader renews its own lease without a quorum.
     DeposedRenewals,
-    /// Watchdogs kill no guests.
+    /// Watchdogs stop no guests.
     IgnoredLeases,
+    /// Watchdogs kill the guests that they should freeze.
+    KillsInsteadOfFreezes,
     /// Leaders declare nodes lost before their leases expire.
     EarlyLeaseExpiry,
     /// A guest that resumes on the target also resumes on the source.
@@ -81,8 +83,13 @@ pub fn clocks(cluster: &TestCluster, member_id: u64) -> Arc<dyn Clocks> {
 
 pub fn watchdog(cluster: &TestCluster, member_id: u64) -> Arc<dyn FencingWatchdog> {
     let watchdog = cluster.machines[&member_id].watchdog.clone();
-    if cluster.injected_bug == Some(InjectedBug::IgnoredLeases) {
-        watchdog.ignore();
+    let monitor = cluster.guest_monitor.clone();
+    watchdog.observe_kills(move |guest| monitor.check_kill(member_id, guest));
+
+    match cluster.injected_bug {
+        Some(InjectedBug::IgnoredLeases) => watchdog.ignore(),
+        Some(InjectedBug::KillsInsteadOfFreezes) => watchdog.never_freeze(),
+        _ => {}
     }
     Arc::new(watchdog)
 }
