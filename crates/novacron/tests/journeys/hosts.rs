@@ -2,7 +2,7 @@
 
 mod bonds;
 mod data_network;
-mod fixture;
+pub mod fixture;
 mod health;
 mod shutdown;
 mod support_bundle;

@@ -17,17 +17,23 @@ const MARK: u32 = 0x6c6e_726a;
 const SECTOR: usize = 512;
 const SIZE: u64 = 64 << 20;
 
-struct Journal {
+pub struct Journal {
     disk: PathBuf,
-    /// A QEMU wrapper that attaches the journal as an extra disk and boots from it.
-    qemu: PathBuf,
 }
 
 impl Journal {
-    fn start(dir: &Path) -> Self {
+    /// Installs the guest on a raw disk.
+    pub fn on_disk(disk: PathBuf) -> Self {
+        let file =
+            fs::File::options().write(true).create(true).truncate(false).open(&disk).unwrap();
+        file.write_all_at(JOURNAL_GUEST, 0).unwrap();
+        file.set_len(SIZE).unwrap();
+        Self { disk }
+    }
+
+    /// Creates a journal, and a QEMU wrapper that attaches it as an extra disk and boots from it.
+    fn start(dir: &Path) -> (Self, PathBuf) {
         let (disk, qemu) = (dir.join("journal"), dir.join("qemu-with-journal"));
-        fs::write(&disk, JOURNAL_GUEST).unwrap();
-        fs::File::options().write(true).open(&disk).unwrap().set_len(SIZE).unwrap();
         let file = json!({"driver": "file", "filename": disk, "locking": "off"});
         let block = json!({"driver": "raw", "node-name": "journal", "file": file});
         let device = "virtio-blk-pci,drive=journal,share-rw=on,bootindex=0";
@@ -35,7 +41,7 @@ impl Journal {
             "#!/bin/sh\nexec qemu-system-x86_64 \"$@\" -blockdev '{block}' -device {device}\n"
         );
         write_program(&qemu, &script);
-        Self { disk, qemu }
+        (Self::on_disk(disk), qemu)
     }
 
     /// Reads all entries written so far.
@@ -48,6 +54,16 @@ impl Journal {
             (word(0) == MARK).then(|| Entry { boot: word(4), count: word(8) })
         };
         (1..).map_while(read).collect()
+    }
+
+    /// Waits for more entries, checks that none is missing, and returns their number.
+    pub fn check(&self) -> usize {
+        let written = self.entries().len();
+        eventually("more entries", || self.entries().len() > written);
+
+        let entries = self.entries();
+        count_boots(&entries).unwrap();
+        entries.len()
     }
 
     /// Waits for more entries, and checks that the guest has booted exactly `boots` times.
@@ -66,7 +82,7 @@ impl Journal {
     }
 }
 
-fn write_program(path: &Path, script: &str) {
+pub fn write_program(path: &Path, script: &str) {
     fs::write(path, script).unwrap();
     fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
 }
@@ -100,8 +116,8 @@ fn count_boots(entries: &[Entry]) -> Result<usize, String> {
 #[test]
 fn a_guest_never_runs_twice_during_migration_and_failover() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = Journal::start(dir.path());
-    let mut cluster = TestCluster::with_settings(&format!("[qemu]\nbinary = {:?}\n", journal.qemu));
+    let (journal, qemu) = Journal::start(dir.path());
+    let mut cluster = TestCluster::with_settings(&format!("[qemu]\nbinary = {qemu:?}\n"));
     let a = cluster.node("a");
     a.run(&["vm", "create", "web", "--cpus", "1", "--memory", "32MiB", "--ha", "restart"]);
     a.run(&["start", "web"]);
@@ -144,8 +160,8 @@ fn wait_until_ready(observer: &Daemon, node: &str) {
 struct Guest(Child);
 
 impl Guest {
-    fn start(journal: &Journal) -> Self {
-        let mut qemu = Command::new(&journal.qemu);
+    fn start(program: &Path) -> Self {
+        let mut qemu = Command::new(program);
         qemu.args(["-nodefaults", "-display", "none", "-m", "16", "-accel", "tcg"]);
         Self(qemu.stdin(Stdio::null()).spawn().unwrap())
     }
@@ -161,13 +177,13 @@ impl Drop for Guest {
 #[test]
 fn the_journal_detects_a_guest_that_runs_twice() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = Journal::start(dir.path());
-    let first = Guest::start(&journal);
+    let (journal, qemu) = Journal::start(dir.path());
+    let first = Guest::start(&qemu);
     journal.wait_for_boots(1);
     drop(first);
-    let _second = Guest::start(&journal);
+    let _second = Guest::start(&qemu);
     journal.wait_for_boots(2);
     assert_eq!(count_boots(&journal.entries()), Ok(2), "consecutive boots are valid");
-    let _third = Guest::start(&journal);
+    let _third = Guest::start(&qemu);
     eventually("detection of the second guest", || count_boots(&journal.entries()).is_err());
 }

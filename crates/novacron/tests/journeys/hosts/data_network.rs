@@ -1,10 +1,13 @@
 //! Bulk data on a network of its own.
 
+use std::time::{Duration, Instant};
+
 use serde_json::Value;
 
-use super::fixture::Hosts;
+use super::fixture::{Hosts, NODES};
 use crate::network::encryption::{Capture, contains};
 use crate::network::fixture::words;
+use crate::support::daemon::{is_running, pid_of};
 
 fn received_mib(hosts: &mut Hosts, nic: &str) -> u64 {
     let path = format!("cat /sys/class/net/{nic}/statistics/rx_bytes");
@@ -61,4 +64,36 @@ fn memory_crosses_in_the_clear_only_between_nodes_that_trust_the_network() {
     }
     api.run(&words("migrate web --to b --mode pre-copy"));
     assert_eq!(api.sh("web", "md5sum /dev/shm/marker"), checksum);
+}
+
+#[test]
+fn leases_cross_the_data_network_and_an_alert_names_the_dead_one() {
+    let mut hosts = Hosts::start("[cluster]\ndata_network = \"10.88.0.0/24\"\n");
+    let api = hosts.api("a");
+    for (node, number) in NODES.into_iter().zip(1..) {
+        hosts.lab().shell(node, &format!("ip address add 10.88.0.{number}/24 dev eth0")).unwrap();
+    }
+    api.until(&words("cluster members"), "the data addresses", |members| {
+        members
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|member| member["status"]["data_address"].is_string())
+    });
+    api.run(&words("create web --node c --cpus 1 --memory 32MiB --ha restart"));
+    api.run(&words("start web"));
+    let pid = pid_of(&api.vm("web"));
+
+    let cut = "nft 'table inet fault { chain input { type filter hook input priority -500; \
+        ip saddr 10.89.0.0/24 drop; }; }'";
+    for node in NODES {
+        hosts.lab().shell(node, cut).unwrap();
+    }
+
+    // The leader asks each node once a minute, and the rule waits for another.
+    let deadline = Instant::now() + Duration::from_mins(4);
+    while !String::from_utf8_lossy(&api.cli(&["alert", "list"]).stdout).contains("network-down") {
+        assert!(is_running(pid) && Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use novacron_lab::{Daemon as DaemonState, Lab, kill_guests};
@@ -47,11 +47,18 @@ pub struct Hosts {
 impl Hosts {
     /// `settings` are added to those of each node.
     pub fn start(settings: &str) -> Self {
+        let mut hosts = Self::prepare(settings, Path::new(novacron().get_program()));
+        hosts.form();
+        hosts
+    }
+
+    /// Hosts that will run `program` once [`Self::form`] is called.
+    pub fn prepare(settings: &str, program: &Path) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap().to_owned();
-        let real = novacron().get_program().to_str().unwrap().to_owned();
+        let real = program.to_str().unwrap();
         let launcher = dir.path().join("novacron");
-        fs::write(&launcher, LAUNCHER.replace("PROGRAM", &real).replace("DIR", &path)).unwrap();
+        fs::write(&launcher, LAUNCHER.replace("PROGRAM", real).replace("DIR", &path)).unwrap();
         fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
         let mut hosts =
             Self { cluster: TestCluster::of(dir, &launcher), broken: Vec::new(), boots: 0 };
@@ -61,27 +68,36 @@ impl Hosts {
             hosts.set_update(node, "");
             hosts.new_boot_id(node);
         }
-        hosts.lab().form(3).unwrap();
-        hosts.cluster.wait_for_voters();
-        for node in NODES {
-            let has_reported = |shown: &Value| shown["status"]["report"]["system"].is_object();
-            hosts.api("a").until(&["node", "show", node], "its report", has_reported);
-        }
         hosts
     }
 
-    /// Adds the worker `d`, with the settings of `c`.
-    pub fn add_worker(&mut self) {
+    pub fn form(&mut self) {
+        self.lab().form(3).unwrap();
+        self.cluster.wait_for_voters();
+        for node in NODES {
+            self.wait_for_report(node);
+        }
+    }
+
+    /// Adds a worker with the settings of `c`. The first is to be called `d`, and the next `e`.
+    pub fn add_worker(&mut self, name: &str) {
         let settings = fs::read_to_string(self.file("c", "toml")).unwrap();
-        fs::write(self.file("d", "toml"), settings.replace(" c >>", " d >>")).unwrap();
-        self.new_boot_id("d");
+        let settings = settings.replace(" c >>", &format!(" {name} >>"));
+        fs::write(self.file(name, "toml"), settings.replace("c.off", &format!("{name}.off")))
+            .unwrap();
+        self.new_boot_id(name);
+
         let token = self.api("a").run(&words("cluster token create --role worker"));
         let lab = self.lab();
-        lab.add("d").unwrap();
-        lab.start_with("d", &["--join".to_owned(), token.trim().to_owned()]).unwrap();
-        lab.ready("d").unwrap();
+        lab.add(name).unwrap();
+        lab.start_with(name, &["--join".to_owned(), token.trim().to_owned()]).unwrap();
+        lab.ready(name).unwrap();
+        self.wait_for_report(name);
+    }
+
+    fn wait_for_report(&self, node: &str) {
         let has_reported = |shown: &Value| shown["status"]["report"]["system"].is_object();
-        self.api("a").until(&words("node show d"), "its report", has_reported);
+        self.api("a").until(&["node", "show", node], "its report", has_reported);
     }
 
     pub fn lab(&mut self) -> &mut Lab {
@@ -129,9 +145,17 @@ impl Hosts {
         kill_guests(&lab.data(node));
     }
 
+    /// Ends every process of the host at once.
+    pub fn cut_power(&mut self, node: &str) {
+        let lab = &*self.lab();
+        lab.shell(node, "ip link set eth0 down; nft flush ruleset").unwrap();
+        lab.kill(node).unwrap();
+        kill_guests(&lab.data(node));
+    }
+
     pub fn power_on(&mut self, node: &str) {
         self.new_boot_id(node);
-        let number = 1 + NODES.iter().position(|name| *name == node).unwrap();
+        let number = 1 + node.as_bytes()[0] - b'a';
         let address = format!("ip address flush eth0; ip address add 10.89.0.{number}/24 dev eth0");
         self.lab().shell(node, &format!("{address}; ip link set eth0 up")).unwrap();
         self.lab().start(node).unwrap();

@@ -59,3 +59,22 @@ fn guests_shut_down_cleanly_without_their_daemon() {
     daemon.up();
     daemon.wait_for_serial("web", "Power down", 1);
 }
+
+#[test]
+fn a_worker_shuts_the_cluster_down_with_the_token_of_its_ups() {
+    let mut hosts = Hosts::start("");
+    hosts.add_worker("d");
+    let api = hosts.api("a");
+    api.run(&words("user create ups --service"));
+    api.run(&words("role create ups --permission cluster:shutdown --permission project:read --permission task:read"));
+    api.run(&words("role grant ups --user ups --system"));
+    let token = api.run(&words("token create shutdown --user ups"));
+
+    let shutdown = words("cluster shutdown --yes --timeout 6m");
+    assert!(!hosts.api("d").cli(&shutdown).status.success());
+    let mut command = hosts.api("d").command();
+    let output = command.env("NOVACRON_TOKEN", token.trim()).args(shutdown).output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    eventually("the power-off", || hosts.file("d", "off").exists());
+}

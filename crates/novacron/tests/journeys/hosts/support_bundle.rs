@@ -75,3 +75,21 @@ fn a_bundle_covers_every_node_and_holds_no_planted_secret() {
     let shown = api.run(&["config", "show", "--config", settings.to_str().unwrap()]);
     assert!(!shown.contains("PLANTED-5") && !shown.contains("PLANTED-6"), "{shown}");
 }
+
+#[test]
+fn a_node_that_starts_without_a_quorum_gives_a_bundle() {
+    let mut hosts = Hosts::start("");
+    for node in NODES {
+        hosts.lab().kill(node).unwrap();
+    }
+    hosts.lab().start("a").unwrap();
+
+    let archive = hosts.file("a", "tar.gz");
+    let archive = archive.to_str().unwrap();
+    let api = hosts.api("a");
+    eventually("the refusal", || {
+        String::from_utf8_lossy(&api.cli(&["list"]).stderr).contains("quorum")
+    });
+    api.run(&["support-bundle", archive]);
+    assert!(run_on_host("tar", &["-tf", archive]).contains("nodes/a/daemon.log"));
+}

@@ -6,6 +6,7 @@ use novacron_model::Time;
 use serde_json::Value;
 
 use super::fixture::{Hosts, NODES, node_of};
+use crate::cluster::fencing::write_program;
 use crate::network::balancer::client::{Background, get, is_served};
 use crate::network::fixture::{OUTSIDE, SUBNET, words};
 use crate::support::daemon::{eventually, pid_of, state_of};
@@ -198,4 +199,25 @@ fn a_node_whose_vm_fails_to_migrate_is_not_rebooted() {
     assert!(outcome.starts_with("failed: ") && outcome.contains("\"b\""), "{outcome}");
     assert!(hosts.take_journal().is_empty());
     assert_eq!(pid_of(&api.vm("web")), pid);
+}
+
+#[test]
+fn an_update_that_breaks_qemu_ends_at_the_first_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let qemu = dir.path().join("qemu");
+    write_program(
+        &qemu,
+        "#!/bin/sh\n[ ! -e $0.broken ] || exit 127\nexec qemu-system-x86_64 \"$@\"\n",
+    );
+    let hosts = Hosts::start(&format!("[qemu]\nbinary = {qemu:?}\n"));
+    let api = hosts.api("a");
+
+    hosts.set_update("c", &format!("touch {}.broken", qemu.display()));
+    let message = api.fails_with(1, &words("cluster update"));
+    assert!(message.contains("node \"c\": after the update"), "{message}");
+    assert_eq!(hosts.take_journal(), ["update b", "update c"]);
+
+    hosts.set_update("c", &format!("rm {}.broken", qemu.display()));
+    assert_eq!(api.run(&words("cluster update")), "3 of 3 nodes are updated\n");
+    assert_eq!(hosts.take_journal(), ["update c", "update a"]);
 }

@@ -9,7 +9,7 @@ use crate::support::daemon::run_on_host;
 #[test]
 fn a_worker_builds_uplinks_is_updated_and_is_in_a_support_bundle() {
     let mut hosts = Hosts::start("[cluster]\ndata_network = \"10.89.0.0/24\"\n");
-    hosts.add_worker();
+    hosts.add_worker("d");
     let api = hosts.api("a");
     let nic = "ip link add eno2 up type veth peer name vethend; ip link set vethend up";
     hosts.lab().shell("d", nic).unwrap();

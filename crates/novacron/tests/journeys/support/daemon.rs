@@ -438,3 +438,10 @@ pub fn alive(pid: u32) -> bool {
         File::open(format!("/proc/{pid}/stat")).and_then(|mut it| it.read_to_string(&mut stat));
     read.is_ok() && !stat.contains(") Z ")
 }
+
+/// Whether the process is alive and has not been frozen.
+pub fn is_running(pid: u32) -> bool {
+    // The state follows the parenthesized program name; see proc_pid_stat(5).
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with(['R', 'S', 'D']))
+}
