@@ -12,9 +12,9 @@ use super::cluster::{NODES, SPARED};
 /// Each quarter of an hour has the same kills.
 const INTERVAL: Duration = Duration::from_secs(150);
 /// One is shorter than a node's lease, and after the other the node counts as lost.
-const DOWNTIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
+const DOWNTIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(20)];
 /// How long after a kill operations may still fail: a fenced guest has to boot again.
-const RECOVERY: Duration = Duration::from_secs(45);
+const RECOVERY: Duration = Duration::from_secs(55);
 
 #[derive(Default)]
 pub struct Outages {

@@ -2,6 +2,7 @@
 
 pub mod disk_failure;
 pub mod failover;
+pub mod faults;
 pub mod fencing;
 pub mod join;
 pub mod membership;

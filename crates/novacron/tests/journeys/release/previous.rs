@@ -14,7 +14,7 @@ use crate::support::daemon::{Daemon, checkout, pid_of, state_of};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
-fn binary_of(release: Release) -> PathBuf {
+pub fn binary_of(release: Release) -> PathBuf {
     let mut build = Command::new(checkout().join("setup/previous-release"));
     let output = build.arg(release.0).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
