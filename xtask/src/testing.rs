@@ -18,6 +18,7 @@ use self::shell::Shell;
 /// The browser tests of `make test`, relative to `console/e2e`. `.config/nextest.toml` selects its
 /// Rust tests.
 const SMOKE_SPECS: &[&str] = &[
+    "cluster/ha.spec.mjs",
     "cluster/hosts.spec.mjs",
     "cluster/placement.spec.mjs",
     "compute/launch.spec.mjs",
