@@ -1,6 +1,7 @@
 //! HA failover time: of three real nodes in network namespaces, the VM's node is partitioned from
 //! the others.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -10,7 +11,12 @@ use serde_json::Value;
 use super::daemon::binary;
 use super::report::{Report, median};
 
-const ROUNDS: usize = 20;
+const ROUNDS: usize = 5;
+/// The default HA timeout.
+const HA_TIMEOUT_SECONDS: f64 = 15.0;
+/// What a failover may take beyond the timeout, a plain start and an election.
+const MARGIN_SECONDS: f64 = 3.0;
+const ELECTION_SECONDS: f64 = 3.0;
 const TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const VM: &str = "web";
@@ -22,27 +28,38 @@ pub fn measure(report: &mut Report) -> Result<()> {
     }
     let dir = tempfile::tempdir()?;
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-bench", &binary(), false)?;
-    let measured = rounds(&mut lab);
+    let measured = launch(&mut lab, dir.path()).and_then(|start| Ok((start, rounds(&mut lab)?)));
     lab.down()?;
-    let (mut follower, mut leader) = measured?;
-    let details = |times: &[f64]| {
+    let (start, (follower, leader)) = measured?;
+
+    let goal = (HA_TIMEOUT_SECONDS + start + MARGIN_SECONDS).floor();
+    for (lost, mut times, goal) in
+        [("a follower", follower, goal), ("the leader", leader, goal + ELECTION_SECONDS)]
+    {
+        let title = format!("HA restart after the loss of {lost}");
         let worst = times.iter().copied().fold(0.0, f64::max);
-        format!("median of {ROUNDS}, worst {worst:.1} s; lease 5 s")
-    };
-    let (follower_details, leader_details) = (details(&follower), details(&leader));
-    let title = "HA restart after the loss of a follower";
-    report.with_runs(ROUNDS).at_most(title, median(&mut follower), 8.0, "s", &follower_details);
-    let title = "HA restart after the loss of the leader";
-    report.with_runs(ROUNDS).at_most(title, median(&mut leader), 10.0, "s", &leader_details);
+        let details = format!("worst {worst:.1} s; a plain start takes {start:.1} s");
+        report.with_runs(ROUNDS).at_most(&title, median(&mut times), goal, "s", &details);
+    }
     Ok(())
+}
+
+/// Starts the cluster and the VM. Returns the seconds that the VM's start took.
+fn launch(lab: &mut Lab, dir: &Path) -> Result<f64> {
+    lab.form(3)?;
+    let pool = dir.join("pool");
+    std::fs::create_dir(&pool)?;
+    lab.run("a", &["pool", "create", "nfs", "--shared", "--path", &pool.to_string_lossy()])?;
+
+    let size = ["--cpus", "1", "--memory", "64MiB", "--disk", "1GiB"];
+    lab.run("a", &[&["vm", "create", VM, "--pool", "nfs", "--ha", "restart"], &size[..]].concat())?;
+    let started = Instant::now();
+    lab.run("a", &["start", VM])?;
+    Ok(started.elapsed().as_secs_f64())
 }
 
 /// Failover times in seconds for a follower and for the leader.
 fn rounds(lab: &mut Lab) -> Result<(Vec<f64>, Vec<f64>)> {
-    lab.form(3)?;
-    let small = ["--cpus", "1", "--memory", "64MiB", "--ha", "restart"];
-    lab.run("a", &[&["vm", "create", VM], &small[..]].concat())?;
-    lab.run("a", &["start", VM])?;
     let (mut follower, mut leader) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         follower.push(measure_failover(lab, false)?);

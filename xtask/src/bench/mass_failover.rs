@@ -32,6 +32,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
 /// Seconds from the failure of the nodes until their VMs run on others.
 fn restart_time(failing_nodes: usize, vms: usize) -> Result<f64> {
     let daemon = workers::start_voter()?;
+    daemon.cli(&["cluster", "set", "--ha-timeout", "5s"])?;
     // The voter would run real guests.
     let nodes = daemon.client()?.get("/v1/nodes")?;
     let voter = nodes["items"][0]["meta"]["name"].as_str().context("no node")?;

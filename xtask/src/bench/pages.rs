@@ -36,7 +36,7 @@ const HEADLINES: [Headline; 5] = [
         figures: &[("commits of 3 members, 64 writers vs. etcd", " with etcd 3.4")],
     },
     Headline {
-        label: "HA restart after a node failure",
+        label: "HA restart of a VM with a disk, with the default timeout of 15 s",
         benchmark: "failover",
         figures: &[
             ("HA restart after the loss of a follower", ""),

@@ -53,6 +53,7 @@ pub(super) fn on_site(
     let kernel = guest::path(Guest::HostKernel, false)?;
     let config = SiteConfig { program: binary(), kernel, layout, storage };
     let mut site = Site::start(&config)?;
+    site.run(&["cluster", "set", "--ha-timeout", "5s"])?;
     measure(&mut site).inspect_err(|_| eprintln!("{}", site.diagnostics()))
 }
 
