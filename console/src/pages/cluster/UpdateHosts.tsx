@@ -70,7 +70,7 @@ export function UpdateHosts({ onStarted, onClose }: Props) {
               />
               <Checkbox
                 multiline
-                label="Allow quorum loss: reboot a voter although the cluster has no quorum without it. HA is suspended meanwhile"
+                label="Allow quorum loss: reboot a voter although the cluster has no quorum without it. HA guests may be stopped"
                 checked={values.allow_quorum_loss}
                 onChange={(allow_quorum_loss) => set({ allow_quorum_loss })}
               />

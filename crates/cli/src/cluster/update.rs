@@ -36,7 +36,7 @@ pub struct UpdateArgs {
     /// Shut down VMs that cannot migrate, and start them after their node's reboot
     #[arg(long, conflicts_with = CONTROLS)]
     stop: bool,
-    /// Reboot a voter although the cluster has no quorum without it; HA is suspended meanwhile
+    /// Reboot a voter although the cluster has no quorum without it; HA guests may be stopped
     #[arg(long, conflicts_with = CONTROLS)]
     allow_quorum_loss: bool,
     /// Time allowed for a node to return, or for a check to pass [default: 30m]

@@ -21,7 +21,7 @@ pub struct ClusterUpdateRequest {
     /// Shut down the VMs that cannot migrate, and start them after their node's reboot.
     #[serde(default)]
     pub stop: bool,
-    /// Reboot a voter although the others have no quorum without it. HA is suspended meanwhile.
+    /// Reboot a voter although the others have no quorum without it. HA guests may be stopped.
     #[serde(default)]
     pub allow_quorum_loss: bool,
     /// How long to wait for a node to return, or for a check to pass: 10 seconds to one day.
