@@ -278,7 +278,9 @@ async fn report_pool(
     let key = Key::from(key::object::<PoolKind>(None, pool.name()));
     let section = format!("{}/{}", pool::NODES, node.name());
     let section_value = PoolNode { node: node.config.node.clone(), usage };
-    let txn = report::section(state, &key, &section, &section_value)?;
+
+    // The scheduler learns from this report that the node's disk is full.
+    let txn = report::section(state, &key, &section, &section_value)?.freeing();
     commit(node, &key, txn).await
 }
 
@@ -310,6 +312,7 @@ async fn usage(
 fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
     let free_changed = old.free.0.abs_diff(new.free.0) > old.total.0 / FREE_SPACE_DIVISOR;
     free_changed
+        || old.is_full() != new.is_full()
         || old.total != new.total
         || old.path != new.path
         || old.error != new.error

@@ -35,8 +35,9 @@ mod simulation;
 mod tournament;
 
 use novacron_model::compute::vm::Ha;
-use novacron_model::{Name, Object, Result, Time, Vm};
-use novacron_store::{Snapshot, Txn, version};
+use novacron_model::storage::pool;
+use novacron_model::{Name, Object, Pool, Result, Time, Vm};
+use novacron_store::{Snapshot, Txn, object, version};
 
 use crate::admission::ProjectRef;
 use crate::cluster::settings;
@@ -79,6 +80,16 @@ pub(crate) fn plan(
     Ok(Plan { wake: Some(next_retry(now)), ..Plan::commit(txn) })
 }
 
+/// The nodes that could not start a VM that fails over, with the reason. The default pool is in a
+/// node's data directory.
+fn nodes_with_full_disks(state: &Snapshot) -> Result<Vec<(Name, String)>> {
+    let Some(pool) = object::get::<Pool>(state, None, pool::DEFAULT)? else {
+        return Ok(Vec::new());
+    };
+    let full = pool.status.nodes.into_iter().filter(|report| report.usage.is_full());
+    Ok(full.map(|report| (report.node, "its data directory is full".to_owned())).collect())
+}
+
 /// When to try again to find room for a VM.
 pub(crate) fn next_retry(now: Time) -> Time {
     Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))
@@ -97,6 +108,10 @@ pub(crate) fn assign(
     cache.refresh(state);
     let mut constraints = placement_constraints(state, project, vm)?;
     cache.add_group_members(&mut constraints);
+    if crate::compute::vm::node(vm).is_some() {
+        constraints.excluded_nodes.extend(nodes_with_full_disks(state)?);
+    }
+
     let request = PlacementRequest::of(cache, vm, &constraints);
     let Some(assignment) =
         cache.best(&request).and_then(|candidate| candidate.assignment(&request))

@@ -107,6 +107,21 @@ fn failover_respects_anti_affinity() {
 }
 
 #[test]
+fn a_vm_does_not_fail_over_to_a_node_with_a_full_disk() {
+    let mut world = World::new(&[("a", 8, 64)]);
+    launch(&mut world, "web", &json!({"ha": "restart"}));
+    world.add_node("b", 8, Bytes::gib(32));
+    world.add_node("c", 8, Bytes::gib(4));
+    let usage = PoolUsage { total: Bytes::gib(100), free: Bytes(0), ..PoolUsage::default() };
+    let report = PoolNode { node: Name::new("b").unwrap(), usage };
+    world.report(&world.key::<Pool>("default"), "nodes/b", &report);
+
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "web"), ("c".into(), 2));
+}
+
+#[test]
 fn guest_that_may_still_run_does_not_fail_over() {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 8)]);
     launch(&mut world, "bound", &json!({"ha": "restart"}));

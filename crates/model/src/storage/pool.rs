@@ -282,6 +282,11 @@ pub struct PoolMount {
 }
 
 impl PoolUsage {
+    /// Whether less is free than the store needs to accept changes.
+    pub fn is_full(&self) -> bool {
+        self.total > Bytes(0) && self.free < Bytes::mib(16)
+    }
+
     fn of_all(nodes: &[PoolNode], shared: bool) -> Self {
         // A node that has never accessed the directory reports no path.
         let mut paths = nodes.iter().map(|node| &node.usage.path).filter(|path| !path.is_empty());
