@@ -28,8 +28,6 @@ use async_trait::async_trait;
 use novacron_model::Result;
 use novacron_model::cluster::lease::Lease;
 use novacron_model::compute::guest::Handle;
-use novacron_model::storage::disk_source::ClaimedFile;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use claims::{CLAIM_WATCHER_SLOT, watch_claims};
@@ -54,15 +52,11 @@ impl From<&Handle> for GuestProcess {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpiryAction {
     Kill,
-    Freeze(HeldDisks),
-}
-
-/// The disks whose locks a frozen guest keeps, so that it must be killed for its successor.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldDisks {
-    /// A claim with a later epoch is that of a successor.
-    pub epoch: u64,
-    pub files: Vec<ClaimedFile>,
+    /// A claim on one of the guest's disks with a later epoch is that of a successor, for which the
+    /// frozen guest is killed.
+    Freeze {
+        epoch: u64,
+    },
 }
 
 /// The daemon's interface to its fencing watchdogs.

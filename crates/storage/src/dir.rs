@@ -27,7 +27,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use novacron_model::storage::disk_source::ClaimedFile;
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
@@ -345,18 +344,22 @@ impl DirPool {
         }
     }
 
-    /// Where a volume's file and its claims are; `None` in a node-local pool.
-    pub async fn claimed_file(&self, uid: Uuid, format: DiskFormat) -> Result<Option<ClaimedFile>> {
-        if self.inner.share.is_none() {
-            return Ok(None);
-        }
-        let path = self.volume_path(uid, format);
-        let claims = claims::folder(&self.inner.path, uid);
-        blocking(move || {
-            let path = path.canonicalize().map_err(io_error::at(&path, "find"))?;
-            Ok(Some(ClaimedFile { path, claims }))
-        })
-        .await
+    /// The directory of a pool that other nodes use too.
+    pub fn shared_path(&self) -> Option<&Path> {
+        self.inner.share.as_ref().map(|_| self.inner.path.as_path())
+    }
+
+    /// Like [`Self::claim`], but fails unless a watchdog can find the claim from the volume's file.
+    pub async fn claim_for_freeze(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        claim: Claim,
+    ) -> Result<()> {
+        self.claim(uid, &claim).await?;
+
+        let file = self.volume_path(uid, format);
+        blocking(move || claims::require_recorded(&file, &claim)).await
     }
 
     /// Fails if [`Self::claim`] would fail, but records nothing.

@@ -35,8 +35,7 @@ pub use image_store::ImageStore;
 pub use novacron_storage::image::Part;
 pub use replica_store::ReplicaStore;
 pub use volume_store::{
-    Freezing, IoRecovery, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore,
-    VolumeTransfers,
+    IoRecovery, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
 };
 
 /// A stream of bytes into or out of a pool.

@@ -10,17 +10,23 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use novacron_model::storage::disk_source::ClaimedFile;
 use uuid::Uuid;
 
 use super::files::{Files, List};
 use super::watch::log;
-use super::{GuestProcess, HeldDisks, freezer};
+use super::{GuestProcess, freezer, locks};
 use crate::hardware::{boot_id, since_boot};
 
 /// The slot that the claim watcher holds, after those of the watchdogs.
 pub const CLAIM_WATCHER_SLOT: u8 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A disk that a frozen guest has locked.
+struct LockedDisk {
+    guest: GuestProcess,
+    epoch: u64,
+    claims_dir: PathBuf,
+}
 
 /// Returns once the lease is valid or no guest is frozen, or at once if another watcher runs.
 pub fn watch_claims(dir: &Path) -> io::Result<()> {
@@ -28,50 +34,45 @@ pub fn watch_claims(dir: &Path) -> io::Result<()> {
     let Some(_slot) = files.lock_slot(CLAIM_WATCHER_SLOT)? else { return Ok(()) };
 
     let mut pools = BTreeSet::new();
-    loop {
-        let guests = frozen_guests(&files)?;
-        if guests.is_empty() {
-            return Ok(());
-        }
-
-        for pool in guests.iter().flat_map(|(_, disks)| &disks.files).filter_map(pool_of) {
-            if pools.insert(pool.clone()) {
+    while !frozen_guests(&files)?.is_empty() {
+        for disk in locked_disks(&files)? {
+            if let Some(pool) = disk.claims_dir.parent().map(Path::to_owned)
+                && pools.insert(pool.clone())
+            {
                 let files = files.clone();
                 thread::Builder::new().spawn(move || watch_pool(&files, &pool))?;
             }
         }
         thread::sleep(POLL_INTERVAL);
     }
+    Ok(())
 }
 
-fn frozen_guests(files: &Files) -> io::Result<Vec<(GuestProcess, HeldDisks)>> {
+fn frozen_guests(files: &Files) -> io::Result<Vec<GuestProcess>> {
     if files.lease().is_some_and(|lease| lease.holds(since_boot())) {
         return Ok(Vec::new());
     }
-
-    let mut guests = Vec::new();
-    for guest in files.guests(List::Freeze)? {
-        match files.held_disks(guest) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            disks => guests.push((guest, disks?)),
-        }
-    }
-    Ok(guests)
+    files.guests(List::Freeze)
 }
 
-fn pool_of(file: &ClaimedFile) -> Option<PathBuf> {
-    file.claims.parent().map(Path::to_owned)
+fn locked_disks(files: &Files) -> io::Result<Vec<LockedDisk>> {
+    let mut disks = Vec::new();
+    for guest in frozen_guests(files)? {
+        // A guest that cannot be read now must not hide the others. The next poll tries again.
+        let Ok(epoch) = files.epoch(guest) else { continue };
+        for volume in locks::open_volumes(guest).unwrap_or_default() {
+            disks.push(LockedDisk { guest, epoch, claims_dir: volume.claims_dir });
+        }
+    }
+    Ok(disks)
 }
 
 /// Ends with the process. A pool that cannot be read is tried again.
 fn watch_pool(files: &Files, pool: &Path) {
     loop {
-        for (guest, disks) in frozen_guests(files).unwrap_or_default() {
-            let mut in_pool =
-                disks.files.iter().filter(|file| pool_of(file).as_deref() == Some(pool));
-            let reason = in_pool
-                .find_map(|file| reason_to_kill(file, guest.uid, disks.epoch).ok().flatten());
-            if let Some(reason) = reason
+        for LockedDisk { guest, epoch, claims_dir } in locked_disks(files).unwrap_or_default() {
+            if claims_dir.starts_with(pool)
+                && let Ok(Some(reason)) = reason_to_kill(&claims_dir, guest.uid, epoch)
                 && let Err(error) = kill(files, guest, reason)
             {
                 log(&format!("guest {} cannot be killed: {error}", guest.uid));
@@ -81,26 +82,24 @@ fn watch_pool(files: &Files, pool: &Path) {
     }
 }
 
-fn reason_to_kill(file: &ClaimedFile, vm: Uuid, epoch: u64) -> io::Result<Option<&'static str>> {
+fn reason_to_kill(claims_dir: &Path, vm: Uuid, epoch: u64) -> io::Result<Option<&'static str>> {
+    let entries = match fs::read_dir(claims_dir) {
+        // The pool is not shared, or not mounted.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        entries => entries?,
+    };
+
     let prefix = format!("{vm}.");
     let mut latest = None;
-    match fs::read_dir(&file.claims) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        entries => {
-            for entry in entries? {
-                let name = entry?.file_name();
-                let claimed = name.to_str().and_then(|name| name.strip_prefix(&prefix));
-                latest = latest.max(claimed.and_then(|epoch| epoch.parse::<u64>().ok()));
-            }
-        }
+    for entry in entries {
+        let name = entry?.file_name();
+        let claimed = name.to_str().and_then(|name| name.strip_prefix(&prefix));
+        latest = latest.max(claimed.and_then(|epoch| epoch.parse::<u64>().ok()));
     }
 
-    Ok(match latest {
-        Some(latest) => (latest > epoch).then_some("another node has claimed its disk"),
-        // In a full pool, a successor can only rename or remove the claim. An empty mount point
-        // has no claims either, but then it has no disk.
-        None => file.path.try_exists()?.then_some("its pool is too full to record a claim"),
-    })
+    // In a full pool, a successor may only be able to remove the guest's claim.
+    let is_taken = latest.is_none_or(|latest| latest > epoch);
+    Ok(is_taken.then_some("another node has claimed its disk"))
 }
 
 fn kill(files: &Files, guest: GuestProcess, reason: &str) -> io::Result<()> {
@@ -120,16 +119,29 @@ mod tests {
     fn only_a_later_or_a_removed_claim_is_a_reason_to_kill() {
         let dir = tempfile::tempdir().unwrap();
         let vm = Uuid::from_u128(1);
-        let file = ClaimedFile { path: dir.path().join("disk"), claims: dir.path().join("claims") };
-        let must_kill = || reason_to_kill(&file, vm, 3).unwrap().is_some();
+        let claims_dir = dir.path().join("claims");
+        let must_kill = || reason_to_kill(&claims_dir, vm, 3).unwrap().is_some();
         assert!(!must_kill(), "the pool is not mounted");
 
-        fs::write(&file.path, "").unwrap();
-        fs::create_dir(&file.claims).unwrap();
+        fs::create_dir(&claims_dir).unwrap();
         assert!(must_kill());
         for (epoch, expected) in [(2, false), (3, false), (4, true)] {
-            fs::write(file.claims.join(format!("{vm}.{epoch}")), "").unwrap();
+            fs::write(claims_dir.join(format!("{vm}.{epoch}")), "").unwrap();
             assert_eq!(must_kill(), expected, "{epoch}");
         }
+    }
+
+    #[test]
+    fn a_disk_that_was_opened_after_the_registration_is_watched() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Files::new(&dir.path().join("keeper"), boot_id());
+        files.prepare().unwrap();
+        let guest = GuestProcess { uid: Uuid::nil(), pid: std::process::id(), start_ticks: 0 };
+        files.add_to_freeze(guest, 3).unwrap();
+        assert!(locked_disks(&files).unwrap().is_empty());
+
+        fs::create_dir(dir.path().join("volumes")).unwrap();
+        let _disk = fs::File::create(dir.path().join("volumes/new.qcow2")).unwrap();
+        assert_eq!(locked_disks(&files).unwrap()[0].claims_dir, dir.path().join("epochs/new"));
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!  lease                     boot id, lease number and expiry, written twice; locked during a thaw
 //!  guests/UID.PID.TICKS      a guest to kill when the lease expires
-//!  freeze/UID.PID.TICKS      a guest to freeze instead; holds its `HeldDisks`
+//!  freeze/UID.PID.TICKS      a guest to freeze instead; holds its epoch
 //!  ended/UID.PID.TICKS       a guest that was killed; holds the reason
 //! ```
 //!
@@ -21,7 +21,7 @@ use std::time::Duration;
 use novacron_model::cluster::lease::Lease;
 use rustix::fs::{FlockOperation, flock};
 
-use super::{GuestProcess, HeldDisks};
+use super::GuestProcess;
 
 const ENDED: &str = "ended";
 
@@ -122,14 +122,14 @@ impl Files {
         File::create(self.entry(List::Kill, guest)).map(drop)
     }
 
-    pub fn add_to_freeze(&self, guest: GuestProcess, disks: &HeldDisks) -> io::Result<()> {
+    pub fn add_to_freeze(&self, guest: GuestProcess, epoch: u64) -> io::Result<()> {
         let staged = self.dir.join(format!("staged-{}", guest.uid));
-        fs::write(&staged, serde_json::to_vec(disks)?)?;
+        fs::write(&staged, epoch.to_string())?;
         fs::rename(staged, self.entry(List::Freeze, guest))
     }
 
-    pub fn held_disks(&self, guest: GuestProcess) -> io::Result<HeldDisks> {
-        Ok(serde_json::from_slice(&fs::read(self.entry(List::Freeze, guest))?)?)
+    pub fn epoch(&self, guest: GuestProcess) -> io::Result<u64> {
+        fs::read_to_string(self.entry(List::Freeze, guest))?.parse().map_err(io::Error::other)
     }
 
     pub fn contains(&self, list: List, guest: GuestProcess) -> io::Result<bool> {

@@ -12,7 +12,7 @@ use novacron_model::{Error, Result};
 
 use super::files::{Files, List};
 use super::watch::SLOTS;
-use super::{ExpiryAction, FencingWatchdog, GuestProcess, HeldDisks, freezer, locks};
+use super::{ExpiryAction, FencingWatchdog, GuestProcess, freezer, locks};
 use crate::hardware::{boot_id, since_boot};
 
 /// After starting a watchdog, lease renewals start no other for this long. On a loaded host, one
@@ -89,7 +89,7 @@ impl FencingWatchdog for ProcessWatchdog {
     async fn guard(&self, guest: GuestProcess, action: ExpiryAction) -> Result<()> {
         self.blocking(move |shared| match action {
             ExpiryAction::Kill => shared.register_to_kill(guest),
-            ExpiryAction::Freeze(disks) => shared.register_to_freeze(guest, &disks),
+            ExpiryAction::Freeze { epoch } => shared.register_to_freeze(guest, epoch),
         })
         .await
     }
@@ -132,7 +132,7 @@ impl FencingWatchdog for ProcessWatchdog {
     }
 
     async fn has_lost_locks(&self, guest: GuestProcess) -> Result<bool> {
-        self.blocking(move |shared| locks::are_lost(guest, &shared.files.held_disks(guest)?)).await
+        self.blocking(move |_| locks::are_lost(guest)).await
     }
 
     async fn thaw(&self, guest: GuestProcess, lease_number: u64) -> Result<()> {
@@ -172,8 +172,8 @@ impl Shared {
         self.start_missing()
     }
 
-    fn register_to_freeze(&self, guest: GuestProcess, disks: &HeldDisks) -> io::Result<()> {
-        self.files.add_to_freeze(guest, disks)?;
+    fn register_to_freeze(&self, guest: GuestProcess, epoch: u64) -> io::Result<()> {
+        self.files.add_to_freeze(guest, epoch)?;
         self.guests().insert(guest);
         self.start_missing()?;
         if !self.files.contains(List::Kill, guest)? {

@@ -68,11 +68,9 @@ pub struct DiskLayers {
     pub key: Option<VolumeKey>,
 }
 
-/// The file of a volume in a shared directory.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct ClaimedFile {
-    /// Without symbolic links.
-    pub path: PathBuf,
-    /// The directory in which a node creates the file `VM.EPOCH` before it opens the volume.
-    pub claims: PathBuf,
+/// For the file `POOL/volumes/UID.FORMAT`, the directory in which a node creates the claim
+/// `VM.EPOCH` before it opens the file. It exists only in a shared pool.
+pub fn claims_dir(volume_file: &Path) -> Option<PathBuf> {
+    let volumes = volume_file.parent().filter(|dir| dir.ends_with("volumes"))?;
+    Some(volumes.with_file_name("epochs").join(volume_file.file_stem()?))
 }

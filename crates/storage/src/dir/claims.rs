@@ -17,6 +17,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use novacron_model::storage::disk_source::claims_dir;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
@@ -49,6 +50,19 @@ pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
         written => written.map_err(io_error::at(&own, "write"))?,
     }
     other_claims(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
+}
+
+/// Fails unless the claim is where the claim watcher looks for it.
+pub fn require_recorded(volume_file: &Path, claim: &Claim) -> Result<()> {
+    let file = volume_file.canonicalize().map_err(io_error::at(volume_file, "find"))?;
+    if claims_dir(&file).is_some_and(|dir| dir.join(name(claim)).exists()) {
+        return Ok(());
+    }
+
+    Err(Error::unavailable(format!(
+        "cannot record a claim for {}: its pool is full, or the file is outside the pool",
+        file.display()
+    )))
 }
 
 fn is_full(error: &std::io::Error) -> bool {

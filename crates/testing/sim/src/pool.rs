@@ -9,9 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::storage::pool::{
-    ByteStream, Claim, Content, CopySource, Freezing, ImageFiles, ImageRequest, ImageStore,
-    Opening, Part, PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source,
-    VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
+    PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source, VolumeClones,
+    VolumeExports, VolumeStore, VolumeTransfers,
 };
 use novacron_agent::{Pool, Pools};
 use novacron_driver::Boot;
@@ -406,8 +406,8 @@ impl VolumeStore for SimPool {
         Ok(())
     }
 
-    async fn prepare_freeze(&self, _uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
-        Ok(Freezing::Safe)
+    async fn prepare_freeze(&self, _uid: Uuid, _: DiskFormat, _: Option<Claim>) -> Result<bool> {
+        Ok(true)
     }
 
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use novacron_driver::Handle;
-use novacron_host::watchdog::{ExpiryAction, HeldDisks};
+use novacron_host::watchdog::ExpiryAction;
 use novacron_model::compute::vm::{Disk, Runtime};
 use novacron_model::{Error, Name, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object, version};
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{machine, storage_migration};
 use crate::node::Node;
-use crate::storage::pool::{Claim, Freezing};
+use crate::storage::pool::Claim;
 
 /// How long the pools may take to prepare for a freeze.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -79,7 +79,7 @@ impl GuardedGuest<'_> {
         }
 
         if let Err(error) = self.register_as_disks_allow().await {
-            // Frozen, the guest would hold locks that nobody watches.
+            // The pool of a new disk may not allow a freeze.
             if last.as_ref().is_some_and(|last| last.volumes != current.volumes) {
                 self.node.leases.guard(self.handle, ExpiryAction::Kill).await?;
             }
@@ -101,24 +101,15 @@ impl GuardedGuest<'_> {
             return Ok(ExpiryAction::Kill);
         }
 
-        let mut held = HeldDisks { epoch: self.epoch(), files: Vec::new() };
+        let claim = self.owned_epoch().map(|epoch| Claim { vm: self.vm.meta.uid, epoch });
         for volume in self.volumes()? {
             let pool = storage_migration::pool_here(self.node, self.vm, &volume);
             let pool = self.node.pool(self.state, pool.as_str()).await?;
-            match pool.volumes().prepare_freeze(volume.meta.uid, volume.spec.format).await? {
-                Freezing::Unsafe => return Ok(ExpiryAction::Kill),
-                Freezing::Safe => {}
-                Freezing::UntilClaimed(file) => {
-                    // A disk without a claim counts as taken, and a volume that has moved has none.
-                    if let Some(epoch) = self.owned_epoch() {
-                        let claim = Claim { vm: self.vm.meta.uid, epoch };
-                        pool.volumes().claim(volume.meta.uid, &claim).await?;
-                    }
-                    held.files.push(file);
-                }
+            if !pool.volumes().prepare_freeze(volume.meta.uid, volume.spec.format, claim).await? {
+                return Ok(ExpiryAction::Kill);
             }
         }
-        Ok(ExpiryAction::Freeze(held))
+        Ok(ExpiryAction::Freeze { epoch: self.epoch() })
     }
 
     /// The latest epoch with which this node may claim the guest's disks.

@@ -13,7 +13,7 @@ use novacron_storage::{QemuImg, ReceiveMode, io_error};
 use uuid::Uuid;
 
 use super::{
-    ByteStream, Claim, Content, CopySource, Freezing, ImageStore, Opening, Pool, PoolExportRequest,
+    ByteStream, Claim, Content, CopySource, ImageStore, Opening, Pool, PoolExportRequest,
     PoolVolumeRequest, Progress, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore,
     VolumeTransfers,
 };
@@ -95,8 +95,8 @@ impl VolumeStore for Block {
         self.pool.check_claim(uid, claim).await
     }
 
-    async fn prepare_freeze(&self, uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
-        Ok(if self.pool.record_clients(uid).await? { Freezing::Safe } else { Freezing::Unsafe })
+    async fn prepare_freeze(&self, uid: Uuid, _: DiskFormat, _: Option<Claim>) -> Result<bool> {
+        self.pool.record_clients(uid).await
     }
 
     async fn evict_clients(&self, uid: Uuid) -> Result<()> {

@@ -24,9 +24,9 @@ use uuid::Uuid;
 
 use super::san::SanPools;
 use super::{
-    ByteStream, Claim, Content, CopySource, Freezing, ImageFiles, ImageRequest, ImageStore,
-    Opening, Part, Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source,
-    VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
+    Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source, VolumeClones,
+    VolumeExports, VolumeStore, VolumeTransfers,
 };
 
 /// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
@@ -204,14 +204,20 @@ impl VolumeStore for Dir {
         self.pool.check_claim(uid, claim).await
     }
 
-    async fn prepare_freeze(&self, uid: Uuid, format: DiskFormat) -> Result<Freezing> {
-        let Some(file) = self.pool.claimed_file(uid, format).await? else {
-            return Ok(Freezing::Safe);
-        };
-        let path = file.path.clone();
+    /// A frozen guest keeps its locks, and is killed once another node replaces its claim.
+    async fn prepare_freeze(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        claim: Option<Claim>,
+    ) -> Result<bool> {
+        let Some(path) = self.pool.shared_path().map(Path::to_owned) else { return Ok(true) };
+        if let Some(claim) = claim {
+            self.pool.claim_for_freeze(uid, format, claim).await?;
+        }
+
         let mount = tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&path));
-        let is_known = mount.await.ok().flatten().is_some_and(|mount| has_known_locks(&mount));
-        Ok(if is_known { Freezing::UntilClaimed(file) } else { Freezing::Unsafe })
+        Ok(mount.await.ok().flatten().is_some_and(|mount| has_known_locks(&mount)))
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {

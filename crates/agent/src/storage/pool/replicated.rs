@@ -13,9 +13,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
-    ByteStream, Claim, Content, CopySource, Freezing, ImageStore, Pool, PoolExportRequest,
-    PoolVolumeRequest, Progress, ReplicaStore, VolumeClones, VolumeExports, VolumeStore,
-    VolumeTransfers,
+    ByteStream, Claim, Content, CopySource, ImageStore, Pool, PoolExportRequest, PoolVolumeRequest,
+    Progress, ReplicaStore, VolumeClones, VolumeExports, VolumeStore, VolumeTransfers,
 };
 
 pub(super) struct Replicated(pub DrbdPool);
@@ -102,8 +101,8 @@ impl VolumeStore for Replicated {
     }
 
     /// A deposed primary stays disconnected until it is demoted, for which its guest must be gone.
-    async fn prepare_freeze(&self, _uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
-        Ok(Freezing::Safe)
+    async fn prepare_freeze(&self, _uid: Uuid, _: DiskFormat, _: Option<Claim>) -> Result<bool> {
+        Ok(true)
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {

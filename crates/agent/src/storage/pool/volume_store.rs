@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use async_trait::async_trait;
-use novacron_model::storage::disk_source::{ClaimedFile, DiskSource};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
@@ -27,18 +27,6 @@ pub enum IoRecovery {
     Ready {
         capacity: Bytes,
     },
-}
-
-/// Whether a guest with a volume can be frozen when its node's lease expires. A frozen guest must
-/// neither keep its VM from starting elsewhere, nor write to the volume after that.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Freezing {
-    /// The guest must be killed.
-    Unsafe,
-    /// The storage cuts the guest off when its successor starts.
-    Safe,
-    /// The guest keeps its locks, so it must be killed once another node claims the file.
-    UntilClaimed(ClaimedFile),
 }
 
 /// Stores volumes by uid. Every `ensure` and `delete` is idempotent.
@@ -98,9 +86,11 @@ pub trait VolumeStore: Send + Sync {
         Ok(())
     }
 
-    /// Prepares for a freeze of the guest that has the volume open.
-    async fn prepare_freeze(&self, _uid: Uuid, _format: DiskFormat) -> Result<Freezing> {
-        Ok(Freezing::Unsafe)
+    /// Prepares for a freeze of the guest that has the volume open, and returns whether that is
+    /// safe: a frozen guest must neither keep its VM from starting elsewhere, nor write to the volume
+    /// after that. The incoming guest of a migration has no claim.
+    async fn prepare_freeze(&self, _uid: Uuid, _: DiskFormat, _: Option<Claim>) -> Result<bool> {
+        Ok(false)
     }
 
     /// On the target of a live migration: called after the source's last write, and before the

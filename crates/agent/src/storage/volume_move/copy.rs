@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
 use crate::node::project_of;
-use crate::storage::pool::PoolVolumeRequest;
+use crate::storage::pool::{Claim, PoolVolumeRequest};
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
 use crate::storage::volume_record::Content;
@@ -143,6 +143,12 @@ impl Mover<'_> {
                 self.match_target_size(handle, rounded).await?;
             }
             self.driver()?.start_mirror(handle, &plan).await?;
+        }
+
+        // The daemon may die after the switch, before the VM's actor has seen the new pool.
+        if node.leases.guards(handle) {
+            let claim = Claim { vm: handle.uid, epoch: handle.epoch };
+            to.volumes().prepare_freeze(uid, moving.to_format, Some(claim)).await?;
         }
         self.follow_mirror(handle, &plan).await
     }

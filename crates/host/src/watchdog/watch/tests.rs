@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::*;
-use crate::watchdog::{ExpiryAction, FencingWatchdog, HeldDisks, ProcessWatchdog};
+use crate::watchdog::{ExpiryAction, FencingWatchdog, ProcessWatchdog};
 
 const EXPIRED: Lease = Lease { number: 1, until: Duration::ZERO };
 
@@ -69,7 +69,7 @@ async fn an_expired_lease_kills_and_freezes_only_the_registered_guests() {
     let (dir, files) = directory(Lease { number: 1, until });
     let [killed, frozen, spared] = [(); 3].map(|()| Sleeper::start());
     files.add_to_kill(killed.guest).unwrap();
-    files.add_to_freeze(frozen.guest, &HeldDisks::default()).unwrap();
+    files.add_to_freeze(frozen.guest, 1).unwrap();
 
     let resets = ResetCounter::default();
     let has_claim_watcher = tokio::sync::Notify::new();
@@ -110,7 +110,7 @@ async fn a_guest_is_thawed_only_under_the_lease_of_the_decision() {
     let (dir, files) = directory(EXPIRED);
     let daemon = ProcessWatchdog::open(dir.path(), |_| Ok(())).unwrap();
     let sleeper = Sleeper::start();
-    daemon.guard(sleeper.guest, ExpiryAction::Freeze(HeldDisks::default())).await.unwrap();
+    daemon.guard(sleeper.guest, ExpiryAction::Freeze { epoch: 1 }).await.unwrap();
     fence(&files, &Guests::read(&files).unwrap(), EXPIRED, &NoReset).await;
     assert_eq!(daemon.frozen_guests().await.unwrap(), [sleeper.guest]);
 
@@ -149,7 +149,7 @@ async fn a_guest_leaves_an_older_watchdog_only_once_a_new_one_runs() {
     let daemon = ProcessWatchdog::open(dir.path(), |_| Ok(())).unwrap();
     let sleeper = Sleeper::start();
     files.add_to_kill(sleeper.guest).unwrap();
-    let freeze = ExpiryAction::Freeze(HeldDisks::default());
+    let freeze = ExpiryAction::Freeze { epoch: 1 };
 
     assert!(daemon.guard(sleeper.guest, freeze.clone()).await.is_err());
     assert_eq!(files.guests(List::Kill).unwrap(), [sleeper.guest]);
