@@ -28,6 +28,9 @@ const PREFIX: &str = "ha-suspension/";
 const REQUESTED: &str = "ha-suspension/requested";
 /// How often the leader records the time that is left, from which its successor continues.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
+/// Long enough for a slow server to reboot. Nothing can fail over while the quorum is missing, and
+/// the node ends the suspension when it returns.
+const RESTART_SUSPENSION: Seconds = Seconds(30 * 60);
 
 pub fn status(state: &Snapshot) -> Result<HaStatus> {
     let mut suspensions = Vec::new();
@@ -116,7 +119,7 @@ pub fn resume(request: &Request<'_>) -> Result<Admitted> {
 /// Suspends HA for the restart of a voter without which there is no quorum.
 pub fn suspend_for_restart(node: &str, now: Time) -> Result<Txn> {
     let actor = format!("node {node}");
-    let mut txn = put(&restart_key(node), &actor, RESTART_GRACE, now)?;
+    let mut txn = put(&restart_key(node), &actor, RESTART_SUSPENSION, now)?;
     let text = format!("HA is suspended while node \"{node}\" restarts: the quorum needs it");
     add_event(&mut txn, &actor, "cluster.ha_suspended", text, now)?;
     Ok(txn)
@@ -193,6 +196,12 @@ impl Countdown {
                 let text = "a suspension of HA has run out".to_owned();
                 add_event(&mut txn, CONTROL, "cluster.ha_resumed", text, time)?;
             } else if now >= observed.seen_at + CHECKPOINT_INTERVAL {
+                // This commit needs a quorum, so that no longer depends on a restarting node.
+                let remaining = if key.as_str() == REQUESTED {
+                    remaining
+                } else {
+                    remaining.min(RESTART_GRACE)
+                };
                 let requested_by = &observed.suspension.requested_by;
                 txn.puts.extend(put(key.as_str(), requested_by, remaining, time)?.puts);
             } else {

@@ -103,6 +103,8 @@ fn a_restart_that_takes_the_quorum_away_stops_no_guest() {
     a.stop();
     std::thread::sleep(std::time::Duration::from_secs(8));
     assert!(is_running(pid), "{}", b.log());
+    let absence = &b.json(&words("node show b"))["status"]["absence"];
+    assert!(absence["seconds"].as_u64() > Some(20 * 60), "too short for a reboot: {absence}");
 
     a.up();
     a.until(&words("cluster ha status"), "HA to resume", |status| {
