@@ -201,6 +201,8 @@ async fn snapshots_survive_transfer_of_volume_in_use() {
     let wanted = written(&source, None).await;
     let from = source.pool.volume(wanted.uid, Qcow2).await.unwrap();
     qemu_img(&["snapshot", "-c", "before", from.to_str().unwrap()]);
+    // Each backup leaves a dirty bitmap.
+    qemu_img(&["bitmap", "--add", from.to_str().unwrap(), "backup"]);
     let (before, length) = (content(&source, &from), fs::metadata(&from).unwrap().len());
     // Simulate a torn read: the tables point to clusters that the copy lacks.
     write(&from, &["write -P 9 0 6M"]);
