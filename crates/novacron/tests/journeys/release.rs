@@ -5,6 +5,7 @@ pub mod first_run;
 pub mod host_commands;
 mod install;
 pub mod interface;
+mod nfs;
 pub mod package;
 pub mod passthrough;
 pub mod previous;

@@ -6,5 +6,6 @@ mod failover;
 mod links;
 mod maintenance;
 mod migration;
+mod outages;
 mod site;
 mod volumes;

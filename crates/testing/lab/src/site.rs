@@ -258,6 +258,22 @@ impl Site {
         self.lan.run(&isolate("off")).map(drop)
     }
 
+    /// Drops all packets from and to these hosts, whose links stay up.
+    pub fn isolate(&self, names: &[&str]) -> Result<()> {
+        for name in names {
+            self.lan.run(&format!("ip link set {name}0 nomaster"))?;
+        }
+        Ok(())
+    }
+
+    /// Undoes [`Self::isolate`].
+    pub fn reconnect(&self) -> Result<()> {
+        for host in &self.hosts {
+            self.lan.run(&format!("ip link set {}0 master lan", host.name))?;
+        }
+        Ok(())
+    }
+
     /// The CLI, without a command.
     pub fn cli(&self) -> Command {
         let mut cli = Command::new(&self.program);

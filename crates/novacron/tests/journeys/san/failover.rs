@@ -47,6 +47,16 @@ fn a_guest_survives_a_lost_path_and_a_migration_and_restarts_when_its_host_is_po
         })?;
         site.host(first)?.heal()?;
 
+        // Nothing fails over without power fencing, so the guest needs no lease.
+        let pids = site.host(first)?.guest_pids()?;
+        site.host(first)?.drop_packets("tcp sport 7601")?;
+        site.until(&["node", "show", first], "its loss", |node| node["status"]["state"] == "lost")?;
+        assert!(!site.host(first)?.has_frozen_guest()?);
+        site.host(first)?.heal()?;
+        site.wait_until_ready()?;
+        writes.wait_for_more()?;
+        assert_eq!(site.host(first)?.guest_pids()?, pids);
+
         migrate(site, second)?;
         let mut writes = site.follow_writes()?;
         let bmc = enable_power_fencing(site, second)?;

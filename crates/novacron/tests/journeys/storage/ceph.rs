@@ -12,7 +12,9 @@ use crate::backup::fixture::{assert_same, back_up, create_repository, volume_con
 use crate::backup::recovery::create_vm;
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
-use crate::support::daemon::{Daemon, eventually, free_port, pid_of, processes, signal};
+use crate::support::daemon::{
+    Daemon, eventually, free_port, is_running, pid_of, processes, signal,
+};
 use crate::support::qmp::Qmp;
 
 const POOL: [&str; 3] = ["pool", "show", "ceph"];
@@ -165,5 +167,43 @@ fn a_frozen_node_is_blocklisted_before_its_vm_restarts() {
     signal(pid_of(&vm), Signal::CONT);
     let status = || Qmp::of(&nodes[index], &vm).call("query-status", &json!({}))["status"].take();
     eventually("a rejected write of the old guest", || status() == "io-error");
+    writer::verify(client);
+}
+
+#[test]
+fn a_frozen_guest_outlives_its_watch_and_is_still_blocklisted() {
+    let ceph = Ceph::start(free_port()).unwrap();
+    let (_dir, mut nodes) = three_voters();
+    add_pool(&nodes[0], &ceph);
+    writer::start(&nodes[0], "ceph", &["--ha", "restart"]);
+    let pid = pid_of(&nodes[0].vm("web"));
+    let index = ["a", "b", "c"].iter().position(|name| *name == node_of(&nodes[0])).unwrap();
+    let image = format!("{}/{}", Ceph::POOL, ceph.run("rbd", &["ls", Ceph::POOL]).unwrap().trim());
+    let watcher = || {
+        let status = ceph.run("rbd", &["status", &image, "--format", "json"]).unwrap();
+        serde_json::from_str::<Value>(&status).unwrap()["watchers"][0]["address"].clone()
+    };
+    let address = watcher();
+
+    nodes.iter_mut().for_each(Daemon::kill);
+    eventually("the freeze", || !is_running(pid));
+    eventually("the end of the watch", || watcher().is_null());
+    nodes.iter_mut().for_each(Daemon::spawn);
+    nodes.iter_mut().for_each(Daemon::ready);
+    eventually("the thaw", || is_running(pid));
+    writer::wait_for_writes(&nodes[index]);
+
+    // A client keeps its address when it reconnects, so the recorded one stays valid.
+    eventually("a new watch", || watcher() == address);
+    let address = address.as_str().unwrap();
+    assert!(ceph.run("rbd", &["image-meta", "list", &image]).unwrap().contains(address));
+
+    nodes[index].kill();
+    let client = &nodes[(index + 1) % 3];
+    client.vm_until("web", "running elsewhere", |vm| {
+        vm["status"]["state"] == "running" && vm["status"]["runtime"]["pid"] != pid
+    });
+    assert!(ceph.run("ceph", &["osd", "blocklist", "ls"]).unwrap().contains(address));
+    writer::wait_for_writes(client);
     writer::verify(client);
 }

@@ -2,6 +2,7 @@
 
 use std::io::Result;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::PathBuf;
 
 use novacron_lab::site::{Layout, Site, SiteConfig, Storage, VOLUME, Writes};
 
@@ -11,10 +12,15 @@ use crate::storage::writer::{self, PAYLOAD_AT, PAYLOAD_MIB};
 
 pub const HA: [&str; 2] = ["--ha", "restart"];
 
+/// The binary for emulated hosts: the release build, if the test run has one.
+pub fn optimized_binary() -> PathBuf {
+    let release = std::env::var_os("NOVACRON_RELEASE_BIN");
+    release.unwrap_or_else(|| novacron().get_program().into()).into()
+}
+
 /// Prints the nodes' logs if the test fails.
 pub fn run_on_site(layout: Layout, storage: Storage, test: impl FnOnce(&mut Site) -> Result<()>) {
-    let release = std::env::var_os("NOVACRON_RELEASE_BIN");
-    let program = release.unwrap_or_else(|| novacron().get_program().into()).into();
+    let program = optimized_binary();
     let config = SiteConfig { program, kernel: guest("hostkernel"), layout, storage };
     let mut site = Site::start(&config).unwrap_or_else(|error| panic!("{error}"));
     let run = AssertUnwindSafe(|| test(&mut site).unwrap_or_else(|error| panic!("{error}")));

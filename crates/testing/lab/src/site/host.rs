@@ -187,6 +187,15 @@ impl Host {
         self.run("nft delete table inet cut").map(drop)
     }
 
+    /// The IDs of the QEMU processes on this host.
+    pub fn guest_pids(&mut self) -> Result<String> {
+        self.run("pgrep --runstates R,S,D,T -f 'guest=[w]eb' || true")
+    }
+
+    pub fn has_frozen_guest(&mut self) -> Result<bool> {
+        Ok(!self.run("pgrep --runstates T -f 'guest=[w]eb' || true")?.is_empty())
+    }
+
     /// A counter of the host's only DRBD device, such as `written` or `received`.
     pub fn counter_kib(&mut self, name: &str) -> Result<u64> {
         let state = self.run("drbdsetup events2 --now --statistics all")?;
