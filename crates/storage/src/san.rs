@@ -182,7 +182,7 @@ impl SanPool {
 
     /// Removes what this node has of a deleted pool. The sessions stay, since others may use them.
     pub async fn close(&self) -> Result<()> {
-        for mapping in Mapping::list(&self.prefix) {
+        for mapping in Mapping::list(&self.prefix)? {
             mapping.remove().await?;
         }
         let removed = tokio::fs::remove_dir_all(&self.state_dir).await;
@@ -214,7 +214,7 @@ impl SanPool {
     /// if nothing is mapped and only opening the pool again would make it use other portals.
     pub fn set_connection(&self, connection: Connection) -> bool {
         self.lun.set_connection(connection);
-        self.lun.takes_new_paths() || !Mapping::list(&self.prefix).is_empty()
+        self.lun.takes_new_paths() || !Mapping::list(&self.prefix).is_ok_and(|all| all.is_empty())
     }
 
     /// Logs in through the portals that have no session.
@@ -231,8 +231,7 @@ impl SanPool {
         };
         let enlarged = enlarged.await;
         let reclaimed = self.reclaim().await;
-        self.forget_unmapped_volumes();
-        enlarged.and(reclaimed)
+        enlarged.and(reclaimed).and(self.forget_unmapped_volumes())
     }
 
     async fn lock_volume(&self, uid: Uuid) -> OwnedMutexGuard<LocalVolume> {
@@ -251,10 +250,11 @@ impl SanPool {
         volumes.entry(uid).or_insert_with(|| Arc::new(new().into())).clone()
     }
 
-    fn forget_unmapped_volumes(&self) {
+    fn forget_unmapped_volumes(&self) -> Result<()> {
         let mapped: Vec<Uuid> =
-            Mapping::list(&self.prefix).iter().map(|found| found.volume).collect();
+            Mapping::list(&self.prefix)?.iter().map(|found| found.volume).collect();
         let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
         volumes.retain(|uid, state| Arc::strong_count(state) > 1 || mapped.contains(uid));
+        Ok(())
     }
 }

@@ -79,7 +79,7 @@ impl SanPool {
         self.map(layout.ready(uid).ok_or_else(|| missing(uid))?).await.map(drop)
     }
 
-    pub(super) fn mapping(&self, uid: Uuid) -> Option<Mapping> {
+    pub(super) fn mapping(&self, uid: Uuid) -> Result<Option<Mapping>> {
         Mapping::find(&self.prefix, &mapping::name(&self.prefix, uid, true))
     }
 
@@ -103,7 +103,7 @@ impl SanPool {
     /// Like [`Self::hold`], without waiting for another holder.
     pub(super) async fn try_hold(&self, uid: Uuid) -> Result<Mapping> {
         self.coordinator.catch_up().await?;
-        let is_open = match self.mapping(uid) {
+        let is_open = match self.mapping(uid)? {
             Some(mapping) => mapping.is_open().await?,
             None => false,
         };
@@ -128,18 +128,18 @@ impl SanPool {
         }
         let name = mapping::name(&self.prefix, volume.volume, volume.is_ready());
         // Removes an older logical volume's device with this name, and this one's `_new` device.
-        for other in Mapping::list(&self.prefix) {
+        for other in Mapping::list(&self.prefix)? {
             if (other.name == name) != (other.id == volume.id) {
                 other.remove().await?;
             }
         }
-        let is_new = Mapping::find(&self.prefix, &name).is_none();
+        let is_new = Mapping::find(&self.prefix, &name)?.is_none();
         if is_new {
             let table = self.table(volume, volume.size()).await?;
             Mapping::create(&name, &volume.id, &self.holder.node, &table).await?;
         }
         let vanished = || Error::unavailable(format!("the device {name} has disappeared"));
-        let mapping = Mapping::find(&self.prefix, &name).ok_or_else(vanished)?;
+        let mapping = Mapping::find(&self.prefix, &name)?.ok_or_else(vanished)?;
         // A partial volume may have no image yet, but the header of a deleted one.
         if is_new && volume.is_ready() {
             self.set_threshold(&mapping).await?;

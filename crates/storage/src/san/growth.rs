@@ -77,7 +77,7 @@ impl SanPool {
     /// it has tried all of them.
     pub async fn grow_ahead(&self) -> Result<()> {
         let mut result = Ok(());
-        for mapping in Mapping::list(&self.prefix) {
+        for mapping in Mapping::list(&self.prefix)? {
             let state = self.volume_state(mapping.volume);
             let Ok(mut local) = state.try_lock() else { continue };
             let written = mapping.sectors_written();
@@ -101,7 +101,7 @@ impl SanPool {
     /// The device's size, if a guest that an I/O error has paused can continue with it. If it lacks
     /// room, the next [`Self::grow_ahead`] grows it.
     pub async fn writable_size(&self, uid: Uuid) -> Option<Bytes> {
-        let mapping = self.mapping(uid)?;
+        let mapping = self.mapping(uid).ok()??;
         let has_room = mapping.current_threshold().await.is_some_and(|found| !found.is_crossed);
         if !has_room && let Ok(mut local) = self.volume_state(uid).try_lock() {
             local.checked_at_sectors = None;
@@ -163,7 +163,7 @@ impl SanPool {
     /// Returns what a writer has left of its reservation, unless the volume is open.
     pub async fn release_reservation(&self, uid: Uuid) -> Result<()> {
         let _local = self.lock_volume(uid).await;
-        match self.mapping(uid) {
+        match self.mapping(uid)? {
             Some(mapping) if !mapping.is_open().await? => self.trim(&mapping).await,
             _ => Ok(()),
         }

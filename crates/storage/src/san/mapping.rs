@@ -5,11 +5,13 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use novacron_base::file::AtomicFile;
 use novacron_model::{Bytes, Result};
+use rustix::io::Errno;
 use tokio::process::Command;
 use uuid::Uuid;
 
@@ -73,21 +75,35 @@ pub(super) struct Mapping {
 
 impl Mapping {
     /// The pool's devices. This neither runs a program nor waits for the LUN.
-    pub fn list(prefix: &str) -> Vec<Self> {
-        let read = |sysfs: PathBuf| {
-            let name = fs::read_to_string(sysfs.join("dm/name")).ok()?.trim().to_owned();
-            let rest = name.strip_prefix(prefix)?.strip_prefix('_')?;
-            let volume = rest.trim_end_matches(PARTIAL_SUFFIX).parse().ok()?;
-            let uuid = fs::read_to_string(sysfs.join("dm/uuid")).ok()?;
-            let id = uuid.strip_prefix(UUID_PREFIX)?.split_once('-')?.0.to_owned();
-            Some(Self { name, volume, id, sysfs })
-        };
-        let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-        devices.map(|entry| entry.path()).filter_map(read).collect()
+    pub fn list(prefix: &str) -> Result<Vec<Self>> {
+        let devices = Path::new("/sys/block");
+        Self::list_in(devices, prefix).map_err(io_error::at(devices, "read"))
     }
 
-    pub fn find(prefix: &str, name: &str) -> Option<Self> {
-        Self::list(prefix).into_iter().find(|mapping| mapping.name == name)
+    /// Callers release the volumes that are not listed, so a failed read must be an error.
+    fn list_in(devices: &Path, prefix: &str) -> io::Result<Vec<Self>> {
+        let mut mappings = Vec::new();
+        for entry in fs::read_dir(devices)? {
+            let sysfs = entry?.path();
+            if let Some(name) = read_attribute(&sysfs, "dm/name")?
+                && let Some(uuid) = read_attribute(&sysfs, "dm/uuid")?
+            {
+                mappings.extend(Self::parse(prefix, name.trim(), &uuid, sysfs));
+            }
+        }
+        Ok(mappings)
+    }
+
+    /// `None` for a device of another pool or program.
+    fn parse(prefix: &str, name: &str, uuid: &str, sysfs: PathBuf) -> Option<Self> {
+        let rest = name.strip_prefix(prefix)?.strip_prefix('_')?;
+        let volume = rest.trim_end_matches(PARTIAL_SUFFIX).parse().ok()?;
+        let id = uuid.strip_prefix(UUID_PREFIX)?.split_once('-')?.0.to_owned();
+        Some(Self { name: name.to_owned(), volume, id, sysfs })
+    }
+
+    pub fn find(prefix: &str, name: &str) -> Result<Option<Self>> {
+        Ok(Self::list(prefix)?.into_iter().find(|mapping| mapping.name == name))
     }
 
     pub async fn create(name: &str, id: &str, node: &str, table: &Table) -> Result<()> {
@@ -161,6 +177,16 @@ impl Mapping {
     }
 }
 
+/// `None` if the device is not one of device-mapper's, or is just being created or removed.
+fn read_attribute(sysfs: &Path, name: &str) -> io::Result<Option<String>> {
+    // In those two phases, `dm-sysfs.c` returns EINVAL, or EIO for a device without a name.
+    let absent = [Errno::NOENT, Errno::NODEV, Errno::INVAL, Errno::IO].map(Some);
+    match fs::read_to_string(sysfs.join(name)) {
+        Err(error) if absent.contains(&Errno::from_io_error(&error)) => Ok(None),
+        text => text.map(Some),
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Threshold {
     pub margin: Bytes,
@@ -225,6 +251,16 @@ mod tests {
         };
         let table = table(&volume, Bytes(2048), Path::new("/dev/lun"));
         assert_eq!(table, "0 2 linear /dev/lun 16\n2 2 linear /dev/lun 2\n");
+    }
+
+    #[test]
+    fn an_unreadable_device_does_not_count_as_unmapped() {
+        let devices = tempfile::tempdir().unwrap();
+        fs::create_dir(devices.path().join("sda")).unwrap();
+        assert_eq!(Mapping::list_in(devices.path(), "pool").unwrap(), []);
+
+        fs::create_dir_all(devices.path().join("dm-0/dm/name")).unwrap();
+        Mapping::list_in(devices.path(), "pool").unwrap_err();
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl SanPool {
     /// node. Its own idle volumes are trimmed first, and released later.
     pub async fn release_idle(&self) -> Result<()> {
         let mut result = self.group.release_stale_lock().await;
-        for mapping in Mapping::list(&self.prefix) {
+        for mapping in Mapping::list(&self.prefix)? {
             result = result.and(self.release_if_idle(&mapping).await);
         }
         result
@@ -90,7 +90,7 @@ impl SanPool {
         let prefix = self.prefix.clone();
         let id = id.to_owned();
         let plan = move |layout: &Layout| {
-            let is_mapped = Mapping::list(&prefix).iter().any(|mapping| mapping.id == id);
+            let is_mapped = Mapping::list(&prefix)?.iter().any(|mapping| mapping.id == id);
             Ok(layout
                 .with_id(&id)
                 .and_then(|volume| plan_release(&*coordinator, &own, volume, is_mapped)))
@@ -126,7 +126,7 @@ impl SanPool {
     /// The caller has locked the volume.
     pub(super) async fn reclaim_volume(&self, volume: &LogicalVolume) -> Result<()> {
         let mut mapping =
-            Mapping::list(&self.prefix).into_iter().find(|found| found.id == volume.id);
+            Mapping::list(&self.prefix)?.into_iter().find(|found| found.id == volume.id);
         let is_usable = volume.is_ready() && volume.nodes(HOLDER).contains(&self.holder);
         if let Some(obsolete) = mapping.as_ref().filter(|_| !is_usable)
             && self.is_obsolete(obsolete).await?
@@ -158,7 +158,7 @@ impl SanPool {
         let layout = self.group.read().await?;
         // Only a mapped volume can be discarded.
         if layout.ready(uid).is_some()
-            && self.mapping(uid).is_none()
+            && self.mapping(uid)?.is_none()
             && let Err(error) = self.try_hold(uid).await
         {
             tracing::debug!(%error, volume = %uid, "a deleted volume is not discarded");
@@ -176,7 +176,7 @@ impl SanPool {
             Change::retag(volume, vec![READY.into()], vec![DELETED.into()])
         };
         self.group.change(move |layout| Ok(layout.with_id(&target).and_then(retag))).await?;
-        let mapping = Mapping::list(&self.prefix).into_iter().find(|mapping| mapping.id == id);
+        let mapping = Mapping::list(&self.prefix)?.into_iter().find(|mapping| mapping.id == id);
         if let Some(mapping) = mapping {
             if mapping.is_open().await? {
                 return Ok(());

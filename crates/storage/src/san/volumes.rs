@@ -47,7 +47,7 @@ impl SanPool {
 
     /// The size of the logical volume.
     pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
-        if let Some(mapping) = self.mapping(uid) {
+        if let Some(mapping) = self.mapping(uid)? {
             return Ok(mapping.size());
         }
         Ok(self.group.read().await?.ready(uid).map(layout::LogicalVolume::size).unwrap_or_default())
