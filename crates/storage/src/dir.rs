@@ -282,7 +282,7 @@ impl DirPool {
     /// it.
     pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf> {
         let path = self.volume_path(wanted.uid, wanted.format);
-        if path.exists() {
+        if files::exists(&path)? {
             return Ok(path);
         }
         let work_dir = self.create_work_dir(wanted.uid).await?;
@@ -300,7 +300,7 @@ impl DirPool {
         progress: Percent<'_>,
     ) -> Result<PathBuf> {
         let path = self.volume_path(wanted.uid, wanted.format);
-        if path.exists() {
+        if files::exists(&path)? {
             return Ok(path);
         }
         let work_dir = self.create_work_dir(wanted.uid).await?;
@@ -308,13 +308,21 @@ impl DirPool {
         work_dir.finish(path).await
     }
 
+    /// Fails if the pool cannot be read or is not mounted.
+    pub async fn has_volume(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
+        let path = self.volume_path(uid, format);
+        if blocking(move || files::exists(&path)).await? {
+            return Ok(true);
+        }
+        self.verify().await.map(|()| false)
+    }
+
     /// Returns the path of an existing volume.
     pub async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
         let path = self.volume_path(uid, format);
-        if tokio::fs::metadata(&path).await.is_ok() {
+        if self.has_volume(uid, format).await? {
             return Ok(path);
         }
-        self.verify().await?;
         Err(Error::unavailable(format!("the volume's file {} is missing", path.display()))
             .hint("check that the pool's disk is mounted and that the file was not removed"))
     }

@@ -94,8 +94,8 @@ impl DrbdPool {
         Ok(LocalCopy {
             endpoint: Some(record.endpoint()?),
             size: record.size,
-            has_failed: dir.has(Marker::Failed) || dir.has(Marker::WasFailed) && !is_attached,
-            is_peer_fenced: dir.has(Marker::PeerFenced),
+            has_failed: dir.has(Marker::Failed)? || dir.has(Marker::WasFailed)? && !is_attached,
+            is_peer_fenced: dir.has(Marker::PeerFenced)?,
             resource,
         })
     }

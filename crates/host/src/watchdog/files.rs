@@ -69,9 +69,15 @@ impl Files {
 
     /// Creates the directory and discards state from an earlier boot.
     pub fn prepare(&self) -> io::Result<()> {
-        if self.lease().is_none() && self.dir.exists() {
+        // A lease that cannot be read may be this boot's, whose guests must stay registered.
+        let is_of_this_boot = match fs::read(self.dir.join("lease")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => false,
+            lease => lease?.starts_with(self.boot_id.as_bytes()),
+        };
+        if !is_of_this_boot && self.dir.try_exists()? {
             fs::remove_dir_all(&self.dir)?;
         }
+
         for folder in [List::Kill.folder(), List::Freeze.folder(), ENDED] {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.dir.join(folder))?;
         }

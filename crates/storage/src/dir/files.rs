@@ -12,6 +12,11 @@ use super::super::io_error;
 /// Attempts to remove a tree that another process is still writing to.
 const REMOVALS: u32 = 5;
 
+/// Unlike [`Path::exists`], this fails if it cannot tell.
+pub fn exists(path: &Path) -> Result<bool> {
+    path.try_exists().map_err(io_error::at(path, "find"))
+}
+
 /// Removes a file or a tree; succeeds if it does not exist.
 pub fn remove_any(path: &Path) -> Result<()> {
     let is_tree = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir());
@@ -47,7 +52,7 @@ pub fn link_once(from: &Path, to: &Path) -> Result<()> {
     let named = match fs::hard_link(from, to) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         // The file system does not support hard links.
-        Err(_) if !to.exists() => fs::rename(from, to),
+        Err(_) if !exists(to)? => fs::rename(from, to),
         linked => linked,
     };
     named.map_err(io_error::at(to, "create"))?;

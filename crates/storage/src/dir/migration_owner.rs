@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::files::{remove_any, sync_dir};
+use super::files::{exists, remove_any, sync_dir};
 use crate::io_error;
 
 const FOLDER: &str = "coming";
@@ -43,8 +43,10 @@ pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> 
     if created_by(pool, volume, migration)? {
         return files.iter().try_for_each(|file| remove_any(file));
     }
-    if let Some(file) = files.iter().find(|file| file.exists()) {
-        return Err(already_exists(file));
+    for file in files {
+        if exists(file)? {
+            return Err(already_exists(file));
+        }
     }
     write(pool, &record_path(pool, volume), migration)
 }

@@ -18,7 +18,7 @@ use novacron_model::{Bytes, Code, Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::secret;
-use crate::dir::files::{remove_any, sync_dir};
+use crate::dir::files::{exists, remove_any, sync_dir};
 use crate::io_error;
 use crate::replica::{Endpoint, Settings};
 
@@ -156,13 +156,13 @@ impl CopyDir {
         })
     }
 
-    pub fn has(&self, marker: Marker) -> bool {
-        self.marker(marker).exists()
+    pub fn has(&self, marker: Marker) -> Result<bool> {
+        exists(&self.marker(marker))
     }
 
     /// Turns `Failed` into `WasFailed` in one step.
     pub fn begin_repair(&self) -> Result<()> {
-        if !self.has(Marker::Failed) {
+        if !self.has(Marker::Failed)? {
             return Ok(());
         }
         let failed = self.marker(Marker::Failed);

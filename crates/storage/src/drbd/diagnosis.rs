@@ -38,7 +38,9 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
         let hint = format!("start LVM's global_filter with {LVM_FILTER}, and remove {ACCEPT_ALL}");
         problems.push(Error::conflict(message).hint(hint));
     }
-    let has_failed = |copy: &&CopyDir| copy.has(Marker::Failed) || copy.has(Marker::WasFailed);
+    let has_failed = |copy: &&CopyDir| {
+        [Marker::Failed, Marker::WasFailed].into_iter().any(|marker| copy.has(marker) == Ok(true))
+    };
     for copy in copies.iter().filter(has_failed) {
         let message = format!("the disk of the DRBD resource {} has failed", copy.resource());
         problems.push(Error::conflict(message).hint("check the thin pool with `lvs` and `dmesg`"));

@@ -61,7 +61,8 @@ pub(super) fn is_replaced(root: &Path) -> bool {
 
 pub(super) fn uninstall_if_unused(root: &Path) -> Result<()> {
     let _guard = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_used = fs::read_dir(root.join(COPIES)).is_ok_and(|mut copies| copies.next().is_some());
+    let copies = root.join(COPIES);
+    let is_used = fs::read_dir(&copies).map_err(io_error::at(&copies, "read"))?.next().is_some();
     if is_used || Path::new(&current()?) != root.join(HELPER) {
         return Ok(());
     }

@@ -216,3 +216,18 @@ async fn snapshots_survive_transfer_of_volume_in_use() {
     qemu_img(&["snapshot", "-a", "before", to.to_str().unwrap()]);
     assert!(content(&target, &to) == before);
 }
+
+#[tokio::test]
+async fn a_volume_that_cannot_be_read_does_not_count_as_missing() {
+    let fixture = fixture().await;
+    let wanted = written(&fixture, None).await;
+    let path = fixture.pool.volume(wanted.uid, Qcow2).await.unwrap();
+    fs::remove_file(&path).unwrap();
+    assert!(!fixture.pool.has_volume(wanted.uid, Qcow2).await.unwrap());
+
+    // A link to itself fails every access, even root's.
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    fixture.pool.has_volume(wanted.uid, Qcow2).await.unwrap_err();
+    fixture.pool.ensure_volume(&wanted).await.unwrap_err();
+    fixture.pool.prepare_incoming(wanted.uid, TAG).await.unwrap_err();
+}

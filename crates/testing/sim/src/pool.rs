@@ -372,6 +372,10 @@ impl VolumeStore for SimPool {
         Ok(DiskSource::File(self.path_of(uid, format)))
     }
 
+    async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
+        Ok(self.source(uid, format).await.is_ok())
+    }
+
     async fn check_key(&self, _: &DiskSource, _: VolumeKey) -> Result<()> {
         Ok(())
     }

@@ -186,6 +186,10 @@ impl VolumeStore for Dir {
         self.pool.volume(uid, format).await.map(DiskSource::File)
     }
 
+    async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
+        self.pool.has_volume(uid, format).await
+    }
+
     async fn grow_volume(
         &self,
         uid: Uuid,

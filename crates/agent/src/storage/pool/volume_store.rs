@@ -38,11 +38,8 @@ pub trait VolumeStore: Send + Sync {
     /// Where the volume's data is; an error if the data is missing.
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource>;
 
-    /// Whether the volume's data exists. A store that can distinguish an outage from a missing
-    /// volume fails during the outage.
-    async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
-        Ok(self.source(uid, format).await.is_ok())
-    }
+    /// Whether the volume's data exists. Fails if the storage cannot be read.
+    async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool>;
 
     /// Grows a block device, or another volume that no guest uses, to at least `size`; returns the
     /// new size.
