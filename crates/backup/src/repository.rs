@@ -65,6 +65,14 @@ impl Repository {
     pub async fn create_on(storage: Arc<dyn Storage>) -> Result<Self> {
         check_object_lock(&*storage).await?;
         if optional(storage.get(CONFIG, None).await)?.is_none() {
+            // An empty repository would suggest that the backups behind the markers are gone.
+            if storage.has_hidden_version(CONFIG).await? {
+                let message = "the location has a repository behind delete markers; open it with \
+                               --immutable if it had Object Lock, remove the markers, or use \
+                               another prefix";
+                return Err(Error::Invalid(message.into()));
+            }
+
             storage.put_new(ID, id_line(&random_name()?)).await?;
             storage.put_new(CONFIG, config_line(FORMAT_VERSION).into()).await?;
         }

@@ -70,6 +70,11 @@ pub trait Storage: Send + Sync {
         None
     }
 
+    /// Whether an object that seems to be missing has a version behind a delete marker.
+    async fn has_hidden_version(&self, _path: &str) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Writes or replaces an object.
     async fn put(&self, path: &str, data: Bytes) -> Result<()>;
 

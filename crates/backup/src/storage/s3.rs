@@ -123,7 +123,7 @@ pub(super) struct S3 {
     /// The server does not implement `If-None-Match`, as Backblaze B2 does not.
     lacks_conditional_put: AtomicBool,
     prefix: Path,
-    description: String,
+    location: S3Location,
     /// The endpoint, bucket and access key id, which errors must not contain.
     private: [String; 3],
 }
@@ -146,7 +146,7 @@ impl S3 {
             with_checksums: OnceLock::new(),
             lacks_conditional_put: AtomicBool::new(false),
             prefix,
-            description: format!("{location:?}"),
+            location: location.clone(),
             private,
         })
     }
@@ -278,7 +278,11 @@ fn stable_description(error: &str, private: &[String]) -> String {
 #[async_trait]
 impl Storage for S3 {
     fn describe(&self) -> String {
-        self.description.clone()
+        format!("{:?}", self.location)
+    }
+
+    async fn has_hidden_version(&self, path: &str) -> Result<bool> {
+        versions::VersionedBucket::new(&self.location)?.has_version(path).await
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {

@@ -60,6 +60,7 @@ impl<'a> Call<'a> {
 
 struct Response {
     status: StatusCode,
+    is_delete_marker: bool,
     body: Vec<u8>,
 }
 
@@ -110,6 +111,25 @@ impl VersionedBucket {
         }
         Ok(parse(&self.require_success(&call, response)?)?.text_of("ObjectLockEnabled")
             == Some("Enabled"))
+    }
+
+    /// Whether any version of the object has data. A plain repository may be on a service without
+    /// versions, or lack the permission to list them; a delete marker then counts as proof.
+    pub async fn has_version(&self, path: &str) -> Result<bool> {
+        match self.list(path).await {
+            Ok(all) => {
+                Ok(all.iter().any(|version| version.path == path && !version.is_delete_marker))
+            }
+            Err(Error::Denied(_) | Error::Storage(_)) => {
+                let call = Call { path: Some(path), ..Call::default() };
+                let response = self.send(&call).await?;
+                if response.status == StatusCode::NOT_FOUND {
+                    return Ok(response.is_delete_marker);
+                }
+                self.require_success(&call, response).map(|_| false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The versions of the objects whose path starts with `prefix`, each object's newest first.
@@ -206,7 +226,7 @@ impl VersionedBucket {
     }
 
     fn require_success(&self, call: &Call<'_>, response: Response) -> Result<Vec<u8>> {
-        let Response { status, body } = response;
+        let Response { status, body, .. } = response;
         if status.is_success() {
             return Ok(body);
         }
@@ -244,6 +264,8 @@ impl VersionedBucket {
     async fn send_once(&self, request: HttpRequest) -> Result<Response, HttpError> {
         let response = self.client.execute(request).await?;
         let status = response.status();
+        let is_delete_marker =
+            response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true");
         let mut pieces = response.into_body().bytes_stream();
         let mut body = Vec::new();
         while body.len() <= XML_LIMITS.bytes
@@ -251,7 +273,7 @@ impl VersionedBucket {
         {
             body.extend_from_slice(&piece);
         }
-        Ok(Response { status, body })
+        Ok(Response { status, is_delete_marker, body })
     }
 
     fn sign(&self, call: &Call<'_>) -> Result<HttpRequest> {

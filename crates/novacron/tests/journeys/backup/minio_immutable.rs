@@ -202,3 +202,20 @@ fn foreign_objects_with_similar_names_or_unreadable_content_stop_no_restore() {
     daemon.run(&split_args("backup restore first --name copy"));
     assert_same(&volume_content(&daemon, "copy-root"), &content, "beside foreign objects");
 }
+
+#[test]
+#[ignore = "needs MinIO on PATH; `make nightly AREA=backup` installs it"]
+fn no_repository_is_initialized_over_delete_markers() {
+    let outside = tempfile::tempdir().unwrap();
+    let minio = start_minio(outside.path());
+    connect(&minio, &Daemon::start(), "vault", "1h");
+    for [key, _] in versions(&minio, "") {
+        minio.request("DELETE", &format!("{BUCKET}/{key}"), &["-f"]);
+    }
+    let before = versions(&minio, "");
+
+    let refused = minio.connect_as(&Daemon::start(), "vault", BUCKET, &[]);
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("behind delete markers"), "{message}");
+    assert_eq!(versions(&minio, ""), before);
+}
