@@ -23,6 +23,19 @@ use uuid::Uuid;
 use super::QemuHypervisor;
 use super::guest::Guest;
 
+/// With less free space in its pool, a stopped disk gets no new dirty bitmap.
+const BITMAP_SPACE: Bytes = Bytes::mib(16);
+
+/// A backup must work in a full pool. Without a bitmap, the next one just reads more.
+fn can_store_bitmap(disk: &DiskLayers) -> bool {
+    let is_full = match &disk.source {
+        DiskSource::File(path) => rustix::fs::statvfs(path)
+            .is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) < BITMAP_SPACE.0),
+        _ => false,
+    };
+    disk.format == DiskFormat::Qcow2 && !is_full
+}
+
 impl QemuHypervisor {
     /// The guest and its block node, if it has the disk open.
     async fn open_node(
@@ -78,7 +91,7 @@ impl Backups for QemuHypervisor {
         for disk in &capture.disks {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((guest, node)) => guest.prepare_capture(&node, disk, capture, scratch).await?,
-                None if disk.layers.format == DiskFormat::Qcow2 => {
+                None if can_store_bitmap(&disk.layers) => {
                     let (path, key) =
                         (disk.layers.source.require_path()?, disk.layers.key.as_ref());
                     self.image_tool().add_bitmap(path, key, &capture.new_bitmap).await?;

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
+use crate::backup::fixture::{assert_same, back_up, create_repository, restored_content};
 use crate::node::disk_full::SmallDisk;
 use crate::storage::killed_in_steps::incompressible_bytes;
 use crate::support::daemon::{Daemon, eventually, list_dir, pid_of, run_on_host, state_of};
@@ -151,4 +152,20 @@ fn a_client_with_a_full_disk_fails_and_keeps_the_existing_file() {
     }
     let incoming = daemon.data().join("pools/default/incoming");
     eventually("nothing left", || list_dir(&incoming).is_empty());
+}
+
+#[test]
+fn a_stopped_vm_is_backed_up_from_a_full_pool() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, daemon) = with_pool(dir.path(), 64);
+    create_repository(&daemon, &dir.path().join("vault"));
+    full_disks(&daemon, 2);
+    back_up(&daemon, "first");
+
+    for name in ["incremental", "full"] {
+        disk.fill(0);
+        back_up(&daemon, name);
+        disk.free_space();
+        assert_same(&restored_content(&daemon, name), &incompressible_bytes(2, 2), name);
+    }
 }
