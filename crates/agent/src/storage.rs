@@ -8,6 +8,7 @@ pub(crate) mod replica;
 pub(crate) mod upload;
 pub(crate) mod volume;
 pub(crate) mod volume_clone;
+pub(crate) mod volume_info;
 pub(crate) mod volume_key;
 pub(crate) mod volume_lock;
 pub(crate) mod volume_move;

@@ -211,6 +211,13 @@ impl BlockPool {
         self.backend.size(name).await?.ok_or_else(|| self.missing(name))
     }
 
+    pub async fn inspect(&self, uid: Uuid) -> Result<crate::DiskInfo> {
+        let name = self.name(uid);
+        let size = self.backend.size(&name).await?.ok_or_else(|| self.missing(&name))?;
+        let snapshots = self.backend.snapshots(&name).await?.into_iter().collect();
+        Ok(crate::DiskInfo { size, snapshots, is_encrypted: false, accepts_key: false })
+    }
+
     pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
         self.backend.used(&self.name(uid)).await
     }

@@ -12,6 +12,7 @@ pub mod cloud_init;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod dir;
+mod disk_info;
 pub mod drbd;
 pub mod early_sync;
 pub mod export;
@@ -38,6 +39,7 @@ use uuid::Uuid;
 
 pub use dir::DirPool;
 pub use dir::marker::SharedPoolMember;
+pub use disk_info::DiskInfo;
 pub use export::{ExportRequest, Exported};
 pub use qemu_img::QemuImg;
 

@@ -12,7 +12,8 @@ use novacron_model::storage::pool;
 use novacron_model::storage::snapshot::Consistency;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Name, Object, Result, Time, Volume, key};
+use novacron_model::{Bytes, Error, Level, Name, Object, Result, Time, Volume, key};
+use novacron_storage::DiskInfo;
 use novacron_store::{Key, Snapshot, Txn, object};
 use serde::Deserialize;
 
@@ -22,6 +23,7 @@ use super::{
 };
 use crate::node::Node;
 use crate::report;
+use crate::storage::volume_info;
 use crate::storage::volume_record::{self, Content};
 
 /// The field of a manifest's metadata that distinguishes an archive from a VM's backup.
@@ -84,6 +86,7 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
     let (uid, id) = (volume.meta.uid, archive.id);
     let first = ArchiveProgress { id, step: ArchiveStep::Failed, stored: Bytes(0), error: None };
     let mut progress = volume.status.archive_report().cloned().unwrap_or(first);
+    let mut mismatch = None;
     match archive.phase {
         ArchivePhase::Uploading => {
             let result = Box::pin(upload(node, key, volume, archive)).await;
@@ -103,12 +106,24 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             progress.step = ArchiveStep::Released;
         }
         ArchivePhase::Recalling | ArchivePhase::Discarding => {
-            discard(node, key, volume).await?;
+            if progress.step == ArchiveStep::Released {
+                mismatch = compare_recalled(node, key, volume, archive).await?;
+            }
+            if mismatch.is_none() {
+                discard(node, key, volume).await?;
+            }
             progress.step = ArchiveStep::Discarded;
         }
     }
     let state = node.store.snapshot();
     let mut txn = report::section(&state, key, PROGRESS, &progress)?;
+    if let Some(error) = mismatch {
+        let text = format!(
+            "the archive of volume \"{}\" was not deleted, and `novacron backup scan` lists it: {error}",
+            volume.name()
+        );
+        report::add_event(&mut txn, node, volume, Level::Error, "volume.archive_kept", text)?;
+    }
     if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
@@ -141,6 +156,38 @@ async fn release(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<bool
     }
     pool.volumes().delete_volume(uid).await?;
     Ok(true)
+}
+
+/// The disk that an archive holds. The repository's key stands in for the volume's own.
+fn archived_disk(manifest: &Manifest) -> DiskInfo {
+    let size = Bytes(manifest.disks.first().map_or(0, |disk| disk.size));
+    let is_encrypted = manifest.metadata[ENCRYPTED] == true;
+    DiskInfo { size, is_encrypted, accepts_key: is_encrypted, ..DiskInfo::default() }
+}
+
+/// Why a recalled volume cannot take the place of its archive, if it cannot.
+async fn compare_recalled(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    archive: &VolumeArchive,
+) -> Result<Option<Error>> {
+    let check = async {
+        let namespace =
+            repository::open_namespace(node, key, &archive.repository, &archive.key).await?;
+        let manifest = match namespace.manifest(&archive.id.to_string()).await {
+            // An earlier attempt has deleted it.
+            Err(novacron_backup::Error::NotFound(_)) => return Ok(None),
+            Err(error @ novacron_backup::Error::Damaged(_)) => {
+                return Ok(Some(engine_error(error)));
+            }
+            manifest => manifest.map_err(engine_error)?,
+        };
+        let recalled = volume_info::read(node, key, volume).await?;
+        Ok(archived_disk(&manifest).check_copy(&recalled).err())
+    };
+    let result = run_while(node, |_| true, Box::pin(check)).await;
+    result.ok_or_else(|| Error::unavailable("the node is shutting down"))?
 }
 
 /// Deletes the volume's copy in the repository, if it has one. Its chunks stay until a prune.
@@ -189,7 +236,8 @@ async fn upload(
         return Ok(None);
     }
     let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
-    let disks = vec![CaptureDisk { layers, size: volume.spec.size, base_bitmap: None }];
+    let original = volume_info::read(node, key, volume).await?;
+    let disks = vec![CaptureDisk { layers, size: original.size, base_bitmap: None }];
     // Each volume needs its own export directory, so its UID stands for that of a VM.
     let capture =
         Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
@@ -205,7 +253,7 @@ async fn upload(
             MARKER: volume.name(), FORMAT: volume.spec.format,
             ENCRYPTED: volume.spec.is_encrypted(),
         });
-        store_and_verify(node, volume, &namespace, request).await
+        store_and_verify(node, volume, &original, &namespace, request).await
     };
     let result = run_while(node, is_wanted, Box::pin(store)).await;
     export.close.await;
@@ -216,6 +264,7 @@ async fn upload(
 async fn store_and_verify(
     node: &Node,
     volume: &Object<Volume>,
+    original: &DiskInfo,
     namespace: &Namespace,
     request: BackupRequest,
 ) -> Result<Bytes> {
@@ -224,11 +273,13 @@ async fn store_and_verify(
     let measure = || (upload.progress.done(), upload.progress.total());
     let work = namespace.backup(request, &upload);
     let outcome = with_progress(node, (uid, step::BACK_UP), measure, work).await;
-    let stored = outcome.map_err(engine_error)?.manifest.statistics.stored_bytes;
+    let manifest = outcome.map_err(engine_error)?.manifest;
+    original.check_copy(&archived_disk(&manifest))?;
+
     let measure = || (check.progress.done(), check.progress.total());
     let verified = with_progress(node, (uid, step::VERIFY), measure, namespace.verify(&id, &check));
     if verified.await.map_err(engine_error)?.affected_backups.contains(&id) {
         return Err(Error::conflict("the repository did not return the data that was written"));
     }
-    Ok(Bytes(stored))
+    Ok(Bytes(manifest.statistics.stored_bytes))
 }

@@ -14,7 +14,8 @@ use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
 use super::super::{
-    BackingImage, CopySource, FileStream, Percent, ReceiveMode, VolumeRequest, io_error, qcow2,
+    BackingImage, CopySource, DiskInfo, FileStream, Percent, ReceiveMode, VolumeRequest, io_error,
+    qcow2,
 };
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
@@ -72,11 +73,13 @@ impl DirPool {
     ) -> Result<PathBuf> {
         let work_dir = self.create_work_dir(wanted.uid).await?;
         transfer::take(&work_dir.0, wanted.size, file, &|_| ()).await?;
+        let key = wanted.key.as_ref();
+        let original = DiskInfo::read(&work_dir.file(), wanted.format, key).await?;
+
         if keep == ReceiveMode::Snapshots {
             let path = work_dir.file();
             blocking(move || qcow2::discard_active(&path)).await?;
         }
-        let key = wanted.key.as_ref();
         if let Some(base) = self.backing_of(wanted) {
             // The header still names the base's path on the other host.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
@@ -85,6 +88,8 @@ impl DirPool {
         if keep == ReceiveMode::Snapshots {
             self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted), key).await?;
         }
+        original.check_copy(&DiskInfo::read(&work_dir.file(), wanted.format, key).await?)?;
+
         let path = work_dir.file();
         let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));
         blocking(move || {

@@ -49,7 +49,7 @@ pub fn open(path: &Path) -> Result<File> {
 }
 
 /// The size of a file or a device.
-pub(super) fn length(mut file: &File) -> Result<u64> {
+pub(crate) fn length(mut file: &File) -> Result<u64> {
     let metadata = file.metadata()?;
     if metadata.file_type().is_block_device() {
         file.seek(SeekFrom::End(0))

@@ -1,4 +1,4 @@
-//! Measures the data in an internal qcow2 snapshot from the snapshot's own L1 and L2 tables.
+//! Lists the internal snapshots of a qcow2 image, and measures one from its own L1 and L2 tables.
 //!
 //! QEMU does not change these tables after the snapshot is taken, so they can be read while a guest
 //! writes to the disk.
@@ -9,25 +9,27 @@ use std::os::unix::fs::FileExt;
 
 use novacron_model::units::Bytes;
 
-use super::header::{L1_BYTES_MAX, SNAPSHOTS_MAX};
+use super::header::{L1_BYTES_MAX, MAGIC, SNAPSHOTS_MAX};
 
 /// The bits of an L1 or L2 entry that hold the offset of the table or cluster.
 const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 /// Fixed part of an entry of the snapshot table.
 const ENTRY: usize = 40;
+/// Longer names are cut. Our own are UUIDs.
+const NAME_MAX: u16 = 64;
 
 /// Returns the bytes that a snapshot has allocated in this file, excluding backing files; `None` if
 /// there is no such snapshot.
 pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
-    let mut header = [0; 72];
-    file.read_exact_at(&mut header, 0)?;
+    let header = read_header(file)?;
     let bits = u32_at(&header, 20);
-    if !(9..=21).contains(&bits) || u32_at(&header, 60) > SNAPSHOTS_MAX {
-        return Err(ErrorKind::InvalidData.into());
-    }
-    let Some((l1, entries)) = find(file, &header, name)? else { return Ok(None) };
-    let l1_table = read_table(file, l1, u64::from(entries) * 8)?;
+    let snapshots = read_snapshot_table(file, &header)?;
+    let Some(snapshot) = snapshots.iter().find(|snapshot| snapshot.name == name) else {
+        return Ok(None);
+    };
+
+    let l1_table = read_table(file, snapshot.l1_offset, u64::from(snapshot.l1_entries) * 8)?;
     let tables = numbers(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
     // Each table has a cluster of its own, which also bounds the work.
     if tables.clone().count() as u64 > super::device::length(file)? >> bits {
@@ -42,22 +44,48 @@ pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     Ok(Some(Bytes(clusters << bits)))
 }
 
-/// Where a snapshot's L1 table is, and the number of its entries.
-fn find(file: &File, header: &[u8], name: &str) -> io::Result<Option<(u64, u32)>> {
+pub fn snapshot_names(file: &File) -> io::Result<Vec<String>> {
+    let snapshots = read_snapshot_table(file, &read_header(file)?)?;
+    Ok(snapshots.into_iter().map(|snapshot| snapshot.name).collect())
+}
+
+fn read_header(file: &File) -> io::Result<[u8; 72]> {
+    let mut header = [0; 72];
+    file.read_exact_at(&mut header, 0)?;
+    let is_valid = header[..4] == MAGIC
+        && (9..=21).contains(&u32_at(&header, 20))
+        && u32_at(&header, 60) <= SNAPSHOTS_MAX;
+    if is_valid { Ok(header) } else { Err(ErrorKind::InvalidData.into()) }
+}
+
+struct SnapshotEntry {
+    name: String,
+    l1_offset: u64,
+    l1_entries: u32,
+}
+
+fn read_snapshot_table(file: &File, header: &[u8]) -> io::Result<Vec<SnapshotEntry>> {
+    let mut snapshots = Vec::new();
     let mut at = u64_at(header, 64);
     for _ in 0..u32_at(header, 60) {
         let mut entry = [0; ENTRY];
         file.read_exact_at(&mut entry, at)?;
-        let (id, title) = (u16_at(&entry, 12), u16_at(&entry, 14));
-        let behind = at + ENTRY as u64 + u64::from(u32_at(&entry, 36)) + u64::from(id);
-        let mut bytes = vec![0; usize::from(title)];
-        file.read_exact_at(&mut bytes, behind)?;
-        if bytes == name.as_bytes() {
-            return Ok(Some((u64_at(&entry, 0), u32_at(&entry, 8))));
-        }
-        at = (behind + u64::from(title)).next_multiple_of(8);
+
+        // The name follows the extra data and the ID.
+        let name_at =
+            at + ENTRY as u64 + u64::from(u32_at(&entry, 36)) + u64::from(u16_at(&entry, 12));
+        let name_length = u16_at(&entry, 14);
+        let mut name = vec![0; usize::from(name_length.min(NAME_MAX))];
+        file.read_exact_at(&mut name, name_at)?;
+
+        snapshots.push(SnapshotEntry {
+            name: String::from_utf8_lossy(&name).into_owned(),
+            l1_offset: u64_at(&entry, 0),
+            l1_entries: u32_at(&entry, 8),
+        });
+        at = (name_at + u64::from(name_length)).next_multiple_of(8);
     }
-    Ok(None)
+    Ok(snapshots)
 }
 
 fn read_table(file: &File, at: u64, length: u64) -> io::Result<Vec<u8>> {

@@ -24,7 +24,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step as steps};
 use novacron_model::{Bytes, Code, Error, Name, Result};
 use novacron_storage::image::machine_in;
-use novacron_storage::{BackingImage, ReceiveMode};
+use novacron_storage::{BackingImage, DiskInfo, ReceiveMode};
 use uuid::Uuid;
 
 use crate::drbd::{SimDrbd, SimReplicas};
@@ -374,6 +374,16 @@ impl VolumeStore for SimPool {
 
     async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
         Ok(self.source(uid, format).await.is_ok())
+    }
+
+    async fn inspect(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        _: Option<&VolumeKey>,
+    ) -> Result<DiskInfo> {
+        self.source(uid, format).await?;
+        Ok(DiskInfo { size: self.all.size(uid), ..DiskInfo::default() })
     }
 
     async fn check_key(&self, _: &DiskSource, _: VolumeKey) -> Result<()> {

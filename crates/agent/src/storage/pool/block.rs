@@ -9,7 +9,7 @@ use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
 use novacron_storage::block::{Backend, BlockPool, LvmThin, Rbd};
-use novacron_storage::{QemuImg, ReceiveMode, io_error};
+use novacron_storage::{DiskInfo, QemuImg, ReceiveMode, io_error};
 use uuid::Uuid;
 
 use super::{
@@ -75,6 +75,10 @@ impl VolumeStore for Block {
 
     async fn exists(&self, uid: Uuid, _format: DiskFormat) -> Result<bool> {
         self.pool.exists(uid).await
+    }
+
+    async fn inspect(&self, uid: Uuid, _: DiskFormat, _: Option<&VolumeKey>) -> Result<DiskInfo> {
+        self.pool.inspect(uid).await
     }
 
     async fn grow_volume(

@@ -8,8 +8,8 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
-use novacron_storage::ReceiveMode;
 use novacron_storage::qcow2::luks;
+use novacron_storage::{DiskInfo, ReceiveMode};
 use uuid::Uuid;
 
 use super::{
@@ -40,6 +40,16 @@ pub trait VolumeStore: Send + Sync {
 
     /// Whether the volume's data exists. Fails if the storage cannot be read.
     async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool>;
+
+    /// Reads what a copy of the volume must keep, also while a guest uses it.
+    async fn inspect(
+        &self,
+        uid: Uuid,
+        format: DiskFormat,
+        key: Option<&VolumeKey>,
+    ) -> Result<DiskInfo> {
+        DiskInfo::read(self.source(uid, format).await?.require_path()?, format, key).await
+    }
 
     /// Grows a block device, or another volume that no guest uses, to at least `size`; returns the
     /// new size.

@@ -27,7 +27,7 @@ use crate::storage::pool::{Claim, PoolVolumeRequest};
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
 use crate::storage::volume_record::Content;
-use crate::storage::{volume_key, volume_usage};
+use crate::storage::{volume_info, volume_key, volume_usage};
 
 /// With less than this left, a mirror may be ready before the next regular check.
 const NEARLY_DONE: Bytes = Bytes::mib(256);
@@ -120,7 +120,7 @@ impl Mover<'_> {
             self.create_target(guest, &request, keep).await?;
             self.record(&moving.to, Content::Incoming).await?;
             if keep == Some(ReceiveMode::All) {
-                return Ok(());
+                return self.check_target().await;
             }
             to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
@@ -134,23 +134,49 @@ impl Mover<'_> {
         let plan = DiskMove { id, from: source, to: target, size, shared, bandwidth };
         let Some(handle) = live else {
             self.convert(&plan).await?;
+            self.check_target().await?;
             return to.volumes().release_reservation(uid).await;
         };
         if !is_adopted {
-            if matches!(plan.to.source, DiskSource::Block(_)) {
-                let key = plan.to.key.as_ref();
-                let rounded = to.volumes().grow_volume(uid, moving.to_format, size, key).await?;
-                self.match_target_size(handle, rounded).await?;
-            }
-            self.driver()?.start_mirror(handle, &plan).await?;
-        }
-
-        // The daemon may die after the switch, before the VM's actor has seen the new pool.
-        if node.leases.guards(handle) {
-            let claim = Claim { vm: handle.uid, epoch: handle.epoch };
-            to.volumes().prepare_freeze(uid, moving.to_format, Some(claim)).await?;
+            self.start_mirror(handle, &plan).await?;
         }
         self.follow_mirror(handle, &plan).await
+    }
+
+    async fn start_mirror(&self, guest: &Handle, plan: &DiskMove) -> Result<()> {
+        let uid = self.volume.meta.uid;
+        let pool = self.pool(&self.moving.to).await?;
+        if matches!(plan.to.source, DiskSource::Block(_)) {
+            let key = plan.to.key.as_ref();
+            let rounded = pool.volumes().grow_volume(uid, plan.to.format, plan.size, key).await?;
+            self.match_target_size(guest, rounded).await?;
+        }
+        self.driver()?.start_mirror(guest, plan).await
+    }
+
+    /// The last steps before the guest's I/O is held.
+    async fn prepare_switch(&self, guest: &Handle) -> Result<()> {
+        self.check_target().await?;
+
+        // The daemon may die after the switch, before the VM's actor has seen the new pool.
+        if self.node.leases.guards(guest) {
+            let claim = Some(Claim { vm: guest.uid, epoch: guest.epoch });
+            let pool = self.pool(&self.moving.to).await?;
+            pool.volumes()
+                .prepare_freeze(self.volume.meta.uid, self.moving.to_format, claim)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the target can take the place of the source.
+    async fn check_target(&self) -> Result<()> {
+        let mut moved = self.volume.clone();
+        moved.spec.pool = self.moving.to.clone();
+        moved.spec.format = self.moving.to_format;
+
+        let original = volume_info::read(self.node, self.key, self.volume).await?;
+        original.check_copy(&volume_info::read(self.node, self.key, &moved).await?)
     }
 
     /// An estimate of the data to copy: the volume's own, and that of its backing image.
@@ -257,6 +283,7 @@ impl Mover<'_> {
             sleep(if is_nearly_done { POLL_INTERVAL } else { CHECK_INTERVAL }).await;
         }
         self.node.progress.step(uid, SWITCH);
+        self.prepare_switch(handle).await?;
         driver.synchronize_writes(handle, plan.id).await?;
         driver.hold(handle, plan).await
     }
