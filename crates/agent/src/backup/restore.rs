@@ -23,6 +23,7 @@ use super::{
     transfer, with_progress,
 };
 use crate::node::{Node, project_of};
+use crate::storage::volume::grow;
 use crate::storage::volume_key;
 use crate::storage::volume_record::{self, Content};
 use crate::{assignments, report};
@@ -180,8 +181,7 @@ impl Restore<'_> {
         let total: u64 = extents.iter().map(|extent| extent.end - extent.start).sum();
         // A second attempt on a new volume writes the same blocks as the first.
         let is_empty = self.source.mode == RestoreMode::Copy;
-        let current_size = volume.status.data.as_ref().and_then(|data| data.size);
-        let size = current_size.map_or(0, |size| size.0).max(reader.size());
+        let size = self.grow_to(Bytes(reader.size())).await?.0;
         let throttle = Mutex::new(Throttle::new(transfer(self.source.bandwidth).bandwidth_limit));
         let (done, error) = (AtomicU64::new(0), OnceLock::new());
         let source = Arc::new(Source { reader, size, throttle, done, error });
@@ -201,6 +201,12 @@ impl Restore<'_> {
         volume_record::write(node, volume, Content::Complete).await
     }
 
+    /// Makes room for the backup's disk, and returns the volume's real size. After a state restore,
+    /// the spec may be smaller than either.
+    async fn grow_to(&self, size: Bytes) -> Result<Bytes> {
+        grow(self.node, &self.node.store.snapshot(), self.volume, None, size).await
+    }
+
     async fn record_start(&self) -> Result<()> {
         let archive = self.volume.status.needed_archive().cloned();
         let content = Content::Restoring(Box::new(self.source.clone()), archive);
@@ -210,7 +216,16 @@ impl Restore<'_> {
     /// The volume stays empty. Starting its server shows that the backup can be opened.
     async fn prepare_served(&self) -> Result<()> {
         super::served::backing(self.node, self.key, self.volume).await?;
-        self.write_firmware(&self.namespace().await?, &self.source.id.to_string()).await
+
+        let namespace = self.namespace().await?;
+        let id = self.source.id.to_string();
+        let manifest = namespace.manifest(&id).await.map_err(engine_error)?;
+        if let Some(disk) =
+            manifest.disks.iter().find(|disk| disk.name == self.source.disk.as_str())
+        {
+            self.grow_to(Bytes(disk.size)).await?;
+        }
+        self.write_firmware(&namespace, &id).await
     }
 
     async fn write_firmware(&self, namespace: &Namespace, id: &str) -> Result<()> {

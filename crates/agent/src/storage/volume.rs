@@ -331,7 +331,7 @@ async fn resize_and_limit(
 }
 
 /// Grows the disk to at least `size`, and returns its size. The caller holds the volume's lock.
-pub(super) async fn grow(
+pub(crate) async fn grow(
     node: &Node,
     state: &Snapshot,
     volume: &Object<Volume>,

@@ -6,8 +6,8 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::storage::archive::{ArchivePhase, VolumeArchive};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::storage::volume_search::{FoundVolume, REQUESTED_AT, RESULT, SearchResult};
-use novacron_model::{Error, Name, Object, Pool as PoolKind, Result, Volume, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_model::{Bytes, Error, Name, Object, Pool as PoolKind, Result, Volume, key};
+use novacron_store::{Key, Snapshot, object, version};
 
 use super::volume_record::{self, Content, Record};
 use crate::node::Node;
@@ -18,6 +18,8 @@ struct Trace {
     pool: Name,
     /// The format of its data, if it has any.
     format: Option<DiskFormat>,
+    /// Its size, if that is more than the state says.
+    grown_size: Option<Bytes>,
     record: Option<Record>,
 }
 
@@ -127,7 +129,20 @@ async fn trace(
             format = Some(candidate);
         }
     }
-    Ok(Trace { pool: name, format, record: volume_record::read(pool.as_ref(), uid).await? })
+
+    // SAN and replicated volumes cannot be opened until they are found. And a damaged header must
+    // not hide a volume, which a backup can still be restored into.
+    let mut grown_size = None;
+    if let Some(format) = format.filter(|_| required != Some(DiskFormat::Qcow2))
+        && node.has_version(version::FOUND_SIZE)
+        && let Ok(info) = pool.volumes().inspect(uid, format, None).await
+    {
+        let known = volume.status.data.as_ref().and_then(|data| data.size).unwrap_or_default();
+        grown_size = Some(info.size).filter(|size| *size > known.max(volume.spec.size));
+    }
+
+    let record = volume_record::read(pool.as_ref(), uid).await?;
+    Ok(Trace { pool: name, format, grown_size, record })
 }
 
 /// `None` if the volume has no data in a pool, and its object says so too.
@@ -183,6 +198,7 @@ fn in_pool(volume: &Object<Volume>, trace: &Trace) -> FoundVolume {
     FoundVolume {
         pool: trace.pool.clone(),
         format: trace.format.unwrap_or(volume.spec.format),
+        size: trace.grown_size,
         independent: trace.record.as_ref().is_some_and(|record| record.independent),
         restore,
         archive,

@@ -6,7 +6,7 @@ use novacron_model::storage::archive::ARCHIVE;
 use novacron_model::storage::volume_move::VolumeMove;
 use novacron_model::storage::volume_search::{FoundVolume, REQUESTED_AT, RESULT};
 use novacron_model::{
-    BackupKey, Error, Level, Object, Pool, Repository, Result, Seconds, Time, Volume, key,
+    BackupKey, Bytes, Error, Level, Object, Pool, Repository, Result, Seconds, Time, Volume, key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 
@@ -17,6 +17,7 @@ use crate::backup::restore::RESTORING;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, row};
 use crate::plan::Plan;
+use crate::tenancy::quota;
 
 /// How often a found volume checks for the pool, repository or key that it needs.
 const RETRY_DELAY: Seconds = Seconds(5);
@@ -98,7 +99,7 @@ pub(super) fn plan(
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
         Some(found) => {
-            adopt_spec(state, &mut txn, &project, &mut updated, found)?;
+            adopt_spec(state, &mut txn, &project, &mut updated, found, now)?;
             adopt_content(state, &mut txn, volume_key, volume, found)?;
             if let Some(left) = status.needed_archive().filter(|_| found.unconfirmed) {
                 mark_data_kept(state, &mut txn, Some(project.uid), &left.key, now)?;
@@ -146,9 +147,13 @@ fn adopt_spec(
     project: &ProjectRef,
     volume: &mut Object<Volume>,
     found: &FoundVolume,
+    now: Time,
 ) -> Result<()> {
     let old = volume.clone();
     (volume.spec.pool, volume.spec.format) = (found.pool.clone(), found.format);
+    if let Some(size) = found.size.filter(|size| fits_quota(state, project, &old, *size, now)) {
+        volume.spec.size = volume.spec.size.max(size);
+    }
     if found.archive.is_some() || found.restore.is_some() {
         volume.spec.source = None;
     }
@@ -162,6 +167,22 @@ fn adopt_spec(
         return Ok(());
     }
     rewrite(txn, state, Some(project.uid), &old, volume, Some(rows))
+}
+
+/// A quota of the old state must not keep a volume from being found. Its spec then stays smaller
+/// than its data.
+fn fits_quota(
+    state: &Snapshot,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+    size: Bytes,
+    now: Time,
+) -> bool {
+    let mut grown = volume.clone();
+    grown.spec.size = size;
+    let mut txn = Txn::new();
+    rewrite(&mut txn, state, Some(project.uid), volume, &grown, None).is_ok()
+        && quota::charge(state, &mut txn, now).is_ok()
 }
 
 /// Replaces the restore and the archive of the restored state with those that were found.

@@ -11,6 +11,7 @@ use super::volume::{DiskFormat, VolumeStatus};
 use crate::backup::restore::VolumeRestore;
 use crate::error::Error;
 use crate::name::Name;
+use crate::units::Bytes;
 
 /// The status section that requests a search. It holds the time of the request.
 pub const REQUESTED_AT: &str = "search_requested_at";
@@ -34,6 +35,9 @@ pub struct FoundVolume {
     pub pool: Name,
     /// The format that the volume has there.
     pub format: DiskFormat,
+    /// The volume's size in bytes, if it has grown since the state was saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Bytes>,
     /// It does not depend on an image.
     pub independent: bool,
     /// The restore that has not completed it.

@@ -16,6 +16,7 @@ pub mod mounts;
 pub mod moves;
 pub mod no_space;
 pub mod odd_paths;
+mod only_copy;
 pub mod pool_contract;
 pub mod snapshots;
 pub mod tiering;

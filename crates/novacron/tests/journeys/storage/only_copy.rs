@@ -1,0 +1,89 @@
+//! Operations that delete or replace the only copy of a disk, a snapshot or a key.
+
+use std::path::Path;
+
+use super::writer::{create_pool, create_repository};
+use crate::backup::fixture::{assert_same, volume_content};
+use crate::cluster::membership::{server, token};
+use crate::identity::tenants::split_args;
+use crate::support::daemon::{Daemon, run_on_host};
+
+/// A guest without a system starts in a second.
+const CREATE_VM: &str = "create web --cpus 1 --memory 64MiB --disk 4MiB --no-ssh-key";
+
+fn run(daemon: &Daemon, line: &str) -> String {
+    daemon.run(&split_args(line))
+}
+
+fn volume_file(daemon: &Daemon, volume: &str) -> String {
+    let uid = daemon.json(&["volume", "show", volume])["meta"]["uid"].take();
+    format!("{}/pools/default/volumes/{}.qcow2", daemon.data().display(), uid.as_str().unwrap())
+}
+
+/// Fills one MiB of a volume that is not in use, and returns the volume's content.
+fn write_at(daemon: &Daemon, volume: &str, mib: u8) -> Vec<u8> {
+    let command = format!("write -P {} {mib}M 1M", mib + 1);
+    run_on_host("qemu-io", &["-f", "qcow2", "-c", &command, &volume_file(daemon, volume)]);
+    volume_content(daemon, volume)
+}
+
+/// Returns what the restore has printed, once the volume `data` has been found.
+fn restore_state(daemon: &mut Daemon, file: &Path) -> String {
+    daemon.stop();
+    let printed = daemon.run(&["state", "restore", file.to_str().unwrap(), "--replace"]);
+    daemon.up();
+    daemon.until(&split_args("volume show data"), "the search", |volume| {
+        volume["status"]["search_requested_at"].is_null()
+    });
+    printed
+}
+
+#[test]
+fn a_backed_up_vm_keeps_its_snapshot_through_a_live_migration_and_a_live_move() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = server(dir.path(), "a", &[]);
+    a.up();
+    create_repository(&a);
+    run(&a, CREATE_VM);
+    let content = write_at(&a, "web-root", 0);
+    run(&a, "snapshot create web before");
+    write_at(&a, "web-root", 1);
+
+    create_pool(&a, "other", &["--path", dir.path().join("other").to_str().unwrap()]);
+    let mut b = server(dir.path(), "b", &["--join", &token(&a, &[])]);
+    b.up();
+    a.until(&split_args("node show b"), "ready", |node| node["status"]["state"] == "ready");
+
+    for command in ["volume move web-root --pool other", "migrate web --to b --pool default"] {
+        run(&a, "backup create web");
+        run(&a, "start web");
+        run(&a, command);
+        run(&a, "stop web --force --timeout 0s --yes");
+    }
+    run(&a, "snapshot restore web before --yes");
+    assert_same(&volume_content(&a, "web-root"), &content, "the snapshot");
+}
+
+#[test]
+fn a_volume_that_grew_after_the_restored_state_returns_whole_from_its_archive() {
+    let mut daemon = Daemon::start();
+    create_repository(&daemon);
+    run(&daemon, "volume create data --size 8MiB");
+    run(&daemon, "backup key create");
+    let state = daemon.data().with_file_name("state");
+    daemon.run(&["state", "backup", state.to_str().unwrap()]);
+    run(&daemon, "volume resize data 16MiB");
+    let content = write_at(&daemon, "data", 14);
+
+    restore_state(&mut daemon, &state);
+    assert_eq!(daemon.json(&split_args("volume show data"))["spec"]["size"], 16 << 20);
+    daemon.until(&split_args("volume show data"), "ready", |volume| {
+        volume["status"]["state"] == "ready"
+    });
+    run(&daemon, "volume archive data");
+
+    // Now only the archive knows the size.
+    restore_state(&mut daemon, &state);
+    run(&daemon, "volume recall data");
+    assert_same(&volume_content(&daemon, "data"), &content, "after the recall");
+}
