@@ -3,6 +3,7 @@
 //! They may have ended long ago, and the data may be newer than the state.
 
 use novacron_model::compute::vm::RequestCounters;
+use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{
     Backup, BackupPolicy, Kind, Level, Object, Result, Task, Time, Vm, Volume, key,
 };
@@ -14,6 +15,7 @@ use crate::compute::vm::ORDERS;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index;
 use crate::storage::{archive, volume_search};
+use crate::tenancy::quota;
 
 /// Needs cluster version 5 on every member that will read the state.
 pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
@@ -22,6 +24,7 @@ pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()>
     for vm in object::list::<Vm>(state, None) {
         cancel_rollback(txn, state, &vm, now)?;
     }
+    forget_pending_snapshots(txn, state, now)?;
     for running in object::list::<BackupPolicy>(state, None) {
         if running.status.run.is_some() {
             txn.deletes.push(Key::from(key::section(&key_of(state, &running)?, policy::RUN)));
@@ -38,6 +41,40 @@ pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()>
             archive::abandon(state, txn, &volume)?;
         }
     }
+    Ok(())
+}
+
+/// Taking such a snapshot now would replace the one on the disks with today's content. A clone
+/// still needs its temporary snapshot, which no user relies on.
+fn forget_pending_snapshots(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
+    let mut removals = Txn::new();
+    for snapshot in object::list::<novacron_model::Snapshot>(state, None) {
+        if snapshot.status.state == SnapshotState::Creating && snapshot.status.taken_for.is_none() {
+            object::remove(
+                &mut removals,
+                state,
+                Some(ProjectRef::of(state, &snapshot)?.uid),
+                &snapshot,
+            );
+
+            let text = format!(
+                "snapshot \"{}\" was unfinished in the restored state, and is no longer listed",
+                snapshot.name()
+            );
+            let object = Some(snapshot.reference());
+            let event = EventDraft {
+                actor: CONTROL,
+                level: Level::Warning,
+                kind: "snapshot.cancelled",
+                object,
+                text,
+            };
+            events::note(txn, now, event)?;
+        }
+    }
+
+    quota::count_without_limits(state, &mut removals);
+    txn.merge(removals);
     Ok(())
 }
 
