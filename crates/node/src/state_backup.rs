@@ -13,19 +13,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::agents::ByteStream;
+use novacron_base::file::AtomicFile;
 use novacron_cluster::clock;
 use novacron_model::storage::encryption::KEYS;
 use novacron_model::{Error, Event, Level, Node, Result, Volume, key};
-use novacron_raft::{BackupDir, backup};
+use novacron_raft::{BackupDir, HistoryPosition, backup};
 use novacron_store::{Revision, Snapshot, Store, Txn, events, object};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use uuid::Uuid;
 
 /// The files of the data directory that are backed up with the store. No other file is backed up,
 /// and a backup that contains another is rejected.
 pub const FILES: [&str; 3] = ["data.key", "tls/ca.pem", "tls/ca.key"];
+/// Holds the ID of the store's history. Whatever replaces the store also removes it.
+const HISTORY_FILE: &str = "store/history-id";
 /// Interval for checking whether a daily backup is due; also the retry delay after a failure.
 const POLL_INTERVAL: Duration = Duration::from_mins(10);
 /// Interval for checking whether a volume has a key that is in no backup yet.
@@ -49,7 +53,8 @@ impl BackupSource {
         let source = self.clone();
         let (sender, receiver) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
-            let written = source.write(contents, &mut |chunk| {
+            // Without a history, it never expires from a directory of automatic backups.
+            let written = source.write(contents, "", &mut |chunk| {
                 let chunk = Bytes::copy_from_slice(chunk);
                 sender.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
             });
@@ -140,25 +145,41 @@ impl BackupSource {
         if !(is_daily || has_new_keys && backups.is_enabled()) {
             return Ok(None);
         }
+
+        let history = self.history()?;
         let contents = self.capture()?;
+        let position = HistoryPosition { history: &history, revision: contents.0.revision() };
         let write = |file: &mut fs::File| {
             let mut out = io::BufWriter::new(file);
-            self.write(contents, &mut |chunk| out.write_all(chunk))?;
+            self.write(contents, &history, &mut |chunk| out.write_all(chunk))?;
             out.flush()
         };
-        let path = if is_daily { backups.add(now, write) } else { backups.add_interim(write) };
+        let path = if is_daily {
+            backups.add(now, position, write)
+        } else {
+            backups.add_interim(position, write)
+        };
         let with_path = |error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", backups.dir().display()))
         };
         path.map(Some).map_err(with_path)
     }
 
+    fn history(&self) -> io::Result<String> {
+        let path = self.data.join(HISTORY_FILE);
+        if !path.try_exists()? {
+            AtomicFile::new(&path).private().write(Uuid::now_v7().to_string())?;
+        }
+        fs::read_to_string(path)
+    }
+
     fn write(
         &self,
         (state, files): Contents,
+        history: &str,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        backup::write(&state, &self.node, clock::now(), files, sink)
+        backup::write(&state, &self.node, history, clock::now(), files, sink)
     }
 
     fn capture(&self) -> io::Result<Contents> {

@@ -42,6 +42,10 @@ pub struct Head {
     /// The node that made it.
     pub node: String,
     pub revision: u64,
+    /// The same for all backups of one store. A restore, a recovery or a new installation begins
+    /// another history. Empty in manual backups, and in those of release 0.3.0 and earlier.
+    #[serde(default)]
+    pub history: String,
     /// Files from the data directory, by relative path. Secret, because they include the data key.
     pub files: BTreeMap<String, Vec<u8>>,
 }
@@ -73,6 +77,7 @@ pub enum BackupError {
 pub fn write(
     state: &Snapshot,
     node: &str,
+    history: &str,
     created: Time,
     files: BTreeMap<String, Vec<u8>>,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
@@ -83,6 +88,7 @@ pub fn write(
         created,
         node: node.to_owned(),
         revision: state.revision(),
+        history: history.to_owned(),
         files,
     };
     sink(MAGIC)?;

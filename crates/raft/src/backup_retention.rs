@@ -3,22 +3,34 @@
 //!
 //! A backup is written to a temporary file and renamed, so each one is complete. The clock can be
 //! set back, so backups dated in the future do not count.
+//!
+//! Only a later backup of the same history supersedes a backup. Any other may have the only copy of
+//! a volume's key, so it is moved to `kept/` instead of being replaced or removed.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use novacron_base::file::{AtomicFile, PART_SUFFIX};
+use novacron_base::file::{self, AtomicFile, PART_SUFFIX};
 use novacron_model::Time;
 use novacron_model::calendar::Retention;
 
-use crate::Backup;
+use crate::backup::Head;
+use crate::{Backup, BackupError};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 const PREFIX: &str = "state-";
 const SUFFIX: &str = ".backup";
 const INTERIM: &str = "state-interim.backup";
+const KEPT: &str = "kept";
+
+/// The place of a new backup in the history of its store; see [`Head::history`].
+#[derive(Debug, Clone, Copy)]
+pub struct HistoryPosition<'a> {
+    pub history: &'a str,
+    pub revision: u64,
+}
 
 /// The state backups in a directory, which need not exist yet.
 #[derive(Debug, Clone)]
@@ -51,15 +63,18 @@ impl BackupDir {
     pub fn add(
         &self,
         now: Time,
+        position: HistoryPosition<'_>,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        let path = self.write_file(&name(now), write)?;
-        match fs::remove_file(self.dir.join(INTERIM)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-        for old in surplus(self.times(), now, self.keep) {
-            fs::remove_file(self.dir.join(name(old)))?;
+        let path = self.write_file(&name(now), position, write)?;
+
+        let expired = surplus(self.times(), now, self.keep).into_iter().map(name);
+        for old in expired.chain([INTERIM.to_owned()]) {
+            self.keep_unless_superseded(&old, position)?;
+            match fs::remove_file(self.dir.join(old)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
         Ok(path)
     }
@@ -67,21 +82,67 @@ impl BackupDir {
     /// Replaces the interim backup, which takes the place of no daily one.
     pub fn add_interim(
         &self,
+        position: HistoryPosition<'_>,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        self.write_file(INTERIM, write)
+        self.write_file(INTERIM, position, write)
     }
 
     fn write_file(
         &self,
         name: &str,
+        position: HistoryPosition<'_>,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.remove_partial_files()?;
+        self.keep_unless_superseded(name, position)?;
+
         let path = self.dir.join(name);
         AtomicFile::new(&path).private().write_with(write)?;
         Ok(path)
+    }
+
+    /// Moves a backup to `kept/`, unless the one at `position` is known to supersede it.
+    fn keep_unless_superseded(&self, name: &str, position: HistoryPosition<'_>) -> io::Result<()> {
+        let path = self.dir.join(name);
+        let kept_name = match Backup::read(&path).map(|backup| backup.head) {
+            Ok(head) if head.history == position.history && head.revision <= position.revision => {
+                return Ok(());
+            }
+            Err(BackupError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                return Ok(());
+            }
+            Ok(head) => self::name(head.created),
+            Err(_) => name.to_owned(),
+        };
+
+        let kept = self.dir.join(KEPT);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&kept)?;
+        let mut target = kept.join(&kept_name);
+        let mut number = 1;
+        while target.try_exists()? {
+            number += 1;
+            target = kept.join(kept_name.replace(SUFFIX, &format!("-{number}{SUFFIX}")));
+        }
+
+        fs::rename(&path, &target)?;
+        tracing::warn!(path = %target.display(), "kept a state backup of another history");
+        file::sync(&kept)
+    }
+
+    /// The intact backups of all histories.
+    pub fn list(&self) -> Vec<(PathBuf, Head)> {
+        let dirs = [self.dir.clone(), self.dir.join(KEPT)];
+        let mut backups = Vec::new();
+        for entry in dirs.iter().flat_map(fs::read_dir).flatten().flatten() {
+            if entry.file_name().to_string_lossy().ends_with(SUFFIX)
+                && let Ok(backup) = Backup::read(&entry.path())
+            {
+                backups.push((entry.path(), backup.head));
+            }
+        }
+        backups
     }
 
     /// The newest backup that is not damaged.
@@ -151,6 +212,7 @@ mod tests {
     use super::*;
 
     const HOUR_MS: i64 = 3_600_000;
+    const FIRST: HistoryPosition<'static> = HistoryPosition { history: "first", revision: 0 };
 
     #[test]
     fn file_name_encodes_the_time() {
@@ -186,12 +248,35 @@ mod tests {
     fn an_interim_backup_displaces_no_daily_one_and_lasts_until_the_next() {
         let dir = tempfile::tempdir().unwrap();
         let backups = BackupDir::new(dir.path().to_owned(), 1);
-        let daily = backups.add(Time(0), |file| file.write_all(b"daily")).unwrap();
-        let interim = backups.add_interim(|file| file.write_all(b"interim")).unwrap();
+        let daily = backups.add(Time(0), FIRST, |file| file.write_all(b"daily")).unwrap();
+        let interim = backups.add_interim(FIRST, |file| file.write_all(b"interim")).unwrap();
         let tomorrow = Time(24 * HOUR_MS);
         assert!(daily.exists() && interim.exists() && backups.is_due(tomorrow));
-        backups.add(tomorrow, |file| file.write_all(b"daily")).unwrap();
+        backups.add(tomorrow, FIRST, |file| file.write_all(b"daily")).unwrap();
         assert!(!interim.exists());
+    }
+
+    #[test]
+    fn only_backups_of_the_same_history_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDir::new(dir.path().to_owned(), 1);
+        let state = novacron_store::Snapshot::new(novacron_store::State::load(0, []).into());
+        for (day, history) in (0..).zip(["first", "first", "second", "second"]) {
+            let now = Time(day * 24 * HOUR_MS);
+            let write = |file: &mut File| {
+                crate::backup::write(&state, "a", history, now, [].into(), &mut |chunk| {
+                    file.write_all(chunk)
+                })
+            };
+            let position = HistoryPosition { history, revision: 0 };
+            backups.add(now, position, write).unwrap();
+            backups.add_interim(position, write).unwrap();
+        }
+
+        let mut days: Vec<i64> =
+            backups.list().iter().map(|(_, head)| head.created.0 / HOUR_MS / 24).collect();
+        days.sort_unstable();
+        assert_eq!(days, [1, 1, 3, 3]);
     }
 
     #[test]
@@ -199,14 +284,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let backups = BackupDir::new(dir.path().join("backups"), 2);
         let now = Time(1_000_000);
-        let error = backups.add(now, |file| {
+        let error = backups.add(now, FIRST, |file| {
             file.write_all(b"half")?;
             Err(io::ErrorKind::StorageFull.into())
         });
         assert_eq!(error.unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!(fs::read_dir(dir.path().join("backups")).unwrap().count(), 0);
         assert!(backups.is_due(now));
-        backups.add(now, |file| file.write_all(b"whole")).unwrap();
+        backups.add(now, FIRST, |file| file.write_all(b"whole")).unwrap();
         assert!(!backups.is_due(now));
     }
 }

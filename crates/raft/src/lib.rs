@@ -53,7 +53,7 @@ mod store;
 mod types;
 
 pub use backup::{Backup, BackupError};
-pub use backup_retention::BackupDir;
+pub use backup_retention::{BackupDir, HistoryPosition};
 pub use error::OpenError;
 pub use members::{DesiredMembership, Member};
 pub use options::Options;

@@ -10,6 +10,8 @@
 //!  restore/old ─▶ replaced-TIME     the previous state, if any
 //! ```
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -21,7 +23,7 @@ use novacron_cli::{Globals, RestoreArgs};
 use novacron_cluster::files::replaced_dir;
 use novacron_cluster::{Membership, identity};
 use novacron_node::state_backup::FILES;
-use novacron_raft::{Backup, Options};
+use novacron_raft::{Backup, BackupDir, Options};
 
 use crate::config::Config;
 use crate::data_dir::{self, DataDir};
@@ -46,7 +48,32 @@ pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
     check_empty(&path, args.replace)?;
     let replaced = replace(&path, |staging| prepare(&backup, staging))?;
     print_summary(&backup, &path, replaced.as_deref(), &config);
+    print_newer_backups(&backup, &args.file, &path, &config);
     Ok(())
+}
+
+/// Names the newest backup of each history, if it is newer than the restored one.
+fn print_newer_backups(restored: &Backup, file: &Path, data: &Path, config: &Config) {
+    let mut dirs = vec![data.join("backups"), file.with_file_name(".")];
+    dirs.extend(config.backup.dir.as_ref().map(|dir| dir.join(&restored.head.node)));
+    let mut newer: Vec<_> =
+        dirs.into_iter().flat_map(|dir| BackupDir::new(dir, 0).list()).collect();
+    newer.retain(|(_, head)| head.created > restored.head.created);
+    newer.sort_by_key(|(_, head)| Reverse(head.created));
+
+    let mut histories = BTreeSet::new();
+    for (path, head) in newer {
+        // A new installation shares neither the data key nor the CA.
+        let is_related =
+            head.files.iter().any(|(name, content)| restored.head.files.get(name) == Some(content));
+        let origin = if is_related { "" } else { ", perhaps of another installation" };
+        if histories.insert(head.history) {
+            println!("a newer backup exists: {} from {}{origin}", path.display(), head.created);
+        }
+    }
+    if !histories.is_empty() {
+        println!("an encrypted volume whose key has changed since opens only with a newer backup");
+    }
 }
 
 /// Atomically replaces the state with the entries that `prepare` creates in the `new` subdirectory

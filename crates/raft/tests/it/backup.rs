@@ -33,7 +33,7 @@ async fn backed_up(dir: &Path) -> (PathBuf, String, Ledger) {
     assert!(ledger.write(&store, 20).await.is_empty());
     let files = BTreeMap::from([("data.key".to_owned(), vec![7; 32])]);
     let mut bytes = Vec::new();
-    backup::write(&store.snapshot(), "n1", Time(5_000), files, &mut |piece| {
+    backup::write(&store.snapshot(), "n1", "one", Time(5_000), files, &mut |piece| {
         bytes.extend_from_slice(piece);
         Ok(())
     })

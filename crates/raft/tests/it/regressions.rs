@@ -124,7 +124,7 @@ async fn restored_store_does_not_reuse_revisions() {
         bytes.extend_from_slice(piece);
         Ok(())
     };
-    backup::write(&store.snapshot(), "n1", Time(0), BTreeMap::new(), &mut keep)
+    backup::write(&store.snapshot(), "n1", "one", Time(0), BTreeMap::new(), &mut keep)
         .expect("is written");
     let lost = store.commit(set_writer(0, 2)).await.expect("commits");
     store.shutdown().await;

@@ -6,7 +6,7 @@ use super::writer::{create_pool, create_repository};
 use crate::backup::fixture::{assert_same, volume_content};
 use crate::cluster::membership::{server, token};
 use crate::identity::tenants::split_args;
-use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::daemon::{Daemon, eventually, list_dir, run_on_host};
 
 /// A guest without a system starts in a second.
 const CREATE_VM: &str = "create web --cpus 1 --memory 64MiB --disk 4MiB --no-ssh-key";
@@ -86,4 +86,31 @@ fn a_volume_that_grew_after_the_restored_state_returns_whole_from_its_archive() 
     restore_state(&mut daemon, &state);
     run(&daemon, "volume recall data");
     assert_same(&volume_content(&daemon, "data"), &content, "after the recall");
+}
+
+#[test]
+fn an_older_state_does_not_replace_the_backup_with_the_newest_key() {
+    let mut daemon = Daemon::start();
+    run(&daemon, "volume create plain --size 4MiB");
+    let content = write_at(&daemon, "plain", 0);
+    run(&daemon, "volume clone plain data --encrypted");
+    let old_state = daemon.data().with_file_name("state");
+    daemon.run(&["state", "backup", old_state.to_str().unwrap()]);
+    run(&daemon, "volume rotate-key data");
+
+    // A daemon backs up the keys when it starts.
+    daemon.stop();
+    let interim = daemon.data().join("backups/state-interim.backup");
+    let _ = std::fs::remove_file(&interim);
+    daemon.up();
+    eventually("a backup with the new key", || interim.exists());
+
+    let printed = restore_state(&mut daemon, &old_state);
+    assert!(printed.contains(interim.to_str().unwrap()), "{printed}");
+    let kept = daemon.data().join("backups/kept");
+    eventually("the kept backup", || !list_dir(&kept).is_empty());
+
+    restore_state(&mut daemon, &kept.join(&list_dir(&kept)[0]));
+    run(&daemon, "volume clone data copy --encrypted=false");
+    assert_same(&volume_content(&daemon, "copy"), &content, "with the kept key");
 }
