@@ -1,6 +1,6 @@
 //! Reads the backups of a repository and hands them to the controller, which imports them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_backup::{Manifest, Namespace};
 use novacron_model::backup::BackupSpec;
@@ -33,8 +33,14 @@ impl JobRun<'_> {
     pub(super) async fn scan(&mut self, namespaces: &[(Name, Namespace)]) -> Result<()> {
         self.node.progress.step(self.job.meta.uid, step::SCAN);
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (id, entry) in list_entries(namespaces).await? {
-            if let Some(backup) = self.read_entry(id, &entry).await? {
+        let entries = list_entries(namespaces).await?;
+        let outdated = outdated_archives(&entries);
+        for (id, entry) in entries {
+            if let Some(mut backup) = self.read_entry(id, &entry).await? {
+                if outdated.contains(&id) {
+                    let suffix = &id.simple().to_string()[20..];
+                    backup.name = Name::new(format!("{:.50}-{suffix}", backup.name.as_str()))?;
+                }
                 bytes += serde_json::to_vec(&backup).map_or(0, |json| json.len());
                 found.push(backup);
             }
@@ -95,6 +101,24 @@ impl JobRun<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// The archives that must leave the name `VOLUME-archive` to a newer one. A replica or an immutable
+/// repository keeps an archive after its recall.
+fn outdated_archives(entries: &BTreeMap<Uuid, Entry<'_>>) -> BTreeSet<Uuid> {
+    let mut names = BTreeSet::new();
+    let mut outdated = BTreeSet::new();
+
+    // The ids begin with their time of creation.
+    for (id, entry) in entries.iter().rev() {
+        if let Some(manifest) = &entry.manifest
+            && archive::is_archive(manifest)
+            && !names.insert(&manifest.source_name)
+        {
+            outdated.insert(*id);
+        }
+    }
+    outdated
 }
 
 /// Whether a backup was deleted since it was listed.

@@ -11,8 +11,8 @@ use novacron_model::compute::vm::Run;
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeStatus};
 use novacron_model::storage::{archive, pool};
-use novacron_model::task::Action;
-use novacron_model::{Backup, Error, Name, Object, Pool, Result, Vm, Volume, key};
+use novacron_model::task::{Action, LogLine};
+use novacron_model::{Backup, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
 use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -68,7 +68,35 @@ pub fn restore(
         }
         None => vm::create_from_backup(request, &mut txn, &source)?,
     };
+    if data.is_archive {
+        log_newer_archive(request, &mut txn, &source, task)?;
+    }
     Ok(Admitted::task(txn, task))
+}
+
+/// An earlier scan may have given the plain name to an archive that is outdated now.
+fn log_newer_archive(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+    task: Uuid,
+) -> Result<()> {
+    let scope = Some(request.project_ref()?.uid);
+    let volume = &source.backup.spec.vm;
+    let is_newer = |other: &Object<Backup>| {
+        let data = other.status.data.as_ref().filter(|data| data.is_archive);
+        data.is_some_and(|data| {
+            (other.spec.vm == *volume || data.vm_uid == source.data.vm_uid)
+                && data.taken > source.data.taken
+        })
+    };
+    let newer = object::iter::<Backup>(request.state, scope).filter(is_newer);
+    let Some(newest) = newer.max_by_key(|backup| backup.meta.created) else { return Ok(()) };
+
+    let text = format!("backup \"{}\" is a newer archive of volume \"{volume}\"", newest.name());
+    let log = vec![LogLine { time: request.now, text }];
+    let task_key = key::object::<Task>(scope, &task.to_string());
+    object::put_section(txn, request.state, &task_key, "log", &log, Vec::new())
 }
 
 /// Attaches a disk of a backup to a VM, as a new read-only volume.

@@ -114,3 +114,33 @@ fn an_older_state_does_not_replace_the_backup_with_the_newest_key() {
     run(&daemon, "volume clone data copy --encrypted=false");
     assert_same(&volume_content(&daemon, "copy"), &content, "with the kept key");
 }
+
+#[test]
+fn a_new_cluster_gives_the_plain_name_to_the_newest_archive() {
+    let old = Daemon::start();
+    let offsite = old.data().with_file_name("offsite");
+    let add_offsite = ["repository", "create", "offsite", "--path", offsite.to_str().unwrap()];
+    create_repository(&old);
+    old.run(&add_offsite);
+    run(&old, "volume create data --size 4MiB");
+    for mib in 0..2 {
+        write_at(&old, "data", mib);
+        run(&old, "volume archive data --repository vault");
+        run(&old, "backup sync --from vault --to offsite");
+        run(&old, "volume recall data");
+    }
+    let key = old.data().with_file_name("key");
+    std::fs::write(&key, run(&old, "backup key export")).unwrap();
+
+    let new = Daemon::start();
+    new.run(&add_offsite);
+    new.run(&["backup", "key", "import", key.to_str().unwrap(), "--repository", "offsite"]);
+    run(&new, "backup restore data-archive");
+    assert_same(&volume_content(&new, "data"), &volume_content(&old, "data"), "the archive");
+
+    let listed = run(&new, "backup list");
+    let outdated =
+        listed.split_whitespace().find(|word| word.starts_with("data-archive-")).unwrap();
+    let output = new.cli(&["backup", "restore", outdated, "--name", "outdated"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is a newer archive"), "{output:?}");
+}
