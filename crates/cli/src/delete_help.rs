@@ -6,7 +6,10 @@ use clap::Command;
 const FORCE: [(&str, &str); 7] = [
     ("novacron", "Power off a running VM and delete it"),
     ("vm", "Power off a running VM and delete it"),
-    ("volume", "For a volume that is already being deleted, give up removing its archive"),
+    (
+        "volume",
+        "Delete a volume even if it holds a snapshot's memory; for a volume that is already being deleted, give up removing its archive",
+    ),
     ("backup", "Only forget the backup, and keep its data in the repository"),
     ("key", "Also delete the only key to the data of forgotten backups"),
     ("import-plan", "Do not wait until its snapshots are removed from an unreachable hypervisor"),

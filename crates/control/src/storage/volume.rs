@@ -20,6 +20,7 @@ use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
 use crate::storage::replication::ReplicatedVolume;
+use crate::storage::snapshot::memory;
 use crate::storage::{
     catalogue, replication, storage_placement, unused_volume, volume_copy, volume_move,
     volume_search,
@@ -109,6 +110,17 @@ impl Resource for Volume {
             }
             return Ok(admitted);
         }
+
+        if let Some(snapshot) = memory::owner_of(request.state, old)?.filter(|_| !options.force) {
+            let message = format!(
+                "volume \"{}\" holds the memory of snapshot \"{}\"",
+                old.name(),
+                snapshot.name()
+            );
+            let hint = "delete the snapshot, or pass --force to keep only its disks";
+            return Err(Error::conflict(message).hint(hint));
+        }
+
         let mut txn = Txn::new();
         require_unattached(request, &mut txn, old)?;
         volume_copy::require_no_copies(request.state, &mut txn, old)?;

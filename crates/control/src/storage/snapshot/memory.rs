@@ -116,6 +116,21 @@ fn volume_of(
     volumes.into_iter().find(|volume| volume.meta.uid == uid && volume.meta.deleting.is_none())
 }
 
+/// The snapshot whose memory the volume holds, unless that is being deleted.
+pub(crate) fn owner_of(
+    state: &StateSnapshot,
+    volume: &Object<Volume>,
+) -> Result<Option<Object<Snapshot>>> {
+    if !volume.meta.annotations.contains_key(MEMORY_OF) {
+        return Ok(None);
+    }
+
+    let project = ProjectRef::of(state, volume)?;
+    Ok(object::iter::<Snapshot>(state, Some(project.uid)).find(|snapshot| {
+        snapshot.spec.memory_volume == Some(volume.meta.uid) && snapshot.meta.deleting.is_none()
+    }))
+}
+
 /// Requires that the VM's node can read the snapshot's memory.
 pub(crate) fn require_readable(
     state: &StateSnapshot,

@@ -240,7 +240,8 @@ fn saved_memory_is_not_cloned_attached_or_archived_and_a_stopped_guest_has_none(
     assert!(refusal.contains("it is not running"), "{refusal}");
     daemon.run(&["snapshot", "create", "web", "cold"]);
 
-    daemon.run(&["volume", "delete", memory[0], "--yes"]);
+    assert!(daemon.fails_with(4, &["volume", "delete", memory[0], "--yes"]).contains("web.live"));
+    daemon.run(&["volume", "delete", memory[0], "--yes", "--force"]);
     assert!(daemon.fails_with(4, &RESTORE).contains("was deleted"));
     daemon.run(&[&RESTORE[..], &["--no-memory"]].concat());
 }
