@@ -1,7 +1,9 @@
 //! Returns a VM to a snapshot: its disks, and optionally its hardware and its memory.
 
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::{Disk, Hardware, RequestCounters, Run, StopOptions, VmState};
+use novacron_model::compute::vm::{
+    Disk, Hardware, Nic, RequestCounters, Run, StopOptions, VmState,
+};
 use novacron_model::request::RestoreRequest;
 use novacron_model::storage::snapshot::{SnapshotData, SnapshotState};
 use novacron_model::task::Action;
@@ -26,7 +28,11 @@ pub fn restore(
 ) -> Result<Admitted> {
     let project = request.project_ref()?;
     let snapshot = find_snapshot(request, vm, body)?;
-    let data = snapshot.status.data.clone().unwrap_or_default();
+    let mut data = snapshot.status.data.clone().unwrap_or_default();
+    if let Some(hardware) = &mut data.hardware {
+        keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
+    }
+
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
     let mut new = vm.clone();
     if body.hardware || with_memory {
@@ -58,6 +64,34 @@ pub fn restore(
     volume_move::check_no_disk_moving(request.state, &project, vm)?;
     volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
     Ok(admitted)
+}
+
+/// Gives the snapshot's NICs today's rules, so that a restore opens nothing that was closed since.
+fn keep_network_rules(saved: &mut [Nic], current: &[Nic]) {
+    let mut unmatched: Vec<&Nic> = current.iter().collect();
+    let mut on_other_network = Vec::new();
+    for nic in saved {
+        match unmatched.iter().position(|today| today.network == nic.network) {
+            Some(index) => copy_rules(unmatched.remove(index), nic),
+            None => on_other_network.push(nic),
+        }
+    }
+
+    let mut unmatched = unmatched.into_iter();
+    for nic in on_other_network {
+        match unmatched.next() {
+            // Admission refuses the restore if the old network cannot apply these rules.
+            Some(today) if !today.security_groups.is_empty() => copy_rules(today, nic),
+            _ => nic.ports.clear(),
+        }
+    }
+}
+
+fn copy_rules(from: &Nic, to: &mut Nic) {
+    to.security_groups.clone_from(&from.security_groups);
+    to.ports.clone_from(&from.ports);
+    to.allowed_addresses.clone_from(&from.allowed_addresses);
+    to.bandwidth_mbps = from.bandwidth_mbps;
 }
 
 /// The snapshot, if it and the VM allow a restore now.
@@ -147,4 +181,24 @@ fn admit(
 fn stored_by(request: &Request<'_>, txn: &Txn, vm: &Object<Vm>) -> Result<Object<Vm>> {
     let after = request.state.after(txn).map_err(|error| commit_error(&error))?;
     object::expect(&after, Some(request.project_ref()?.uid), vm.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_opens_nothing_that_was_closed_since() {
+        let nics = |list| serde_json::from_value::<Vec<Nic>>(list).unwrap();
+        let mut saved = nics(json!([
+            {"network": "removed", "security_groups": ["old"], "ports": [{"host": 80, "guest": 80}]},
+            {"network": "app", "ports": [{"host": 2222, "guest": 22}]},
+        ]));
+
+        let today = json!({"network": "app", "security_groups": ["https"]});
+        keep_network_rules(&mut saved, &nics(json!([today])));
+        assert_eq!(saved, nics(json!([{"network": "removed", "security_groups": ["old"]}, today])));
+    }
 }
