@@ -151,6 +151,9 @@ pub(crate) fn plan(
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, &vm) {
         return Ok(Plan::commit(txn));
     }
+    if let Some(txn) = restore::plan(state, &vm, now)? {
+        return Ok(Plan::commit(txn));
+    }
     if let Some(txn) = sync_spec::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }

@@ -112,6 +112,8 @@ pub trait Snapshots: Send + Sync {
     /// `tag`.
     async fn take(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
     async fn delete(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
+    /// Also works while a guest uses the drive.
+    async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool>;
     /// The guest must be stopped.
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()>;
     /// The data allocated in the drives when the snapshot was taken, excluding backing images.

@@ -3,7 +3,6 @@
 
 use async_trait::async_trait;
 use novacron_base::tool::{self, Kill, Limit};
-use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ use super::guest::Guest;
 use novacron_driver::{
     Drive, Handle, MemorySnapshots, Snapshots, snapshot_missing, snapshot_of_raw,
 };
-use novacron_storage::{io_error, keys, layers, qcow2};
+use novacron_storage::{DiskInfo, io_error, keys, layers, qcow2};
 
 #[async_trait]
 impl Snapshots for QemuHypervisor {
@@ -44,6 +43,11 @@ impl Snapshots for QemuHypervisor {
             }
         }
         Ok(())
+    }
+
+    async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool> {
+        let info = DiskInfo::read(drive.source.require_path()?, drive.format, None).await?;
+        Ok(info.snapshots.contains(&tag))
     }
 
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
@@ -199,33 +203,13 @@ impl QemuHypervisor {
         Ok(())
     }
 
-    async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool> {
-        let args = ["info", "--output=json", "--image-opts"].map(str::to_owned);
-        // `info` leaves backing files closed and refuses options for them.
-        let options = layers::own_options((drive.source.require_path()?, DiskFormat::Qcow2));
-        let output = self.qemu_img(&args, drive, options, None).await?;
-        let image: Value = serde_json::from_slice(&output).unwrap_or_default();
-        Ok(names(&image).any(|name| name == tag.to_string()))
-    }
-
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
-        let args = ["snapshot", "--image-opts", verb].map(str::to_owned);
-        let args = [&args[..], &[tag.to_string()]].concat();
-        self.qemu_img(&args, drive, image_options(drive)?, drive.key.as_ref()).await.map(drop)
-    }
-
-    async fn qemu_img(
-        &self,
-        args: &[String],
-        drive: &Drive,
-        options: String,
-        key: Option<&VolumeKey>,
-    ) -> Result<Vec<u8>> {
         let path = drive.source.require_path()?;
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
-        keys::pass(command.args(args), key)?;
-        command.arg(options + &keys::options(key));
+        let key = drive.key.as_ref();
+        keys::pass(command.args(["snapshot", "--image-opts", verb, &tag.to_string()]), key)?;
+        command.arg(image_options(drive)? + &keys::options(key));
         let output = tool::run(
             command,
             Kill::OnDropOrParentExit,
@@ -237,7 +221,7 @@ impl QemuHypervisor {
                 .hint("install qemu-utils")
         })?;
         if output.status.success() {
-            return Ok(output.stdout);
+            return Ok(());
         }
         if io_error::is_no_space(&output.stderr) {
             return Err(io_error::full(path));

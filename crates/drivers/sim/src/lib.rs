@@ -368,6 +368,10 @@ impl Snapshots for SimHypervisor {
         Ok(())
     }
 
+    async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool> {
+        Ok(self.world.disk(&disks::disk_key(&drive.source)).snapshots.contains(&tag))
+    }
+
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
         self.latency().await;

@@ -639,9 +639,22 @@ pub struct RequestCounters {
     /// If the last `restore` loads the snapshot's memory: the hardware that the memory needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_guest: Option<Box<Hardware>>,
+    /// What a running restore has changed in the spec of a live guest. If the restore is refused,
+    /// the spec returns to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before_restore: Option<Box<SpecBeforeRestore>>,
     /// Options of the last stop or restart request.
     #[serde(default)]
     pub stop: StopOptions,
+}
+
+/// The parts of a VM's spec that a snapshot restore replaces.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SpecBeforeRestore {
+    /// The hardware that the spec asked for.
+    pub hardware: Hardware,
+    /// The value of `spec.run`.
+    pub desired_state: Run,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

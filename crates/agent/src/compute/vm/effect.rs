@@ -72,6 +72,7 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
         Effect::StartIncoming => return migration_effects::start_incoming(context).await.map(Some),
         Effect::CleanUp => clean_up(context).await,
         Effect::Snapshot(work) => snapshot::perform(context, work).await,
+        Effect::CheckRestore => Box::pin(snapshot::check_restore(context)).await,
         Effect::Restore { snapshot } => restore(context, snapshot).await,
         Effect::PressPowerButton(how) => press_power_button(context, *how).await,
         Effect::Destroy | Effect::AbortPostCopy(_) => destroy(context).await,
@@ -285,10 +286,7 @@ async fn clean_up(context: EffectContext<'_>) -> Result<()> {
 pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
-    let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
-    let mut disks = vm.spec.disks.clone();
-    // Disks attached after the snapshot stay unchanged.
-    disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
+    let disks = snapshot::covered_disks(vm, &snapshot);
     SnapshotDisks::of(context, &disks).await?.restore(snapshot.meta.uid).await?;
     context.firmware().restore(name).await?;
     // A restore shrinks a disk to its size at the time of the snapshot.

@@ -35,10 +35,11 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             runtime.done.reset = orders.reset;
             fail(&mut runtime, view, Action::Reset, orders.reset, error);
         }
+        Effect::CheckRestore if error.is_none() => local_state.checked_restore = orders.restore,
+        Effect::CheckRestore => end_restore(&mut runtime, view, error),
         Effect::Restore { .. } | Effect::RestoreMemory { .. } => {
             local_state = ActorState::default();
-            runtime.done.restore = orders.restore;
-            fail(&mut runtime, view, Action::Restore, orders.restore, error);
+            end_restore(&mut runtime, view, error);
             if let Some(error) = error {
                 stopped::restore_failed(view, &mut runtime, error);
             }
@@ -75,6 +76,12 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         | Effect::ReportMigration(..) => {}
     }
     (runtime, local_state)
+}
+
+fn end_restore(runtime: &mut Runtime, view: &View<'_>, error: Option<&Error>) {
+    let order = view.vm.status.orders.restore;
+    runtime.done.restore = order;
+    fail(runtime, view, Action::Restore, order, error);
 }
 
 fn fail(runtime: &mut Runtime, view: &View<'_>, action: Action, order: u64, error: Option<&Error>) {

@@ -36,6 +36,10 @@ pub enum StopReason {
 
 pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision {
     if let Some(why) = stop_wanted(view) {
+        let is_checked = view.local_state.checked_restore == view.vm.status.orders.restore;
+        if why == StopReason::Restore && !is_checked && runtime.state != VmState::Stopping {
+            return Decision { runtime, then: Step::Do(Effect::CheckRestore) };
+        }
         return stop(view, guest, runtime, why);
     }
     if let Some(effect) = lease::bind(view.lease, &mut runtime) {
@@ -45,6 +49,12 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
     if orders.reset > done.reset {
         return Decision { runtime, then: Step::Do(Effect::Reset) };
     }
+
+    // The guest must not get the hardware of a restore that was refused. The planner undoes it.
+    if orders.before_restore.is_some() && runtime.has_failed_restore() {
+        return Decision { runtime, then: Step::Wait(None) };
+    }
+
     let untried = view.local_state.tried != Some(view.vm.meta.generation);
     let effect = match (view.vm.spec.run, guest.observed.phase) {
         (Run::Paused, Phase::Running) if untried => Some(Effect::Pause),

@@ -4,17 +4,18 @@ use novacron_driver::{Handle, while_frozen};
 use novacron_model::compute::vm::{Disk, Exit, ExitCause, Hardware, Runtime};
 use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData};
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, Volume, key};
+use novacron_model::{Bytes, Error, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::version::SNAPSHOT_MEMORY;
 use novacron_store::{Key, object};
 use uuid::Uuid;
 
 use super::effect::EffectContext;
 use super::snapshot_disks::SnapshotDisks;
-use super::snapshot_memory;
 use super::view::SnapshotWork;
+use super::{machine, snapshot_memory};
 use crate::node::project_of;
 use crate::report;
+use crate::storage::volume_key;
 
 /// A snapshot that was taken.
 struct Taken {
@@ -69,6 +70,33 @@ pub(super) fn disks(context: EffectContext<'_>) -> Vec<Disk> {
         disks.retain(|disk| hardware.disks.iter().any(|attached| attached.volume == disk.volume));
     }
     disks
+}
+
+/// The disks that a restore changes. Those that were attached after the snapshot stay as they are.
+pub(super) fn covered_disks(vm: &Object<Vm>, snapshot: &Object<VmSnapshot>) -> Vec<Disk> {
+    let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
+    let mut disks = vm.spec.disks.clone();
+    disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
+    disks
+}
+
+/// Finds out whether the requested restore would be refused, while the guest still runs.
+pub(super) async fn check_restore(context: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, state, key, vm, .. } = context;
+    let orders = &vm.status.orders;
+    let name = orders.restore_from.as_deref().unwrap_or_default();
+    let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
+
+    let disks = covered_disks(vm, &snapshot);
+    SnapshotDisks::of(context, &disks).await?.check_present(snapshot.meta.uid).await?;
+    for volume in machine::volumes(state, key, &disks)? {
+        volume_key::verify(node, key, &volume).await?;
+    }
+
+    if orders.restore_guest.is_some() {
+        snapshot_memory::open_verified(context, &snapshot).await?;
+    }
+    Ok(())
 }
 
 async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {

@@ -89,13 +89,24 @@ impl<'a> SnapshotDisks<'a> {
         Ok(())
     }
 
-    /// Changes nothing if any disk lacks the snapshot. The guest must be stopped.
-    pub async fn restore(&self, tag: Uuid) -> Result<()> {
+    /// Fails if any disk lacks the snapshot.
+    pub async fn check_present(&self, tag: Uuid) -> Result<()> {
+        for drive in &self.in_driver {
+            if !self.driver.has_snapshot(drive, tag).await? {
+                return Err(snapshot_missing(drive, tag));
+            }
+        }
         for disk in &self.in_pools {
             if !disk.snapshots()?.has_snapshot(disk.uid, tag).await? {
                 return Err(snapshot_missing(&disk.drive, tag));
             }
         }
+        Ok(())
+    }
+
+    /// Changes nothing if any disk lacks the snapshot. The guest must be stopped.
+    pub async fn restore(&self, tag: Uuid) -> Result<()> {
+        self.check_present(tag).await?;
         self.driver.restore(&self.in_driver, tag).await?;
         for disk in &self.in_pools {
             let restored = disk.snapshots()?.restore_snapshot(disk.uid, tag).await;

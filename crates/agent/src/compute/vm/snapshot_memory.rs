@@ -22,7 +22,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The volume for a snapshot's memory. No guest can open it while this exists.
-struct MemoryVolume {
+pub(super) struct MemoryVolume {
     source: DiskSource,
     capacity: Bytes,
     _lock: VolumeLockGuard,
@@ -90,6 +90,23 @@ pub(super) async fn take(
     saved
 }
 
+/// Opens the volume with the snapshot's memory, and checks its content.
+pub(super) async fn open_verified<'a>(
+    context: EffectContext<'_>,
+    snapshot: &'a Object<VmSnapshot>,
+) -> Result<(MemoryVolume, &'a SavedMemory)> {
+    let saved = snapshot.status.data.as_ref().and_then(|data| data.memory.as_ref());
+    let Some((saved, volume)) = saved.zip(snapshot.spec.memory_volume) else {
+        return Err(Error::conflict(format!("snapshot \"{}\" has no memory", snapshot.name())));
+    };
+
+    let volume = MemoryVolume::open(context, volume).await?;
+    driver(context)?.verify(&volume.source, saved).await.map_err(|error| {
+        error.hint("the disks are unchanged; restore only them with --no-memory")
+    })?;
+    Ok((volume, saved))
+}
+
 /// Restores the disks, and returns a paused guest with the snapshot's memory.
 ///
 /// The guest resumes only after the restore has been reported. So a repeated restore finds a guest
@@ -97,10 +114,7 @@ pub(super) async fn take(
 pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Handle> {
     let EffectContext { node, state, key, vm, runtime, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
-    let saved = snapshot.status.data.and_then(|data| data.memory);
-    let (Some(saved), Some(volume), Some(hardware)) =
-        (saved, snapshot.spec.memory_volume, &runtime.hardware)
-    else {
+    let Some(hardware) = &runtime.hardware else {
         return Err(Error::conflict(format!("snapshot \"{name}\" has no memory")));
     };
     // The node reserves, and the network connects, what the spec asks for.
@@ -111,11 +125,9 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Ha
         return Err(Error::conflict("the VM has changed since the restore was requested"));
     }
     let driver = driver(context)?;
-    let volume = MemoryVolume::open(context, volume).await?;
+
     // Before anything changes, and before a hypervisor parses it.
-    driver.verify(&volume.source, &saved).await.map_err(|error| {
-        error.hint("the disks are unchanged; restore only them with --no-memory")
-    })?;
+    let (volume, saved) = open_verified(context, &snapshot).await?;
     effect::restore(context, name).await?;
 
     let mut as_saved = vm.clone();
@@ -124,7 +136,7 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Ha
     let load = async {
         let context = EffectContext { vm: &as_saved, ..context };
         let handle = effect::start(context, StartMode::Incoming).await?;
-        if let Err(error) = driver.load(&handle, &volume.source, &saved).await {
+        if let Err(error) = driver.load(&handle, &volume.source, saved).await {
             node.driver(vm).destroy(&handle).await?;
             return Err(error);
         }

@@ -143,6 +143,8 @@ pub struct ActorState {
     pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
+    /// The number of the last restore that has passed its check.
+    pub checked_restore: u64,
     pub io_retry: Option<IoRetry>,
     /// The live guest's machine type and tuning have been read from its driver.
     pub platform_read: bool,
@@ -255,6 +257,8 @@ pub enum Effect {
     AttachNics,
     /// Apply a hot-plug change.
     Hotplug(LiveChange),
+    /// Check the requested restore before the guest is stopped for it.
+    CheckRestore,
     Restore {
         snapshot: String,
     },
@@ -308,6 +312,7 @@ impl fmt::Display for Effect {
             Self::Pause => f.write_str("pause"),
             Self::Resume => f.write_str("resume"),
             Self::Reset => f.write_str("reset"),
+            Self::CheckRestore => f.write_str("check the snapshot"),
             Self::Restore { snapshot } => write!(f, "restore snapshot {snapshot}"),
             Self::RestoreMemory { snapshot } => {
                 write!(f, "restore snapshot {snapshot} with memory")

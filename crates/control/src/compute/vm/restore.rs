@@ -2,18 +2,23 @@
 
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{
-    Disk, Hardware, Nic, RequestCounters, Run, StopOptions, VmState,
+    Disk, Hardware, Nic, RequestCounters, Run, SpecBeforeRestore, StopOptions, VmState,
 };
 use novacron_model::request::RestoreRequest;
 use novacron_model::storage::snapshot::{SnapshotData, SnapshotState};
 use novacron_model::task::Action;
-use novacron_model::{Error, Object, Result, Seconds, Snapshot, Vm, key};
-use novacron_store::{Txn, object};
+use novacron_model::{Error, Object, Project, Result, Seconds, Snapshot, Time, Vm, key};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object, version};
+use uuid::Uuid;
 
 use super::power::{admit_action, check_node_allows_start, start_task, state_error};
 use super::update::update_spec;
-use super::{ORDERS, check_not_busy, is_stopped};
-use crate::admission::{Admitted, Request, commit_error, require_unchanged};
+use super::{ORDERS, check_not_busy, is_live, is_stopped};
+use crate::admission::{
+    Admitted, ProjectRef, Request, commit_error, finalize, require_unchanged,
+    require_unchanged_record,
+};
+use crate::events::CONTROL;
 use crate::storage::snapshot::memory;
 use crate::storage::{volume_copy, volume_move};
 
@@ -54,6 +59,14 @@ pub fn restore(
         orders.stop = POWER_OFF;
         new.spec.run = Run::Running;
     }
+    if is_live(vm)
+        && new.spec != vm.spec
+        && version::active(request.state.state()) >= version::RESTORE_UNDO
+    {
+        let before = SpecBeforeRestore { hardware: vm.spec.hardware(), desired_state: vm.spec.run };
+        orders.before_restore.get_or_insert(Box::new(before));
+    }
+
     let mut admitted = admit(request, vm, new, &orders)?;
     if with_memory {
         // A VM that has released its reservation may now be on another node.
@@ -64,6 +77,67 @@ pub fn restore(
     volume_move::check_no_disk_moving(request.state, &project, vm)?;
     volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
     Ok(admitted)
+}
+
+/// Refuses other hardware for a live guest whose restore is being checked. That restore would
+/// fail after the guest was stopped, or would be undone together with this change.
+pub(super) fn check_update(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
+    let orders = &old.status.orders;
+    let is_pending = old.status.runtime.iter().any(|runtime| runtime.done.restore < orders.restore);
+    if is_pending && is_live(old) && old.spec.hardware() != new.spec.hardware() {
+        return Err(state_error(old, "is being restored to a snapshot").hint("wait for that task"));
+    }
+    Ok(())
+}
+
+/// Ends a restore that has changed the spec. If the old guest still runs, the change is undone.
+pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
+    let orders = &vm.status.orders;
+    let Some(before) = &orders.before_restore else { return Ok(None) };
+    let runtime = vm.status.runtime.as_ref();
+    let Some(runtime) = runtime.filter(|runtime| runtime.done.restore >= orders.restore) else {
+        return Ok(None);
+    };
+
+    let project = ProjectRef::of(state, vm)?;
+    let mut txn = Txn::new();
+    if is_live(vm) && runtime.has_failed_restore() {
+        let mut undone = vm.clone();
+        undone.spec.cdroms.clone_from(&before.hardware.cdroms);
+        undone.spec.revert_to(&before.hardware);
+        if vm.spec.run == Run::Running {
+            undone.spec.run = before.desired_state;
+        }
+
+        // If the old spec no longer fits, the new one stays, like any other change of a live VM.
+        let owner = object::expect::<Project>(state, None, project.name.as_str())?;
+        let mut no_uid = Uuid::nil;
+        let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut no_uid);
+        if let Ok(admitted) = update_spec(&mut request, vm, undone, false)
+            && finalize(state, &mut admitted.txn.clone(), now).is_ok()
+            && state.after(&admitted.txn).is_ok()
+        {
+            txn = admitted.txn;
+        }
+    }
+
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    let orders = RequestCounters { before_restore: None, ..orders.clone() };
+    require_unchanged_record(&mut txn, state, &key::section(&vm_key, ORDERS));
+    replace_orders(&mut txn, state, &vm_key, &orders)?;
+    Ok(Some(txn))
+}
+
+/// An update of the spec may have put other orders into the transaction.
+fn replace_orders(
+    txn: &mut Txn,
+    state: &StateSnapshot,
+    vm_key: &str,
+    orders: &RequestCounters,
+) -> Result<()> {
+    let orders_key = key::section(vm_key, ORDERS);
+    txn.puts.retain(|put| put.key.as_str() != orders_key);
+    object::put_section(txn, state, vm_key, ORDERS, orders, Vec::new())
 }
 
 /// Gives the snapshot's NICs today's rules, so that a restore opens nothing that was closed since.
@@ -170,9 +244,7 @@ fn admit(
         })?
         .txn;
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());
-    let orders_key = key::section(&vm_key, ORDERS);
-    txn.puts.retain(|put| put.key.as_str() != orders_key);
-    object::put_section(&mut txn, request.state, &vm_key, ORDERS, orders, Vec::new())?;
+    replace_orders(&mut txn, request.state, &vm_key, orders)?;
     let new = stored_by(request, &txn, old)?;
     start_task(request, txn, &new, Action::Restore, orders.restore)
 }

@@ -91,6 +91,15 @@ pub struct Runtime {
 }
 
 impl Runtime {
+    /// Whether the last snapshot restore has failed.
+    pub fn has_failed_restore(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| {
+            failure.action == Action::Restore && failure.order == self.done.restore
+        })
+    }
+}
+
+impl Runtime {
     /// Whether the agent has reported a live guest.
     pub fn has_guest(&self) -> bool {
         self.handle.is_some() || self.pid.is_some()

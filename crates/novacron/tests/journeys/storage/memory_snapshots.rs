@@ -83,7 +83,7 @@ fn snapshots_with_memory_and_without_are_restored_in_any_order() {
 }
 
 #[test]
-fn damaged_memory_is_refused_before_the_disks_change() {
+fn damaged_memory_is_refused_before_the_guest_stops() {
     let daemon = launch();
     let snapshot = daemon.json(&["snapshot", "show", "web", "live"]);
     assert_eq!(snapshot["spec"]["description"], "Before");
@@ -96,11 +96,16 @@ fn damaged_memory_is_refused_before_the_disks_change() {
         .write_all_at(b"damage", 4096)
         .unwrap();
 
+    daemon.run(&["set", "web", "--cpus", "2"]);
+    let spec = daemon.vm("web")["spec"].take();
+
     let message = daemon.fails_with(4, &RESTORE);
     assert!(message.contains("the saved memory is damaged"), "{message}");
-    assert_eq!(state_of(&daemon.json(&["show", "web"])), "failed");
-    daemon.run(&["start", "web"]);
-    assert_eq!(words(&daemon), "two\n");
+    let vm = daemon.vm_until("web", "the earlier spec", |vm| vm["spec"] == spec);
+    assert_eq!(state_of(&vm), "running");
+    assert_eq!(words(&daemon), "two\ntwo\n");
+
+    daemon.run(&["stop", "web"]);
     daemon.fails_with(4, &RESTORE);
     daemon.run(&[&RESTORE[..], &["--no-memory"]].concat());
     daemon.run(&["start", "web"]);
