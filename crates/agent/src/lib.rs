@@ -70,6 +70,7 @@ impl Agent {
         node.spawn(network::run(node.clone()));
         node.spawn(network::guard_ruleset(node.clone()));
         node.spawn(network::uplink::run(node.clone()));
+        node.spawn(compute::vm::lost_snapshots::run(node.clone()));
         node.spawn(compute::affinity::run(node.clone()));
         network::balancer::start(&node);
         AgentHandle { node }

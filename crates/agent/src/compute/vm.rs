@@ -22,6 +22,7 @@ mod hotplug_plan;
 mod initial_runtime;
 mod io_recovery;
 mod lease;
+pub(crate) mod lost_snapshots;
 pub(crate) mod machine;
 mod migration;
 mod migration_effects;

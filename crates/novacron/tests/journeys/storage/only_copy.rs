@@ -6,7 +6,7 @@ use super::writer::{create_pool, create_repository};
 use crate::backup::fixture::{assert_same, volume_content};
 use crate::cluster::membership::{server, token};
 use crate::identity::tenants::split_args;
-use crate::support::daemon::{Daemon, eventually, list_dir, run_on_host};
+use crate::support::daemon::{Daemon, eventually, list_dir, pid_of, run_on_host};
 
 /// A guest without a system starts in a second.
 const CREATE_VM: &str = "create web --cpus 1 --memory 64MiB --disk 4MiB --no-ssh-key";
@@ -143,4 +143,30 @@ fn a_new_cluster_gives_the_plain_name_to_the_newest_archive() {
         listed.split_whitespace().find(|word| word.starts_with("data-archive-")).unwrap();
     let output = new.cli(&["backup", "restore", outdated, "--name", "outdated"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("is a newer archive"), "{output:?}");
+}
+
+#[test]
+fn a_lost_snapshot_stops_no_guest_and_is_marked_by_the_next_daemon() {
+    let mut daemon = Daemon::start();
+    run(&daemon, CREATE_VM);
+    run(&daemon, "snapshot create web intact");
+    run(&daemon, "snapshot create web lost");
+    let show = split_args("snapshot show web lost");
+    let tag = daemon.json(&show)["meta"]["uid"].take();
+    run_on_host(
+        "qemu-img",
+        &["snapshot", "-d", tag.as_str().unwrap(), &volume_file(&daemon, "web-root")],
+    );
+
+    run(&daemon, "start web");
+    let pid = pid_of(&daemon.vm("web"));
+    let refused = daemon.cli(&split_args("snapshot restore web lost --stop --yes"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains(r#"disk "root""#), "{refused:?}");
+    assert_eq!(pid_of(&daemon.vm("web")), pid);
+
+    daemon.kill();
+    daemon.up();
+    daemon.until(&show, "the mark", |snapshot| snapshot["status"]["state"] == "failed");
+    assert_eq!(daemon.json(&split_args("snapshot show web intact"))["status"]["state"], "ready");
+    run(&daemon, "snapshot delete web lost --yes");
 }
