@@ -129,6 +129,8 @@ pub const ENCRYPTED_VOLUMES: u32 = 5;
 pub const PRE_VOTE: u32 = 6;
 /// Added the HA timeout, suspensions of HA, and guests that are frozen instead of killed.
 pub const FROZEN_GUESTS: u32 = 6;
+/// Added the boot in which a replicated copy was last a secondary.
+pub const SECONDARY_BOOT: u32 = 6;
 /// Added the spec to which a VM returns after a refused snapshot restore.
 pub const RESTORE_UNDO: u32 = 6;
 /// Added the size of a volume that a search has found.

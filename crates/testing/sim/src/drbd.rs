@@ -90,6 +90,13 @@ impl SimDrbd {
         self.lock().copies.retain(|(_, owner), _| owner != node);
     }
 
+    /// Drops a write that was still in the disk cache of a node that is now off.
+    pub fn lose_unflushed_write(&self, volume: Uuid, node: &Name, number: u64) {
+        if let Some(copy) = self.lock().copies.get_mut(&(volume, node.clone())) {
+            copy.writes.remove(&number);
+        }
+    }
+
     /// An injected bug: a primary that loses its peer continues at once.
     pub fn ignore_fencing(&self) {
         self.lock().ignores_fencing = true;

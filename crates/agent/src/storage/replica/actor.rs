@@ -11,7 +11,7 @@ use novacron_model::storage::replication::{
 };
 use novacron_model::{Bytes, Member, Name, Object, Pool as PoolKind, Result, Vm, Volume, key};
 use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, LocalCopy, Peer, Resource};
-use novacron_store::{CommitError, Key, Snapshot, Txn, object};
+use novacron_store::{CommitError, Key, Snapshot, Txn, object, version};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -128,6 +128,8 @@ impl Actor {
             settings: pool_spec.replication.unwrap_or_default(),
             copy,
             was_created: volume.status.replica_report(here).is_some_and(|own| own.was_created),
+            boot_id: &node.config.host.boot_id,
+            own_report: volume.status.replica_report(here),
             peer: peer.as_ref(),
             peer_report,
             virtual_size: volume.spec.size,
@@ -207,8 +209,8 @@ impl Actor {
         let busy = context.node.replicas.verification.available_permits() == 0;
         steps.retain(|step| !(busy && *step == Step::Do(Action::Verify)));
         let error = self.failure.as_ref().map(|(_, message)| message.clone());
-        let boot_id = &context.node.config.host.boot_id;
-        let own = super::report::build(view, boot_id, self.resync_percent(view.copy), error);
+        let mut own = super::report::build(view, self.resync_percent(view.copy), error);
+        own.secondary_boot_id.take_if(|_| !context.node.has_version(version::SECONDARY_BOOT));
         let due = |step: &Step| match step {
             Step::Do(action) => self.throttle.due(action),
             Step::Commit(_) | Step::FencePeer(_) => None,

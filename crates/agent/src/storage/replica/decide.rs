@@ -5,6 +5,7 @@
 //! * A primary writes without its peer only while the peer is marked as fenced. The mark is set
 //!   after a commit that removes the peer from the set, and cleared before one that adds it.
 //! * A copy whose disk has failed leaves the set before it is attached again.
+//! * A secondary whose host has rebooted never takes over without its peer.
 //! * Only a copy outside the set gives up its data for that of its peer.
 
 use novacron_model::storage::replication::{
@@ -32,6 +33,9 @@ pub(super) struct View<'a> {
     pub copy: &'a LocalCopy,
     /// This node has reported the copy as created.
     pub was_created: bool,
+    pub boot_id: &'a str,
+    /// The stored one, which may be from an earlier boot.
+    pub own_report: Option<&'a ReplicaReport>,
     /// Present once the peer has reported where it listens.
     pub peer: Option<&'a Peer>,
     pub peer_report: Option<&'a ReplicaReport>,
@@ -102,6 +106,28 @@ impl View<'_> {
         let disk = self.copy.resource.as_ref().map(|resource| resource.disk);
         let is_excused = self.set.is_forced && disk == Some(DiskState::Outdated);
         is_missing || self.copy.has_failed || disk.is_some_and(DiskState::is_behind) && !is_excused
+    }
+
+    /// See [`ReplicaReport::secondary_boot_id`].
+    pub fn secondary_boot_id(&self) -> Option<&str> {
+        // The target of a migration is a primary too, but gets its writes from the source.
+        if self.is_location
+            && self.copy.resource.as_ref().is_some_and(|resource| resource.is_primary)
+        {
+            return None;
+        }
+
+        // A stale copy may be resynced while its daemon is down.
+        if self.is_stale() || self.is_in_sync() {
+            return Some(self.boot_id);
+        }
+        self.own_report?.secondary_boot_id.as_deref()
+    }
+
+    /// DRBD 8.4 completes a flush without waiting for the peer's disk. After a power cut, a
+    /// secondary can therefore lack the last writes, and only its primary knows which.
+    fn may_lack_unflushed_writes(&self) -> bool {
+        self.secondary_boot_id().is_some_and(|boot| boot != self.boot_id) && !self.set.is_forced
     }
 
     fn is_configured_for_peer(&self, resource: &Resource) -> bool {
@@ -247,6 +273,9 @@ fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
     }
     // A connection lets DRBD check which copy is newer, and keeps both current.
     let is_urgent = resource.is_primary || !view.is_peer_current() || view.has_waited_for_peer;
+    if is_urgent && view.may_lack_unflushed_writes() {
+        return Some(Step::Commit(view.with_current(&[])));
+    }
     is_urgent.then(|| Step::FencePeer(view.with_current(&[view.node])))
 }
 

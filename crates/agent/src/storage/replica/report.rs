@@ -9,7 +9,6 @@ const IN_USE: &str = "migrate or restart the VM to repair this copy";
 
 pub(super) fn build(
     view: &View<'_>,
-    boot_id: &str,
     resync_percent: Option<u8>,
     error: Option<String>,
 ) -> ReplicaReport {
@@ -19,7 +18,8 @@ pub(super) fn build(
     let is_in_effect = !view.is_linked_to_replaced_copy();
     ReplicaReport {
         node: view.node.clone(),
-        boot_id: boot_id.to_owned(),
+        boot_id: view.boot_id.to_owned(),
+        secondary_boot_id: view.secondary_boot_id().map(str::to_owned),
         set_generation: view.set.generation.saturating_sub(u64::from(!is_in_effect)),
         disk: disk(copy),
         was_created: view.was_created || copy.size.is_some(),

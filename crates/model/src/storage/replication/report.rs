@@ -14,6 +14,10 @@ pub struct ReplicaReport {
     pub node: Name,
     /// The host's boot in which this was observed.
     pub boot_id: String,
+    /// The host's boot in which the copy last got writes from its peer. Absent if it has been a
+    /// primary since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondary_boot_id: Option<String>,
     /// The generation of the set that the node knew.
     pub set_generation: u64,
     /// The state of the copy's data.

@@ -57,12 +57,23 @@ fn after_an_outage_of_both_hosts_a_stale_copy_is_used_only_when_it_is_promoted()
         site.run(&["volume", "resize", VOLUME, "256MiB"])?;
         writes.wait_for_more()?;
 
-        // The secondary returns first, and has every write.
+        // The secondary returns first. It may have lost what was in its disk's cache.
         site.host(first)?.cut_power();
         site.host(second)?.cut_power();
         site.until(&["node", "show", first], "its loss", |node| node["status"]["state"] == "lost")?;
         site.power_on(second)?;
+        site.until(&["vm", "show", "web"], "the wait for the primary", |vm| {
+            vm["status"]["reason"].to_string().contains("waits for its other copy")
+        })?;
+        writes.stop();
+        site.power_on(first)?;
+        site.wait_until_synced(VOLUME)?;
+        site.until(&["vm", "show", "web"], "the start", |vm| vm["status"]["state"] == "running")?;
+
+        let second = site.primary(VOLUME)?;
+        let first = other(second);
         let mut writes = assert_restarts_on(site, second, writes)?;
+        site.host(first)?.cut_power();
         site.until(&["alert", "list"], "the alert", |alerts| {
             alerts.to_string().contains("volume-degraded")
         })?;

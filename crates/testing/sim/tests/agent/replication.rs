@@ -133,6 +133,33 @@ fn a_stale_copy_outlasts_the_loss_of_the_primary_and_is_used_only_when_promoted(
 }
 
 #[test]
+fn a_secondary_that_lost_power_too_waits_for_the_primary_or_a_promotion() {
+    for is_promoted in [false, true] {
+        run_simulated(async move {
+            let mut site = Site::start(5, Ha::Restart).await;
+            site.write(site.primary, 2).await;
+            site.cluster.cut_power(site.primary).await;
+            site.cluster.cut_power(site.secondary).await;
+            site.cluster.drbd().lose_unflushed_write(site.volume, &name(site.secondary), 2);
+
+            site.cluster.start(site.secondary).await;
+            sleep(LONG).await;
+            let vm = get(&site.cluster, "db");
+            assert!(site.cluster.runs_on(vm.meta.uid).is_empty());
+            assert!(vm.status.reason.as_ref().unwrap().contains("volume promote"), "{vm:?}");
+
+            if is_promoted {
+                site.promote(site.secondary).await.unwrap();
+                assert_eq!(site.writes_on(site.secondary).await, [1]);
+            }
+            site.cluster.heal().await;
+            site.assert_converges(if is_promoted { &[1] } else { &[1, 2] }).await;
+            site.cluster.wait_until("the VM", |cluster| is_up(cluster, &get(cluster, "db"))).await;
+        });
+    }
+}
+
+#[test]
 fn a_failover_does_not_wait_for_the_old_primary_to_step_down() {
     for has_power in [true, false] {
         run_simulated(async move {
