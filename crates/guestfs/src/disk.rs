@@ -22,6 +22,27 @@ impl Region {
         Self { disk, start: 0, size, position: 0 }
     }
 
+    pub(crate) fn zeros(size: u64) -> Self {
+        Self::new(Rc::new(Zeros), size)
+    }
+
+    /// Joins ranges into one.
+    pub(crate) fn concat(parts: impl IntoIterator<Item = Self>) -> Self {
+        let mut joined = Vec::new();
+        let mut size = 0_u64;
+        for part in parts.into_iter().filter(|part| part.size > 0) {
+            let start = size;
+            size = size.saturating_add(part.size);
+            joined.push((start, part));
+        }
+        Self::new(Rc::new(Joined(joined)), size)
+    }
+
+    /// `None` unless all of that part exists.
+    pub(crate) fn exact_part(&self, offset: u64, size: u64) -> Option<Self> {
+        Some(self.part(offset, size)).filter(|part| part.size == size)
+    }
+
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
@@ -41,6 +62,38 @@ impl Region {
         let mut found = vec![0; magic.len()];
         self.read_at(offset, &mut found)?;
         Ok(found == magic)
+    }
+}
+
+impl Disk for Vec<u8> {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let mut cursor = io::Cursor::new(self);
+        cursor.set_position(offset);
+        cursor.read_exact(buffer)
+    }
+}
+
+struct Zeros;
+
+impl Disk for Zeros {
+    fn read_at(&self, _offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        buffer.fill(0);
+        Ok(())
+    }
+}
+
+/// Adjacent ranges, each with the offset at which it starts.
+struct Joined(Vec<(u64, Region)>);
+
+impl Disk for Joined {
+    fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+        while !buffer.is_empty() {
+            let (start, part) = &self.0[self.0.partition_point(|(start, _)| *start <= offset) - 1];
+            let length = part.part(offset - start, u64::MAX).read(buffer)?;
+            offset += length as u64;
+            buffer = &mut buffer[length..];
+        }
+        Ok(())
     }
 }
 

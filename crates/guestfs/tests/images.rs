@@ -342,3 +342,20 @@ fn a_gpt_for_sectors_of_four_kib_is_read() {
     );
     assert!(site.read("root/part1/big").unwrap() == big());
 }
+
+#[test]
+fn every_file_of_an_aged_file_system_equals_that_of_a_real_mount() {
+    let seed = std::env::var("NOVACRON_SEED").unwrap_or_else(|_| "1".to_owned());
+    let kernel = "mount -o loop disk mnt";
+    let fuse =
+        "ntfs-3g -o no_detach disk mnt & until mountpoint -q mnt; do kill -0 $!; sleep 0.1; done";
+    for (format, mount) in [("mkfs.ext4", kernel), ("mkfs.xfs", kernel), ("mkntfs -F -Q", fuse)] {
+        let site = Site::new(&format!("truncate -s 320M disk; {format} disk; mkdir mnt tree"));
+        fs::write(site.0.path().join("age.py"), include_str!("age.py")).unwrap();
+        site.run(&format!(
+            r#"unshare --mount sh -ec '{mount}; trap "umount mnt; wait" EXIT
+            mkdir mnt/srv; (cd mnt/srv; python3 ../../age.py {seed}); cp -r mnt/srv tree'"#
+        ));
+        site.assert_archive_is_tree("data/srv", format);
+    }
+}

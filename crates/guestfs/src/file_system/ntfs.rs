@@ -1,16 +1,18 @@
 //! NTFS. The library returns stored bytes as they are, so this refuses every file whose content is
 //! stored in another form.
 
+mod attribute;
 mod index;
 
 use std::cell::{Ref, RefCell};
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 
 use novacron_model::backup::files::FileKind;
 use novacron_model::{Result, Time};
-use ntfs::{NtfsAttribute, NtfsAttributeFlags, NtfsAttributeType, NtfsFile, NtfsReadSeek};
+use ntfs::{NtfsAttributeFlags, NtfsAttributeType, NtfsFile};
 
-use super::{FileSystem, Metadata, Path, copy_from, not_found, not_written, unreadable};
+use self::attribute::Attribute;
+use super::{FileSystem, Metadata, Path, copy_from, not_found, unreadable};
 use crate::disk::{Disk, Region};
 
 /// Set in the reparse tag of a symbolic link or a junction (MS-FSCC, section 2.1.2.1).
@@ -54,70 +56,44 @@ impl Ntfs {
         if self.ancestors.borrow().get(depth).is_none_or(|(cached, _)| *cached != record) {
             let mut ancestors = self.ancestors.borrow_mut();
             ancestors.truncate(depth);
-            ancestors.push((record, index::read(directory, &mut self.region.clone())?));
+            ancestors.push((record, index::read(directory, &self.region)?));
         }
         Ok(Ref::map(self.ancestors.borrow(), |ancestors| &ancestors[depth].1))
     }
 
-    fn reparse_tag(&self, file: &NtfsFile<'_>) -> ntfs::Result<Option<u32>> {
-        let disk = &mut self.region.clone();
-        let mut attributes = file.attributes();
-        while let Some(item) = attributes.next(disk) {
-            let item = item?;
-            let attribute = item.to_attribute()?;
-            if attribute.ty()? == NtfsAttributeType::ReparsePoint {
-                let mut tag = [0; 4];
-                attribute.value(disk)?.read_exact(disk, &mut tag)?;
-                return Ok(Some(u32::from_le_bytes(tag)));
-            }
-        }
-        Ok(None)
+    fn reparse_tag(&self, file: &NtfsFile<'_>) -> Result<Option<u32>> {
+        let found = Attribute::find(file, &self.region, NtfsAttributeType::ReparsePoint, "")?;
+        let Some(reparse_point) = found else { return Ok(None) };
+
+        let mut tag = [0; 4];
+        reparse_point.into_value()?.read_at(0, &mut tag).map_err(unreadable)?;
+        Ok(Some(u32::from_le_bytes(tag)))
     }
 
-    /// The length up to which an attribute was written. The rest reads as zeros, although its
-    /// clusters hold old data. The library does not expose it.
-    fn valid_length(&self, attribute: &NtfsAttribute<'_, '_>) -> Result<u64> {
-        const SIZES_OFFSET: u64 = 48;
-        // The update sequence replaces the last two bytes of each sector.
-        const INTACT_BITS: u64 = (1 << 48) - 1;
-        let length = attribute.value_length();
-        let Some(position) = attribute.position().value().filter(|_| !attribute.is_resident())
-        else {
-            return Ok(length);
-        };
-        let mut sizes = [[0; 8]; 2];
-        self.region
-            .read_at(position.get() + SIZES_OFFSET, sizes.as_flattened_mut())
-            .map_err(unreadable)?;
-        let [size, valid] = sizes.map(|bytes| u64::from_le_bytes(bytes) & INTACT_BITS);
-        if size != length {
-            return Err(unreadable("a file record is fragmented"));
-        }
-        Ok(valid.min(length))
+    fn data(&self, file: &NtfsFile<'_>) -> Result<Option<Attribute>> {
+        Attribute::find(file, &self.region, NtfsAttributeType::Data, "")
     }
 }
 
 impl FileSystem for Ntfs {
     fn metadata(&mut self, path: &Path) -> Result<Metadata> {
         let file = self.file(path)?;
-        let tag = self.reparse_tag(&file).map_err(unreadable)?;
-        let mut metadata = match file.data(&mut self.region.clone(), "") {
+        let tag = self.reparse_tag(&file)?;
+        let mut metadata = match self.data(&file)? {
             _ if tag.is_some_and(|tag| tag & NAME_SURROGATE != 0) => {
                 Metadata::new(FileKind::Other, 0)
             }
             _ if file.is_directory() => Metadata::new(FileKind::Directory, 0),
             None => Metadata::new(FileKind::Other, 0),
-            Some(item) => {
-                let item = item.map_err(unreadable)?;
-                let data = item.to_attribute().map_err(unreadable)?;
-                let refusal = match data.flags() {
+            Some(data) => {
+                let refusal = match data.flags {
                     flags if flags.contains(NtfsAttributeFlags::ENCRYPTED) => Some("is encrypted"),
                     flags if flags.contains(NtfsAttributeFlags::COMPRESSED) => {
                         Some("is compressed")
                     }
                     _ => tag.map(|_| "is compressed, deduplicated or stored elsewhere"),
                 };
-                Metadata { refusal, ..Metadata::new(FileKind::File, data.value_length()) }
+                Metadata { refusal, ..Metadata::new(FileKind::File, data.size) }
             }
         };
         let ticks = file.info().map_err(unreadable)?.modification_time().nt_timestamp();
@@ -132,17 +108,7 @@ impl FileSystem for Ntfs {
     }
 
     fn copy(&mut self, path: &Path, to: &mut dyn Write) -> Result<()> {
-        let disk = &mut self.region.clone();
-        let file = self.file(path)?;
-        let item = file.data(disk, "").ok_or_else(not_found)?.map_err(unreadable)?;
-        let data = item.to_attribute().map_err(unreadable)?;
-        let valid = self.valid_length(&data)?;
-        let mut written = data.value(disk).map_err(unreadable)?.attach(disk).take(valid);
-        copy_from(|buffer| written.read(buffer).map_err(unreadable), to)?;
-        if written.limit() > 0 {
-            return Err(unreadable("a file is shorter than its size"));
-        }
-        let mut zeros = io::repeat(0).take(data.value_length() - valid);
-        io::copy(&mut zeros, to).map(drop).map_err(not_written)
+        let mut content = self.data(&self.file(path)?)?.ok_or_else(not_found)?.into_value()?;
+        copy_from(|buffer| content.read(buffer).map_err(unreadable), to)
     }
 }

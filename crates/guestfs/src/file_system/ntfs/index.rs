@@ -2,12 +2,12 @@
 //! block, such as the 64 KiB that SQL Server recommends: it takes block numbers for cluster numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::SeekFrom;
 
 use novacron_model::Result;
-use ntfs::{NtfsAttributeItem, NtfsAttributeType, NtfsFile, NtfsReadSeek};
+use ntfs::{NtfsAttributeType, NtfsFile};
 
-use crate::disk::Region;
+use super::attribute::Attribute;
+use crate::disk::{Disk, Region};
 use crate::file_system::unreadable;
 
 /// The file record of each name.
@@ -35,11 +35,10 @@ const HAS_CHILD: u8 = 1;
 const IS_LAST: u8 = 2;
 const DOS_NAMESPACE: u8 = 2;
 
-pub(super) fn read(directory: &NtfsFile<'_>, disk: &mut Region) -> Result<Entries> {
+pub(super) fn read(directory: &NtfsFile<'_>, disk: &Region) -> Result<Entries> {
     let damaged = || unreadable("a directory's index is damaged");
     let root = find(directory, disk, NtfsAttributeType::IndexRoot)?.ok_or_else(damaged)?;
-    let length = root.to_attribute().map_err(unreadable)?.value_length();
-    let root = read_part(&root, disk, 0, usize::try_from(length).unwrap_or(0).min(BLOCK_MAX))?;
+    let root = read_part(&root, 0, usize::try_from(root.size()).unwrap_or(0).min(BLOCK_MAX))?;
     let block_size = number::<4>(&root, ROOT_BLOCK_SIZE).ok_or_else(damaged)?;
     let block_size = usize::try_from(block_size).unwrap_or(0).clamp(SECTOR, BLOCK_MAX);
     let cluster_size = directory.ntfs().cluster_size() as usize;
@@ -52,41 +51,24 @@ pub(super) fn read(directory: &NtfsFile<'_>, disk: &mut Region) -> Result<Entrie
     while let Some(child) = pending.pop() {
         let offset = child.checked_mul(unit as u64).filter(|_| visited.insert(child));
         let (allocation, offset) = allocation.as_ref().zip(offset).ok_or_else(damaged)?;
-        let mut block = read_part(allocation, disk, offset, block_size)?;
+        let mut block = read_part(allocation, offset, block_size)?;
         restore_sector_ends(&mut block).ok_or_else(damaged)?;
         pending.extend(read_node(&block, BLOCK_NODE, &mut entries).ok_or_else(damaged)?);
     }
     Ok(entries)
 }
 
-fn find<'n, 'f>(
-    directory: &'f NtfsFile<'n>,
-    disk: &mut Region,
-    wanted: NtfsAttributeType,
-) -> Result<Option<NtfsAttributeItem<'n, 'f>>> {
-    let mut attributes = directory.attributes();
-    while let Some(item) = attributes.next(disk).transpose().map_err(unreadable)? {
-        let attribute = item.to_attribute().map_err(unreadable)?;
-        if attribute.ty().map_err(unreadable)? == wanted
-            && attribute.name().map_err(unreadable)? == "$I30"
-        {
-            return Ok(Some(item));
-        }
-    }
-    Ok(None)
+fn find(
+    directory: &NtfsFile<'_>,
+    disk: &Region,
+    kind: NtfsAttributeType,
+) -> Result<Option<Region>> {
+    Attribute::find(directory, disk, kind, "$I30")?.map(Attribute::into_value).transpose()
 }
 
-fn read_part(
-    item: &NtfsAttributeItem<'_, '_>,
-    disk: &mut Region,
-    offset: u64,
-    length: usize,
-) -> Result<Vec<u8>> {
-    let attribute = item.to_attribute().map_err(unreadable)?;
-    let mut value = attribute.value(disk).map_err(unreadable)?;
+fn read_part(value: &Region, offset: u64, length: usize) -> Result<Vec<u8>> {
     let mut part = vec![0; length];
-    value.seek(disk, SeekFrom::Start(offset)).map_err(unreadable)?;
-    value.read_exact(disk, &mut part).map_err(unreadable)?;
+    value.read_at(offset, &mut part).map_err(unreadable)?;
     Ok(part)
 }
 
