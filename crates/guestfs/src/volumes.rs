@@ -1,13 +1,11 @@
 //! Finds the partitions and logical volumes of a disk.
 
-use std::cell::RefCell;
-use std::io::{self, Read, Seek};
-use std::rc::Rc;
+mod lvm;
 
-use lamlvm::{Lvm2, OwnedLvReader};
 use novacron_model::Result;
 
-use crate::disk::{Disk, Region};
+use self::lvm::PhysicalVolume;
+use crate::disk::Region;
 use crate::file_system::{Format, unreadable, unsupported};
 
 const SECTOR: u32 = 512;
@@ -22,17 +20,20 @@ pub(crate) struct Volume {
 
 /// The volumes of a disk that is not one file system itself.
 pub(crate) fn find(disk: &Region) -> Result<Vec<Volume>> {
-    if let Some(volumes) = logical_volumes(disk) {
-        return Ok(volumes);
+    if let Some(physical) = PhysicalVolume::open(disk) {
+        return Ok(lvm::logical_volumes(&[physical]));
     }
+
     let mut volumes = Vec::new();
+    let mut physical_volumes = Vec::new();
     for (number, region) in partitions(disk)? {
         let is_file_system = Format::of(&region)?.is_some();
-        match (!is_file_system).then(|| logical_volumes(&region)).flatten() {
-            Some(logical) => volumes.extend(logical),
+        match (!is_file_system).then(|| PhysicalVolume::open(&region)).flatten() {
+            Some(physical) => physical_volumes.push(physical),
             None => volumes.push(Volume { name: format!("part{number}"), region: Ok(region) }),
         }
     }
+    volumes.extend(lvm::logical_volumes(&physical_volumes));
     Ok(volumes)
 }
 
@@ -59,50 +60,4 @@ fn partitions(disk: &Region) -> Result<Vec<(usize, Region)>> {
         Ok((number as usize, disk.part(bytes(entry.starting_lba), bytes(size))))
     })
     .collect()
-}
-
-/// `None` unless the region is a physical volume.
-fn logical_volumes(region: &Region) -> Option<Vec<Volume>> {
-    let group = Lvm2::open(PhysicalVolume(region.clone())).ok()?;
-    let open = |name: &str| match group.open_lv_owned_by_name(name, PhysicalVolume(region.clone()))
-    {
-        Ok(Some(reader)) => {
-            let size = reader.len();
-            Ok(Region::new(Rc::new(LogicalVolume(RefCell::new(reader))), size))
-        }
-        _ => Err(unsupported("the logical volume is thin, striped or on several disks")),
-    };
-    let volume =
-        |name: &str| Volume { name: format!("{}-{name}", group.vg_name()), region: open(name) };
-    Some(group.lvs().map(|logical| volume(logical.name())).collect())
-}
-
-struct PhysicalVolume(Region);
-
-impl embedded_io::ErrorType for PhysicalVolume {
-    type Error = io::Error;
-}
-
-impl embedded_io::Read for PhysicalVolume {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
-    }
-}
-
-impl embedded_io::Seek for PhysicalVolume {
-    fn seek(&mut self, to: embedded_io::SeekFrom) -> io::Result<u64> {
-        self.0.seek(to.into())
-    }
-}
-
-struct LogicalVolume(RefCell<OwnedLvReader<PhysicalVolume>>);
-
-impl Disk for LogicalVolume {
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let reader = &mut *self.0.borrow_mut();
-        embedded_io::Seek::seek(reader, embedded_io::SeekFrom::Start(offset))
-            .map_err(|error| io::Error::other(format!("{error:?}")))?;
-        embedded_io::Read::read_exact(reader, buffer)
-            .map_err(|error| io::Error::other(format!("{error:?}")))
-    }
 }

@@ -359,3 +359,22 @@ fn every_file_of_an_aged_file_system_equals_that_of_a_real_mount() {
         site.assert_archive_is_tree("data/srv", format);
     }
 }
+
+#[test]
+fn a_logical_volume_is_read_across_two_partitions() {
+    // The extents of each partition start 1 MiB into it.
+    let site = Site::new(
+        r#"truncate -s 32M disk; printf '1M,13M\n14M,13M\n' | sfdisk disk
+        one=$(losetup --find --show --offset 1M --sizelimit 13M disk)
+        two=$(losetup --find --show --offset 14M --sizelimit 13M disk); trap "losetup -d $one $two" EXIT
+        export LVM_SYSTEM_DIR=$PWD; echo 'global { activation = 0 }' >lvm.conf
+        vgcreate --devices $one,$two vg $one $two
+        lvcreate --devices $one,$two -an -Zn -L 8M -n root vg $two
+        lvextend --devices $one,$two -L 16M vg/root $one
+        mkdir tree; for _ in $(seq 12); do cat big; done >tree/big; mkfs.ext4 -d tree root 16M
+        dd if=root of=disk bs=1M conv=notrunc count=8 seek=15
+        dd if=root of=disk bs=1M conv=notrunc skip=8 seek=2"#,
+    );
+    assert_eq!(site.names("root"), ["vg-root"]);
+    assert!(site.read("root/vg-root/big").unwrap() == big().repeat(12));
+}
