@@ -28,7 +28,7 @@ impl Location {
             return Err(not_found());
         };
         let mut region = disk;
-        if Format::of(&region)?.is_none() {
+        if Format::of(&region)?.is_none() || volumes::is_partitioned(&region)? {
             let volumes = volumes::find(&region)?;
             let Some((wanted, below)) = rest.split_first() else {
                 return Ok(Self { name, place: Place::Disk { size: region.size(), volumes } });

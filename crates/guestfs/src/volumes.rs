@@ -20,7 +20,9 @@ pub(crate) struct Volume {
 
 /// The volumes of a disk that is not one file system itself.
 pub(crate) fn find(disk: &Region) -> Result<Vec<Volume>> {
-    if let Some(physical) = PhysicalVolume::open(disk) {
+    if let Some(physical) = PhysicalVolume::open(disk)
+        && !is_partitioned(disk)?
+    {
         return Ok(lvm::logical_volumes(&[physical]));
     }
 
@@ -37,9 +39,32 @@ pub(crate) fn find(disk: &Region) -> Result<Vec<Volume>> {
     Ok(volumes)
 }
 
+/// Whether a partition holds data. The disk may still have the signature of its earlier content,
+/// while the boot sector of FAT or NTFS only looks like a partition table.
+pub(crate) fn is_partitioned(disk: &Region) -> Result<bool> {
+    // A new file system erases this, but not the backup GPT.
+    if !disk.has(510, b"\x55\xaa").map_err(unreadable)? {
+        return Ok(false);
+    }
+
+    for (_, region) in partitions(disk).unwrap_or_default() {
+        if Format::of(&region)?.is_some() || PhysicalVolume::open(&region).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn partitions(disk: &Region) -> Result<Vec<(usize, Region)>> {
     const PROTECTIVE: u8 = 0xee;
-    let mbr = mbrman::MBR::read_from(&mut disk.clone(), SECTOR).ok();
+
+    // The boot sector of FAT may list itself as a partition, on which the library panics.
+    let header = mbrman::MBRHeader::read_from(&mut disk.clone()).ok();
+    let header = header.filter(|header| {
+        header.iter().all(|(_, entry)| entry.is_unused() || entry.starting_lba > 0)
+    });
+    let mbr = header.and_then(|_| mbrman::MBR::read_from(&mut disk.clone(), SECTOR).ok());
+
     // A disk that was partitioned again with an MBR may keep its old backup GPT.
     let mbr = mbr.filter(|mbr| mbr.iter().all(|(_, entry)| entry.sys != PROTECTIVE));
     if let Some(mbr) = mbr {

@@ -378,3 +378,20 @@ fn a_logical_volume_is_read_across_two_partitions() {
     assert_eq!(site.names("root"), ["vg-root"]);
     assert!(site.read("root/vg-root/big").unwrap() == big().repeat(12));
 }
+
+#[test]
+fn the_latest_of_a_partition_table_and_a_file_system_is_read() {
+    for earlier in ["mkfs.ext4 disk", "mkntfs -F -Q disk", "mformat -i disk -T 65536"] {
+        let site = Site::new(&format!("truncate -s 32M disk; {earlier}"));
+        assert!(!site.names("root").contains(&"part1".to_owned()), "{earlier}");
+
+        site.run(
+            "printf 'label: dos\\n1M\\n' | sfdisk --wipe never disk; mkdir tree; cp big tree
+            mkfs.ext4 -F -d tree -E offset=1048576,nodiscard disk 30M",
+        );
+        assert!(site.read("root/part1/big").unwrap() == big(), "{earlier}");
+
+        site.run("mkfs.ext4 -F -d tree -E nodiscard disk");
+        assert!(site.read("root/big").unwrap() == big(), "{earlier}");
+    }
+}
