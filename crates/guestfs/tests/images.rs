@@ -1,6 +1,7 @@
 //! Reads images that the file systems' own tools have made.
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -12,10 +13,15 @@ use novacron_guestfs::{Disk, Location, Region};
 use novacron_model::{Code, Result};
 use tempfile::TempDir;
 
+thread_local! {
+    static READS: Cell<u64> = const { Cell::new(0) };
+}
+
 struct Image(File);
 
 impl Disk for Image {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        READS.set(READS.get() + 1);
         self.0.read_exact_at(buffer, offset)
     }
 }
@@ -394,4 +400,16 @@ fn the_latest_of_a_partition_table_and_a_file_system_is_read() {
         site.run("mkfs.ext4 -F -d tree -E nodiscard disk");
         assert!(site.read("root/big").unwrap() == big(), "{earlier}");
     }
+}
+
+#[test]
+fn an_xfs_directory_is_not_read_again_for_each_of_its_files() {
+    let site = Site::new(
+        r"{ printf 'x\n0 0\nd--755 0 0\n'; seq -f '%040g ---644 0 0 empty' 4000; echo $; } >proto
+        : >empty; truncate -s 320M disk; mkfs.xfs -p proto disk",
+    );
+    let root = site.find("data").unwrap();
+    READS.set(0);
+    root.download().unwrap();
+    assert!(READS.get() < 2 * 4000, "{} reads", READS.get());
 }
