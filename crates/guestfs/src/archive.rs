@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 
-use novacron_model::backup::files::FileKind;
+use novacron_model::backup::files::{FileKind, SKIPPED_LIST};
 use novacron_model::{Error, Result};
 use tar::{Builder, EntryType, Header};
 
@@ -30,17 +30,25 @@ struct Entry {
 }
 
 impl Archive {
-    /// Lists everything below `root`, which gets the name `name`. Fails if any file is refused.
+    /// Lists everything below `root`, which gets the name `name`. Files that cannot be read are
+    /// left out, and named in the archive's first entry.
     pub fn plan(file_system: &mut dyn FileSystem, root: &Path, name: &[u8]) -> Result<Self> {
         let mut archive = Self { entries: Vec::new(), size: END.len() as u64 };
         let mut pending = vec![root.to_vec()];
+        let mut skipped = Vec::new();
         while let Some(path) = pending.pop() {
-            if archive.entries.len() + pending.len() >= ENTRIES_MAX || path.len() > DEPTH_MAX {
+            if archive.entries.len() + pending.len() + skipped.len() >= ENTRIES_MAX
+                || path.len() > DEPTH_MAX
+            {
                 let limits = format!("{ENTRIES_MAX} entries or {DEPTH_MAX} levels");
                 return Err(unsupported(&format!("the directory has more than {limits}")));
             }
             let metadata = file_system.metadata(&path)?;
-            check_readable(&path, &metadata)?;
+            if let Err(refusal) = check_readable(&path, &metadata) {
+                skipped.push(refusal.message.replace(char::is_control, "?") + "\n");
+                continue;
+            }
+
             if metadata.kind == FileKind::Directory {
                 let names = sorted_names(file_system, &path)?.into_iter().rev();
                 pending.extend(names.map(|name| [path.as_slice(), &[name]].concat()));
@@ -54,7 +62,22 @@ impl Archive {
             archive.size = total.ok_or_else(|| unsupported("the directory is too large"))?;
             archive.entries.push(Entry { path, headers, size });
         }
+
+        if !skipped.is_empty() {
+            archive.prepend_skipped_list(&skipped.concat())?;
+        }
         Ok(archive)
+    }
+
+    fn prepend_skipped_list(&mut self, text: &str) -> Result<()> {
+        let metadata = Metadata::new(FileKind::File, text.len() as u64);
+        let mut bytes = headers(SKIPPED_LIST.as_bytes(), &metadata)?.unwrap_or_default();
+        bytes.extend(text.as_bytes());
+        bytes.extend(padding(metadata.size));
+
+        self.size = self.size.saturating_add(bytes.len() as u64);
+        self.entries.insert(0, Entry { path: Vec::new(), headers: bytes, size: 0 });
+        Ok(())
     }
 
     pub fn write(&self, file_system: &mut dyn FileSystem, to: &mut dyn Write) -> Result<()> {
@@ -62,13 +85,16 @@ impl Archive {
             to.write_all(headers).map_err(not_written)?;
             if *size > 0 {
                 copy_exactly(file_system, path, *size, to)?;
-                let padding =
-                    usize::try_from(size.next_multiple_of(BLOCK) - size).unwrap_or_default();
-                to.write_all(&END[..padding]).map_err(not_written)?;
+                to.write_all(padding(*size)).map_err(not_written)?;
             }
         }
         to.write_all(&END).map_err(not_written)
     }
+}
+
+/// The zeros that fill the last block of a file of this size.
+fn padding(size: u64) -> &'static [u8] {
+    &END[..usize::try_from(size.next_multiple_of(BLOCK) - size).unwrap_or_default()]
 }
 
 /// `None` for devices, sockets and the like. Set-ID bits are dropped, because the archive is

@@ -214,9 +214,8 @@ fn ntfs_is_read_up_to_the_valid_length_and_compressed_files_are_refused() {
     assert!(site.read("c/log").unwrap() == [&big()[..5000], &vec![0; 60000]].concat());
 
     site.run("mkntfs -F -Q -C disk; ntfscp disk big packed");
-    for path in ["c/packed", "c"] {
-        assert_eq!(site.read(path).unwrap_err().message, "/packed is compressed");
-    }
+    assert_eq!(site.read("c/packed").unwrap_err().message, "/packed is compressed");
+    assert_eq!(site.unpack("c")["novacron-skipped-files.txt"], b"/packed is compressed\n");
 }
 
 /// A tree with a directory that needs an index, a file with a hole, a hard link and a tiny file.

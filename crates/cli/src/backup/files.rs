@@ -1,9 +1,11 @@
 //! `backup files`: lists the files in a backup, and downloads them.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use novacron_model::backup::files::{FileEntry, FileKind, FileListing};
+use novacron_model::backup::files::{FileEntry, FileKind, FileListing, SKIPPED_LIST};
 use serde_json::Value;
 
 use super::NOUN;
@@ -51,7 +53,21 @@ pub async fn run(session: &Session, args: FilesArgs) -> Result<()> {
             Failure::usage(format!("{} exists already", file.display())).hint("name a new file")
         );
     }
-    download::save(session, format!("{backup}/download{query}"), file, None).await
+    download::save(session, format!("{backup}/download{query}"), file, None).await?;
+
+    if has_skipped_files(file) {
+        output::note(format!(
+            "warning: some files cannot be read; {SKIPPED_LIST} in the archive lists them"
+        ));
+    }
+    Ok(())
+}
+
+/// A tar archive begins with the name of its first entry.
+fn has_skipped_files(archive: &Path) -> bool {
+    let mut name = [0; SKIPPED_LIST.len()];
+    let read = File::open(archive).and_then(|mut file| file.read_exact(&mut name));
+    read.is_ok() && name == SKIPPED_LIST.as_bytes()
 }
 
 async fn list(session: &Session, path: &str) -> Result<()> {

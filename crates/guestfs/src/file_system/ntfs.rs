@@ -17,6 +17,8 @@ use crate::disk::{Disk, Region};
 
 /// Set in the reparse tag of a symbolic link or a junction (MS-FSCC, section 2.1.2.1).
 const NAME_SURROGATE: u32 = 1 << 29;
+/// The reparse tag of an app execution alias, which is a kind of link too.
+const APP_EXEC_LINK: u32 = 0x8000_001B;
 /// From 1601 to 1970.
 const EPOCH_MILLIS: i64 = 11_644_473_600_000;
 
@@ -80,7 +82,7 @@ impl FileSystem for Ntfs {
         let file = self.file(path)?;
         let tag = self.reparse_tag(&file)?;
         let mut metadata = match self.data(&file)? {
-            _ if tag.is_some_and(|tag| tag & NAME_SURROGATE != 0) => {
+            _ if tag.is_some_and(|tag| tag & NAME_SURROGATE != 0 || tag == APP_EXEC_LINK) => {
                 Metadata::new(FileKind::Other, 0)
             }
             _ if file.is_directory() => Metadata::new(FileKind::Directory, 0),

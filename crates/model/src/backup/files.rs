@@ -9,6 +9,8 @@ use crate::{Error, Result};
 pub const PATH_BYTES_MAX: usize = 4096;
 /// The most entries of one listing.
 pub const LISTED_MAX: usize = 10_000;
+/// The first entry of a directory's archive, if files were left out. It has one line for each.
+pub const SKIPPED_LIST: &str = "novacron-skipped-files.txt";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupFileListing)]
