@@ -13,7 +13,7 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 const NOBODY: u32 = 65534;
 const MEMORY_MAX: u64 = 512 << 20;
-const ALLOWED_CALLS: [i64; 14] = [
+const ALLOWED_CALLS: [i64; 15] = [
     libc::SYS_read,
     libc::SYS_write,
     libc::SYS_brk,
@@ -26,6 +26,8 @@ const ALLOWED_CALLS: [i64; 14] = [
     libc::SYS_getrandom,
     libc::SYS_clock_gettime,
     libc::SYS_sigaltstack,
+    // A crash must restore the default action of its signal, or it repeats forever.
+    libc::SYS_rt_sigaction,
     libc::SYS_rt_sigreturn,
     libc::SYS_exit_group,
 ];

@@ -48,6 +48,9 @@ impl Reader {
         // The running executable, even if an upgrade has replaced the file on disk.
         let mut command = Command::new("/proc/self/exe");
         command.arg("file-reader").env_clear().current_dir("/").kill_on_drop(true);
+        // The allocator's usual reservation of 1 GiB would use up the memory limit in advance.
+        command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
+
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let (mut input, output) =
