@@ -3,16 +3,18 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::TryStreamExt;
 use novacron_guestfs::protocol::Message;
 use novacron_model::backup::BackupData;
-use novacron_model::backup::files::{FileEntry, FileKind, FileListing};
-use novacron_model::{Backup, Bytes, Code, Error, Object, Project, Result, key};
-use novacron_store::{Key, object};
+use novacron_model::backup::files::{DOWNLOAD_FAILED, FileEntry, FileKind, FileListing};
+use novacron_model::{Backup, Bytes, Code, Error, Level, Object, Project, Result, key};
+use novacron_store::{Key, Txn, object};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
 use super::{engine_error, repository};
 use crate::node::Node;
+use crate::report;
 use crate::storage::file_reader::{Reader, reader_failed};
 use crate::storage::pool::Content;
 
@@ -64,7 +66,7 @@ pub(crate) async fn list(
 
 /// Also returns whether the content is the tar archive of a directory.
 pub(crate) async fn download(
-    node: &Node,
+    node: &Arc<Node>,
     backup: &Object<Backup>,
     path: &[String],
 ) -> Result<(Content, bool)> {
@@ -80,7 +82,24 @@ pub(crate) async fn download(
         let left = left.checked_sub(bytes.len() as u64).filter(|_| !bytes.is_empty());
         Ok(Some((bytes.into(), (reader, left.ok_or_else(reader_failed)?))))
     });
+
+    let node = node.clone();
+    let backup = backup.clone();
+    let bytes = bytes.or_else(move |error| report_failure(node.clone(), backup.clone(), error));
     Ok((Content { size: Bytes(size), bytes: Box::pin(bytes) }, is_archive))
+}
+
+/// A response that has begun cannot carry an error, so an event has it.
+async fn report_failure<T>(node: Arc<Node>, backup: Object<Backup>, error: Error) -> Result<T> {
+    let text = format!("a download from backup \"{}\" failed: {error}", backup.name());
+    tracing::warn!(backup = backup.name(), %error, "a download failed");
+
+    let mut txn = Txn::new();
+    report::add_event(&mut txn, &node, &backup, Level::Error, DOWNLOAD_FAILED, text)?;
+    if let Err(error) = node.commit(txn).await {
+        tracing::debug!(%error, "cannot store the event of a failed download");
+    }
+    Err(error)
 }
 
 fn data(backup: &Object<Backup>) -> Result<&BackupData> {

@@ -5,11 +5,15 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use novacron_model::backup::files::{FileEntry, FileKind, FileListing, SKIPPED_LIST};
+use novacron_model::Event;
+use novacron_model::backup::files::{
+    DOWNLOAD_FAILED, FileEntry, FileKind, FileListing, SKIPPED_LIST,
+};
 use serde_json::Value;
 
 use super::NOUN;
-use crate::client::path::query;
+use crate::client::path::{query, segment};
+use crate::client::text::one_line;
 use crate::decode::{decode, decode_field};
 use crate::failure::{Failure, Result};
 use crate::session::Session;
@@ -53,7 +57,15 @@ pub async fn run(session: &Session, args: FilesArgs) -> Result<()> {
             Failure::usage(format!("{} exists already", file.display())).hint("name a new file")
         );
     }
-    download::save(session, format!("{backup}/download{query}"), file, None).await?;
+
+    let earlier = last_failure(session, &args.backup).await;
+    let saved = download::save(session, format!("{backup}/download{query}"), file, None).await;
+    if let Err(failure) = saved {
+        // The server can only break the connection, and gives its reason in an event.
+        let reason =
+            last_failure(session, &args.backup).await.filter(|last| Some(last) != earlier.as_ref());
+        return Err(reason.map_or(failure, |event| Failure::failed(one_line(&event.text))));
+    }
 
     if has_skipped_files(file) {
         output::note(format!(
@@ -61,6 +73,15 @@ pub async fn run(session: &Session, args: FilesArgs) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The event of the backup's last failed download, if the caller can read it.
+async fn last_failure(session: &Session, backup: &str) -> Option<Event> {
+    let object = format!("backup/{backup}");
+    let filter = query([("object", object.as_str()), ("level", "error"), ("limit", "1")]);
+    let path = format!("/v1/projects/{}/events{filter}", segment(&session.project));
+    let events: Vec<Event> = decode_field(&session.client.get(&path).await.ok()?, "items").ok()?;
+    events.into_iter().find(|event| event.kind == DOWNLOAD_FAILED)
 }
 
 /// A tar archive begins with the name of its first entry.

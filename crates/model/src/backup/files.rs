@@ -11,6 +11,8 @@ pub const PATH_BYTES_MAX: usize = 4096;
 pub const LISTED_MAX: usize = 10_000;
 /// The first entry of a directory's archive, if files were left out. It has one line for each.
 pub const SKIPPED_LIST: &str = "novacron-skipped-files.txt";
+/// The kind of the event that says why a download broke off.
+pub const DOWNLOAD_FAILED: &str = "backup.download_failed";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupFileListing)]

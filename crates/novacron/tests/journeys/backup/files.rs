@@ -44,4 +44,14 @@ fn a_file_and_a_directory_are_downloaded_from_a_backup() {
     assert!(unreadable.contains(" backup attach monday`"), "{unreadable}");
     daemon.fails_with(2, &["backup", "files", "monday", "/root/part1/etc", &path("disk.raw")]);
     assert_eq!(fs::metadata(path("disk.raw")).unwrap().len(), 24 << 20);
+
+    // Most of the pack is the large file, whose download has begun when it reaches the damage.
+    let pack = super::recovery::packs(&dir.path().join("vault")).remove(0);
+    let mut bytes = fs::read(&pack).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(pack, bytes).unwrap();
+    let damaged =
+        daemon.fails_with(1, &["backup", "files", "monday", "/root/part1/etc/a b", &path("large")]);
+    assert!(damaged.contains("is damaged"), "{damaged}");
 }
