@@ -143,19 +143,28 @@ fn replace_orders(
 /// Gives the snapshot's NICs today's rules, so that a restore opens nothing that was closed since.
 fn keep_network_rules(saved: &mut [Nic], current: &[Nic]) {
     let mut unmatched: Vec<&Nic> = current.iter().collect();
-    let mut on_other_network = Vec::new();
+    let mut changed = Vec::new();
     for nic in saved {
-        match unmatched.iter().position(|today| today.network == nic.network) {
+        match unmatched
+            .iter()
+            .position(|today| today.network == nic.network && today.mac == nic.mac)
+        {
             Some(index) => copy_rules(unmatched.remove(index), nic),
-            None => on_other_network.push(nic),
+            None => changed.push(nic),
         }
     }
 
     let mut unmatched = unmatched.into_iter();
-    for nic in on_other_network {
+    for nic in changed {
         match unmatched.next() {
             // Admission refuses the restore if the old network cannot apply these rules.
-            Some(today) if !today.security_groups.is_empty() => copy_rules(today, nic),
+            Some(today)
+                if today.network == nic.network
+                    || !today.security_groups.is_empty()
+                    || today.link_down =>
+            {
+                copy_rules(today, nic);
+            }
             _ => nic.ports.clear(),
         }
     }
@@ -166,6 +175,7 @@ fn copy_rules(from: &Nic, to: &mut Nic) {
     to.ports.clone_from(&from.ports);
     to.allowed_addresses.clone_from(&from.allowed_addresses);
     to.bandwidth_mbps = from.bandwidth_mbps;
+    to.link_down |= from.link_down;
 }
 
 /// The snapshot, if it and the VM allow a restore now.
@@ -269,7 +279,7 @@ mod tests {
             {"network": "app", "ports": [{"host": 2222, "guest": 22}]},
         ]));
 
-        let today = json!({"network": "app", "security_groups": ["https"]});
+        let today = json!({"network": "app", "security_groups": ["https"], "link_down": true});
         keep_network_rules(&mut saved, &nics(json!([today])));
         assert_eq!(saved, nics(json!([{"network": "removed", "security_groups": ["old"]}, today])));
     }
