@@ -137,6 +137,8 @@ struct LeaseParts {
     is_alone: bool,
     /// A longer lease, which the node's stored absence covers.
     extension: Option<Lease>,
+    /// Until when the extension is needed. That is earlier than its end if a suspension was cut short.
+    needed_until: Duration,
 }
 
 /// Renews the lease until the agent shuts down.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use novacron_model::cluster::ha::{HaStatus, HaSuspension, SUSPENSION_MAX, SuspendHaRequest};
 use novacron_model::cluster::lease::RESTART_GRACE;
-use novacron_model::{Error, Level, Node, Object, Result, Seconds, Time, Vm};
+use novacron_model::{Error, Level, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::version::FROZEN_GUESTS;
 use novacron_store::{Key, Precondition, Put, Revision, Snapshot, Txn, object};
 
@@ -26,6 +26,10 @@ use crate::events::{self, CONTROL, EventDraft};
 const PREFIX: &str = "ha-suspension/";
 /// The suspension that a user has asked for.
 const REQUESTED: &str = "ha-suspension/requested";
+/// Rewritten whenever HA is suspended for longer than before. Older absences do not cover that.
+const PROLONGED: &str = "ha-prolonged/last";
+/// A node does not extend its lease again for a smaller change.
+const PROLONGATION_MIN: Seconds = Seconds(5);
 /// How often the leader records the time that is left, from which its successor continues.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 /// Long enough for a slow server to reboot. Nothing can fail over while the quorum is missing, and
@@ -47,7 +51,7 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
         if suspensions.is_empty() { BTreeSet::new() } else { nodes_with_leased_guests(state) };
     let remaining = suspensions.iter().map(|suspension| suspension.remaining_seconds).max();
     for node in object::iter::<Node>(state, None) {
-        if is_protected(&node, remaining.unwrap_or_default()) {
+        if is_protected(state, &node, remaining.unwrap_or_default()) {
             unprotected.remove(node.name());
         }
     }
@@ -61,7 +65,13 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
 }
 
 /// Whether the node's extension lasts for the suspension, and not just for an earlier, shorter one.
-fn is_protected(node: &Object<Node>, remaining: Seconds) -> bool {
+fn is_protected(state: &Snapshot, node: &Object<Node>, remaining: Seconds) -> bool {
+    let revision = |key: &str| state.get(key).map(|record| record.revision);
+    let absence = key::section(&key::object::<Node>(None, node.name()), "absence");
+    if revision(&absence) < revision(PROLONGED) {
+        return false;
+    }
+
     // The recorded time that is left may be out of date by this much.
     let tolerance = CHECKPOINT_INTERVAL.as_secs() + 5;
     let extension = node.status.absence.map_or(0, |absence| absence.seconds.0);
@@ -96,6 +106,12 @@ pub fn suspend(request: &Request<'_>, body: SuspendHaRequest) -> Result<Admitted
 
     let mut txn = put(REQUESTED, request.actor, duration, request.now)?;
     require_unchanged_record(&mut txn, request.state, REQUESTED);
+    let end = request.now.plus(duration);
+    let ends_earlier = |old: &HaSuspension| old.expires_at.plus(PROLONGATION_MIN) < end;
+    if status(request.state)?.suspensions.iter().all(ends_earlier) {
+        txn.puts.push(Put::json(Key::new(PROLONGED), &end)?);
+    }
+
     let text = format!("HA is suspended for {} s: no VM fails over", duration.0);
     add_event(&mut txn, request.actor, "cluster.ha_suspended", text, request.now)?;
     Ok(Admitted::done(txn))

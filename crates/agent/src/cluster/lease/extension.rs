@@ -58,20 +58,28 @@ impl LeaseWriter<'_> {
 
     async fn extend(&self, length: Seconds) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
-        let extension = Lease::requested_at(lease.number, self.leasing.watchdog.now(), length);
-        let covers = |current: Lease| {
-            current.number == extension.number && current.until + TOLERANCE >= extension.until
-        };
-        if self.parts.lock().await.extension.is_some_and(covers) {
+        let now = self.leasing.watchdog.now();
+        let needed_until = now + Duration::from_secs(length.0);
+
+        let mut parts = self.parts.lock().await;
+        let current = parts.extension.filter(|current| current.number == lease.number);
+        if current.is_some() && needed_until <= parts.needed_until + TOLERANCE {
+            parts.needed_until = parts.needed_until.min(needed_until);
             return Ok(());
         }
+        drop(parts);
 
+        // The new absence confirms a prolonged suspension, and must also cover the current lease.
+        let left = current.map_or(0, |current| current.until.saturating_sub(now).as_secs() + 1);
+        let length = length.max(Seconds(left));
+        let extension = Lease::requested_at(lease.number, now, length);
         self.commit_absence(length).await?;
 
         // A lease that has expired meanwhile must be renewed, not revived.
         let mut parts = self.parts.lock().await;
         self.node.leases.check(lease.number)?;
         parts.extension = Some(extension);
+        parts.needed_until = needed_until;
         self.publish(&parts).await
     }
 

@@ -70,6 +70,12 @@ fn a_leader_with_a_full_disk_does_not_stop_a_failover() {
 }
 
 #[test]
+fn a_leader_with_a_stalled_disk_stops_no_other_guest() {
+    let mut site = Site::start();
+    Fault::StalledDisk(site.leader()).run(&mut site);
+}
+
+#[test]
 fn guests_keep_running_while_ha_is_suspended() {
     let mut site = Site::start();
     let guests = site.running_guests();
@@ -79,6 +85,20 @@ fn guests_keep_running_while_ha_is_suspended() {
     drop_packets(&mut site, &HOSTS, "iifname eth0");
     site.watch_for(&guests, 25);
     pass_packets(&mut site, &HOSTS);
+    site.wait_for_recovery(&guests);
+
+    // A restarted daemon extends its lease again. A node that misses a prolongation is named.
+    site.hosts.lab().kill("d").unwrap();
+    site.hosts.lab().start("d").unwrap();
+    site.watch_for(&guests, 10);
+    site.hosts.lab().cut(&["d"]).unwrap();
+    let prolonged = api.cli(&words("cluster ha suspend --for 30m"));
+    assert!(
+        String::from_utf8_lossy(&prolonged.stderr).contains("their leases: d\n"),
+        "{prolonged:?}"
+    );
+    site.watch_for(&guests, 15);
+    site.hosts.lab().heal().unwrap();
     site.wait_for_recovery(&guests);
 
     api.run(&words("cluster ha resume"));
