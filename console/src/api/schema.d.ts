@@ -9300,6 +9300,8 @@ export interface components {
             pool: components["schemas"]["Name"];
             /** @description The restore that has not completed it. */
             restore?: components["schemas"]["VolumeRestore"] | null;
+            /** @description The volume's size in bytes, if it has grown since the state was saved. */
+            size?: components["schemas"]["Bytes"] | null;
             /** @description The pool has no record that shows it to be complete. */
             unconfirmed?: boolean;
         };
@@ -12027,6 +12029,8 @@ export interface components {
         };
         /** @description Request counters for one-shot verbs. The agent compares each with `runtime.done`. */
         Orders: {
+            /** @description What a running restore has changed in the spec of a live guest. If the restore is refused, the spec returns to it. */
+            before_restore?: components["schemas"]["SpecBeforeRestore"] | null;
             /**
              * Format: int64
              * @description The number of resets that were requested.
@@ -13664,6 +13668,8 @@ export interface components {
              * @description The progress of a running resync, in steps of five percent.
              */
             resync_percent?: number | null;
+            /** @description The host's boot in which the copy last got writes from its peer. Absent if it has been a primary since. */
+            secondary_boot_id?: string | null;
             /**
              * Format: int64
              * @description The generation of the set that the node knew.
@@ -15173,6 +15179,13 @@ export interface components {
             state?: components["schemas"]["SnapshotState"];
             /** @description The clone that this temporary snapshot was taken for; it is deleted after the clone's last copy. */
             taken_for?: components["schemas"]["ObjectRef"] | null;
+        };
+        /** @description The parts of a VM's spec that a snapshot restore replaces. */
+        SpecBeforeRestore: {
+            /** @description The value of `spec.run`. */
+            desired_state: components["schemas"]["Run"];
+            /** @description The hardware that the spec asked for. */
+            hardware: components["schemas"]["Hardware"];
         };
         /** @description A copy that has left the set. */
         StaleReplica: {
