@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::cluster::membership::{server, token};
-use crate::support::daemon::{Daemon, eventually};
+use crate::support::daemon::{Daemon, eventually, is_running, pid_of};
 
 fn running_guest() -> Daemon {
     let daemon = Daemon::start();
@@ -80,6 +80,27 @@ fn the_clock_is_set_after_a_pause() {
     std::thread::sleep(Duration::from_secs(6));
     daemon.run(&["resume", "web"]);
     wait_for_correct_clock(&daemon);
+}
+
+#[test]
+fn the_clock_is_set_after_each_thaw() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = server(dir.path(), "a", &[]);
+    a.up();
+    a.import_micro();
+    a.run(&["launch", "micro", "web", "--cpus", "1", "--memory", "256MiB", "--ha", "restart"]);
+    let mut b = server(dir.path(), "b", &["--join", &token(&a, &[])]);
+    b.up();
+    let pid = pid_of(&a.vm_until("web", "a lease", |vm| vm["status"]["runtime"]["leased"] == true));
+
+    for _ in 0..2 {
+        a.sh("web", "date -s '2020-01-01 00:00:00'");
+        a.kill();
+        eventually("the freeze", || !is_running(pid));
+        a.up();
+        eventually("the thaw", || is_running(pid));
+        wait_for_correct_clock(&a);
+    }
 }
 
 fn wait_for_correct_clock(daemon: &Daemon) {
