@@ -235,3 +235,34 @@ pub(super) fn replay(
     let size = region.size();
     Ok(Region::new(Rc::new(Replayed { region, journal, entries }), size))
 }
+
+#[cfg(test)]
+mod fuzz {
+    use novacron_fuzz::Fuzzer;
+
+    use super::*;
+
+    /// The journal's superblock, and one block that is read as each type.
+    fn sample(features: u32) -> Vec<u8> {
+        let mut words = [0; 512];
+        words[..6].copy_from_slice(&[MAGIC, SUPERBLOCK_V2, 0, 1024, 64, 1]);
+        words[10] = features;
+        words[256..260].copy_from_slice(&[MAGIC, DESCRIPTOR, 1, 32]);
+        words.map(u32::to_be_bytes).concat()
+    }
+
+    #[test]
+    fn damaged_journal_blocks_are_read_or_refused() {
+        let fuzzer = Fuzzer { cases: 5000, input_max: 2048, memory_max: 1 << 20 };
+        fuzzer.run(&[0, CHECKSUM_V2, KNOWN].map(sample), |input| {
+            let mut blocks = input.to_vec();
+            blocks.resize(2048, 0);
+            let (superblock, block) = blocks.split_at(1024);
+            let Ok(layout) = Layout::parse(superblock) else { return false };
+
+            layout.is_valid_commit(block);
+            layout.revoked(block);
+            !layout.tags(block).is_empty()
+        });
+    }
+}

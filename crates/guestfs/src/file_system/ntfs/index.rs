@@ -114,3 +114,38 @@ fn number<const N: usize>(bytes: &[u8], offset: usize) -> Option<u64> {
     padded[..N].copy_from_slice(bytes.get(offset..)?.first_chunk::<N>()?);
     Some(u64::from_le_bytes(padded))
 }
+
+#[cfg(test)]
+mod fuzz {
+    use novacron_fuzz::Fuzzer;
+
+    use super::*;
+
+    /// An index block of one sector, with the name "a" and then an entry with a child.
+    fn sample() -> Vec<u8> {
+        let mut block = b"INDX".to_vec();
+        block.resize(SECTOR, 0);
+        block[BLOCK_UPDATE_SEQUENCE] = 40;
+        block[BLOCK_NODE] = 40;
+        block[BLOCK_NODE + 4] = 152;
+
+        let (named, last) = block[BLOCK_NODE + 40..].split_at_mut(88);
+        named[0] = 64;
+        named[LENGTH] = 88;
+        named[NAME_LENGTH] = 1;
+        named[NAME] = b'a';
+        last[LENGTH] = 24;
+        last[FLAGS] = IS_LAST | HAS_CHILD;
+        block
+    }
+
+    #[test]
+    fn damaged_index_blocks_are_read_or_refused() {
+        let fuzzer = Fuzzer { cases: 5000, input_max: BLOCK_MAX, memory_max: 1 << 20 };
+        fuzzer.run(&[sample()], |input| {
+            let mut block = input.to_vec();
+            let is_whole = restore_sector_ends(&mut block).is_some();
+            read_node(&block, BLOCK_NODE, &mut Entries::new()).is_some() && is_whole
+        });
+    }
+}
