@@ -4,6 +4,7 @@
 //! `NOVACRON_SEED=N` repeats one sequence. A failure is shrunk, and printed as a script.
 
 mod commands;
+mod content;
 mod model;
 mod site;
 mod step;

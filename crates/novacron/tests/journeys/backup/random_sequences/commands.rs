@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::content::Content;
 use super::model::{Effects, Model, Volume};
 use super::site::{DISK_SIZE, Site};
 use super::step::{Fault, Operation, Step};
@@ -77,7 +78,7 @@ fn removes(ids: impl IntoIterator<Item = String>) -> Effects {
 }
 
 fn empty_volume(disk: &str, is_independent: bool) -> Effects {
-    creates([(disk.to_owned(), Volume { content: [0; 4], is_independent })].into())
+    creates([(disk.to_owned(), Volume { content: Content::EMPTY, is_independent })].into())
 }
 
 impl<'a> Chooser<'a> {
@@ -127,9 +128,8 @@ impl<'a> Chooser<'a> {
         let volumes = self.view.volumes.iter();
         let volume =
             self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
-        let (mut content, part) = (known(volume)?.content, self.choices[1] % 4);
-        content[part] = u8::try_from(self.choices[2]).unwrap();
-        site.write(volume, part, content[part]);
+        let (mut content, byte) = (known(volume)?.content, u8::try_from(self.choices[2]).unwrap());
+        site.write(volume, content.fill(self.choices[1], byte), byte);
         Some(Effects {
             is_certain: true,
             writes: [(uid(volume), content)].into(),
@@ -206,6 +206,13 @@ impl<'a> Chooser<'a> {
         match operation {
             Operation::RenameVolume => plain(format!("volume rename {volume} {new}")),
             Operation::Move => plain(format!("volume move {volume} --pool {other_pool}")),
+            Operation::Resize => {
+                let content = self.model.volumes.get(&uid(object))?.content;
+                let grown = content.grown_to(content.mib + 1);
+                let effects =
+                    Effects { writes: [(uid(object), grown)].into(), ..Effects::default() };
+                Some((format!("volume resize {volume} {}MiB", grown.mib), effects))
+            }
             Operation::Archive => plain(format!("volume archive {volume}")),
             Operation::Recall => plain(format!("volume recall {volume}")),
             Operation::DeleteVolume => {

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::site::{Content, Files, Site};
+use super::content::Content;
+use super::site::{Files, Site};
 use super::view::{self, Uid, View, name, stored_id, text, uid, with_uid};
 
 #[derive(Debug, Clone, Copy)]
@@ -218,7 +219,9 @@ impl Model {
         if self.read.insert(uid, inputs.clone()) == Some(inputs) && written.is_none() {
             return Ok(());
         }
-        let expected = written.unwrap_or(known.content);
+
+        // A volume keeps its size when it returns to a smaller snapshot or backup.
+        let expected = written.unwrap_or(known.content).grown_to(known.content.mib);
         match site.read_volume(volume) {
             Ok(found) if found == expected || (found == known.content && !effects.is_certain) => {
                 known.content = found;

@@ -3,24 +3,23 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use novacron_backup::{Key, Location, Namespace, Repository};
+use novacron_backup::{BlockSource, Key, Location, Namespace, Repository};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+use super::content::Content;
 use super::step::Fault;
 use super::view::{self, View};
 use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
 
-/// A disk has four parts, each filled with one byte.
-pub type Content = [u8; 4];
-pub const PART: usize = 128 << 10;
 pub const DISK_SIZE: &str = "1MiB";
 
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -265,12 +264,12 @@ impl Site {
     }
 
     /// Fills a part of a volume, as its guest would.
-    pub fn write(&mut self, volume: &Value, part: usize, byte: u8) {
+    pub fn write(&mut self, volume: &Value, part: Range<usize>, byte: u8) {
         let pool = self.path(if volume["spec"]["pool"] == "cold" { "cold" } else { "data" });
         let wanted = format!("{}.qcow2", view::uid(volume));
         let files = files_in(&pool);
         let file = files.keys().find(|path| path.ends_with(&wanted)).expect("the volume's file");
-        let write = format!("write -q -P {byte} {} {PART}", part * PART);
+        let write = format!("write -q -P {byte} {} {}", part.start, part.len());
         self.script.push(format!("# qemu-io -c '{write}' on volume {}", view::name(volume)));
         run_on_host("qemu-io", &["-f", "qcow2", "-c", &write, file.to_str().unwrap()]);
     }
@@ -283,7 +282,7 @@ impl Site {
         let body = self.response_body("GET", &path);
         match serde_json::from_slice::<Value>(&body) {
             Ok(error) => Err(error.to_string()),
-            Err(_) => content_of(&body),
+            Err(_) => Content::parse(&body),
         }
     }
 
@@ -311,8 +310,11 @@ impl Site {
     }
 
     pub fn read_backup(&self, from: &Namespace, id: &str, disk: &str) -> Result<Content, String> {
-        let read = async { from.open_disk(id, disk).await?.read_uncached(0, 8 * PART).await };
-        content_of(&self.runtime.block_on(read).map_err(|error| error.to_string())?)
+        let read = async {
+            let disk = from.open_disk(id, disk).await?;
+            disk.read_uncached(0, usize::try_from(disk.size()).unwrap()).await
+        };
+        Content::parse(&self.runtime.block_on(read).map_err(|error| error.to_string())?)
     }
 }
 
@@ -348,15 +350,4 @@ fn wait(child: &mut Child, limit: Duration) -> bool {
     }
     child.kill().unwrap();
     child.wait().unwrap().success()
-}
-
-/// Nothing writes to the second half of a disk.
-fn content_of(disk: &[u8]) -> Result<Content, String> {
-    let is_uniform = |part: &[u8]| part[1..] == part[..PART - 1];
-    let bytes: Vec<u8> =
-        disk.chunks_exact(PART).filter(|part| is_uniform(part)).map(|part| part[0]).collect();
-    match bytes[..] {
-        [a, b, c, d, 0, 0, 0, 0] if disk.len() == 8 * PART => Ok([a, b, c, d]),
-        _ => Err(format!("it has {} bytes that nobody wrote", disk.len())),
-    }
 }

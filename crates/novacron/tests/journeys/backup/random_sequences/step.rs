@@ -7,6 +7,7 @@ pub enum Operation {
     CreateVm,
     CreateVolume,
     Write,
+    Resize,
     RenameVm,
     RenameVolume,
     DeleteVm,
@@ -78,7 +79,9 @@ impl Focus {
         let operations: &[Operation] = match self {
             Self::Names => &[Op::RenameVm, Op::RecreatePolicy, Op::RunPolicy],
             Self::Absence => &[Op::Move, Op::Prune],
-            Self::OldState => &[Op::SaveState, Op::RestoreState, Op::Archive],
+            Self::OldState => {
+                &[Op::SaveState, Op::RestoreState, Op::Resize, Op::Archive, Op::Recall]
+            }
             Self::Clocks => &[Op::BackUp, Op::Failover],
         };
         if operations.contains(&operation) { FOCUS_FACTOR } else { 1 }
@@ -93,10 +96,11 @@ pub struct Step {
     pub fault: Fault,
 }
 
-const WEIGHTS: [(Operation, usize); 32] = [
+const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::CreateVm, 7),
     (Operation::CreateVolume, 3),
     (Operation::Write, 14),
+    (Operation::Resize, 4),
     (Operation::RenameVm, 5),
     (Operation::RenameVolume, 2),
     (Operation::DeleteVm, 4),
@@ -136,8 +140,8 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut rng = Rng::new(seed);
     let focus = Focus::of_seed(seed);
     let repeated = WEIGHTS
-        .into_iter()
-        .flat_map(|(operation, weight)| vec![operation; weight * focus.factor(operation)]);
+        .iter()
+        .flat_map(|&(operation, weight)| vec![operation; weight * focus.factor(operation)]);
     let operations: Vec<Operation> = repeated.collect();
     let step = |number: usize| {
         let operation = OPENING.get(number).copied().unwrap_or_else(|| rng.pick(&operations));
