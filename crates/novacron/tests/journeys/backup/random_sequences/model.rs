@@ -198,6 +198,21 @@ impl Model {
         Ok(())
     }
 
+    /// `qemu-img` reads a snapshot with the volume's present size, which is `mib`.
+    fn check_snapshots(&self, site: &Site, volume: &Value, mib: usize) -> Result<(), String> {
+        for (snapshot, contents) in &self.snapshots {
+            let Some(expected) = contents.get(&uid(volume)) else { continue };
+            let found = site.read_file(volume, Some(snapshot));
+            if found != Ok(expected.grown_to(mib)) {
+                let volume = name(volume);
+                return Err(format!(
+                    "a snapshot of volume {volume} has {found:?}, not {expected:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Exports a volume, unless nothing that its content depends on has changed.
     fn check_volume(
         &mut self,
@@ -225,7 +240,7 @@ impl Model {
         match site.read_volume(volume) {
             Ok(found) if found == expected || (found == known.content && !effects.is_certain) => {
                 known.content = found;
-                Ok(())
+                self.check_snapshots(site, volume, found.mib)
             }
             found => {
                 Err(format!("volume {} has {found:?}, not {expected:?}: {volume}", name(volume)))

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use novacron_backup::{BlockSource, Key, Location, Namespace, Repository};
@@ -263,12 +263,16 @@ impl Site {
         self.run("backup scan").map(|_| true)
     }
 
+    fn volume_file(&self, volume: &Value) -> Result<PathBuf, String> {
+        let pool = self.path(if volume["spec"]["pool"] == "cold" { "cold" } else { "data/pools" });
+        let wanted = format!("{}.qcow2", view::uid(volume));
+        let file = files_in(&pool).into_keys().find(|path| path.ends_with(&wanted));
+        file.ok_or_else(|| "it has no file".to_owned())
+    }
+
     /// Fills a part of a volume, as its guest would.
     pub fn write(&mut self, volume: &Value, part: Range<usize>, byte: u8) {
-        let pool = self.path(if volume["spec"]["pool"] == "cold" { "cold" } else { "data" });
-        let wanted = format!("{}.qcow2", view::uid(volume));
-        let files = files_in(&pool);
-        let file = files.keys().find(|path| path.ends_with(&wanted)).expect("the volume's file");
+        let file = self.volume_file(volume).unwrap();
         let write = format!("write -q -P {byte} {} {}", part.start, part.len());
         self.script.push(format!("# qemu-io -c '{write}' on volume {}", view::name(volume)));
         run_on_host("qemu-io", &["-f", "qcow2", "-c", &write, file.to_str().unwrap()]);
@@ -284,6 +288,22 @@ impl Site {
             Ok(error) => Err(error.to_string()),
             Err(_) => Content::parse(&body),
         }
+    }
+
+    /// Reads a volume's file, or a snapshot in it, without the daemon.
+    pub fn read_file(&self, volume: &Value, snapshot: Option<&str>) -> Result<Content, String> {
+        let raw = self.path("raw");
+        let mut convert = Command::new("qemu-img");
+        convert.args(["convert", "--force-share", "-f", "qcow2", "-O", "raw"]);
+        if let Some(tag) = snapshot {
+            convert.args(["-l", &format!("snapshot.name={tag}")]);
+        }
+
+        let output = convert.arg(self.volume_file(volume)?).arg(&raw).output().unwrap();
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
+        Content::parse(&fs::read(raw).unwrap())
     }
 
     fn read_archive(&self, volume: &Value) -> Result<Content, String> {
