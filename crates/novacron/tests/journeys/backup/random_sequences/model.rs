@@ -51,6 +51,9 @@ pub struct Model {
     /// By stored ID.
     pub backups: BTreeMap<String, Backup>,
     seen: BTreeSet<String>,
+    /// How often the state was saved, and the objects that the last copy must have.
+    saves: usize,
+    saved: BTreeSet<Uid>,
     /// What each volume's content depended on when it was last read.
     read: BTreeMap<Uid, String>,
     repository_files: Files,
@@ -66,11 +69,17 @@ impl Model {
         after: &View,
         effects: &Effects,
     ) -> Result<(), String> {
+        if self.saves != site.saves {
+            self.saves = site.saves;
+            self.saved = &before.uids() & &after.uids();
+        }
         self.check_vanished(before, after, effects)?;
+        self.check_no_disk_is_missing(after, effects)?;
+
         let new_backups = self.add_copies(before, after, effects);
         self.check_backups(site, after, &new_backups)?;
         for volume in &after.volumes {
-            let new = effects.new_volumes.get(after.user_of(volume).map_or("", |(_, disk)| disk));
+            let new = effects.new_volumes.get(after.disk_name(volume));
             let is_usable = ["ready", "archived"].contains(&view::state(volume));
             if self.seen.insert(uid(volume)) && (is_usable || effects.is_certain) {
                 self.volumes.extend(new.map(|new| (uid(volume), *new)));
@@ -78,6 +87,17 @@ impl Model {
         }
         let files = site.pool_files();
         after.volumes.iter().try_for_each(|volume| self.check_volume(site, &files, volume, effects))
+    }
+
+    /// A command that succeeds has created all of its volumes.
+    fn check_no_disk_is_missing(&self, after: &View, effects: &Effects) -> Result<(), String> {
+        let new = after.volumes.iter().filter(|volume| !self.seen.contains(&uid(volume)));
+        let disks: Vec<&str> = new.map(|volume| after.disk_name(volume)).collect();
+
+        match effects.new_volumes.keys().find(|disk| !disks.contains(&disk.as_str())) {
+            Some(disk) if effects.is_certain => Err(format!("the new disk {disk:?} is missing")),
+            _ => Ok(()),
+        }
     }
 
     fn check_vanished(
@@ -95,8 +115,10 @@ impl Model {
             for gone in before.iter().filter(|object| with_uid(after, &uid(object)).is_none()) {
                 let had_data = self.volumes.remove(&uid(gone)).is_some()
                     | self.snapshots.remove(&uid(gone)).is_some();
-                let is_named = effects.removes.contains(&uid(gone)) || effects.restores_state;
-                if !is_named && (had_data || kind == "VM") {
+                let is_named = effects.removes.contains(&uid(gone));
+                let is_newer_than_state =
+                    effects.restores_state && !self.saved.contains(&uid(gone));
+                if !is_named && !is_newer_than_state && (had_data || kind == "VM") {
                     return Err(format!("{kind} {} has disappeared", name(gone)));
                 }
             }

@@ -35,6 +35,8 @@ pub struct Site {
     clock: &'static str,
     /// How often the daemon was started.
     pub starts: usize,
+    /// How often the state was saved.
+    pub saves: usize,
     /// What was done so far.
     pub script: Vec<String>,
 }
@@ -54,7 +56,7 @@ impl Site {
         daemon.run(&["delete", "first", "--yes"]);
         let key = daemon.run(&["backup", "key", "export"]).trim().parse().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        Self { daemon, dir, runtime, key, clock: "", starts: 1, script: Vec::new() }
+        Self { daemon, dir, runtime, key, clock: "", starts: 1, saves: 0, script: Vec::new() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -234,6 +236,7 @@ impl Site {
         let file = self.path("state");
         let _missing = fs::remove_file(&file);
         self.daemon.run(&["state", "backup", file.to_str().unwrap()]);
+        self.saves += 1;
     }
 
     fn save_state_in_mid_operation(&mut self, child: &mut Child) {

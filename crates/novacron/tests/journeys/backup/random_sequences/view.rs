@@ -1,5 +1,7 @@
 //! The objects that the API lists at one moment.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 pub type Uid = String;
@@ -30,6 +32,16 @@ impl View {
             let (disk, _) = self.disks_of(vm).find(|(_, other)| uid(other) == uid(volume))?;
             Some((vm, disk))
         })
+    }
+
+    /// The name of a volume's disk, which is empty if it is detached.
+    pub fn disk_name(&self, volume: &Value) -> &str {
+        self.user_of(volume).map_or("", |(_, disk)| disk)
+    }
+
+    /// The VMs, volumes and snapshots.
+    pub fn uids(&self) -> BTreeSet<Uid> {
+        self.vms.iter().chain(&self.volumes).chain(&self.snapshots).map(uid).collect()
     }
 
     pub fn vm_named(&self, wanted: &str) -> Option<&Value> {
