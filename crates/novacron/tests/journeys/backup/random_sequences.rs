@@ -6,6 +6,7 @@
 mod commands;
 mod content;
 mod model;
+mod predict;
 mod site;
 mod step;
 mod view;

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::content::Content;
 use super::model::{Effects, Model, Volume};
+use super::predict::Predictor;
 use super::site::{DISK_SIZE, Site};
 use super::step::{Fault, Operation, Step};
 use super::view::{View, is_protected, name, state, stored_id, text, uid, with_uid};
@@ -61,7 +62,14 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
             .or_else(|| chooser.backup_command(operation, step.fault)),
     };
     let Some((line, effects)) = command else { return Ok(Effects::default()) };
-    Ok(Effects { is_certain: site.run_with(step.fault, &line)?, ..effects })
+
+    let succeeded = site.run_with(step.fault, &line)?;
+    let is_undisturbed = matches!(step.fault, Fault::None | Fault::SaveState | Fault::ClockAhead);
+    if is_undisturbed && (Predictor { model, view }).succeeds(&line) == Some(!succeeded) {
+        let expected = if succeeded { "be refused" } else { "succeed" };
+        return Err(format!("`{line}` should {expected}"));
+    }
+    Ok(Effects { is_certain: succeeded, ..effects })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is an alternative to commands that may be absent")]

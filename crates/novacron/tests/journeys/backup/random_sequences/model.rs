@@ -1,6 +1,4 @@
 //! The bytes that every volume, snapshot and backup must have, and the oracle that compares them.
-//!
-//! The model does not predict whether a command is refused. It knows what the command may change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

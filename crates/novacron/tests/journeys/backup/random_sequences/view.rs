@@ -45,8 +45,12 @@ impl View {
     }
 
     pub fn vm_named(&self, wanted: &str) -> Option<&Value> {
-        self.vms.iter().find(|vm| name(vm) == wanted)
+        with_name(&self.vms, wanted)
     }
+}
+
+pub fn with_name<'a>(objects: &'a [Value], wanted: &str) -> Option<&'a Value> {
+    objects.iter().find(|object| name(object) == wanted)
 }
 
 pub fn with_uid<'a>(objects: &'a [Value], wanted: &str) -> Option<&'a Value> {

@@ -1,0 +1,121 @@
+//! Whether a command must succeed or must be refused, when no fault gets in its way.
+
+use serde_json::Value;
+
+use super::model::Model;
+use super::view::{View, is_protected, name, state, stored_id, uid, with_name, with_uid};
+
+pub struct Predictor<'a> {
+    pub model: &'a Model,
+    pub view: &'a View,
+}
+
+impl Predictor<'_> {
+    /// Returns `None` if either outcome is accepted, as for a volume that an old state has lost.
+    pub fn succeeds(&self, line: &str) -> Option<bool> {
+        let words: Vec<&str> = line.split(' ').collect();
+        match &words[..] {
+            ["volume", rest @ ..] => self.volume_command(rest),
+            ["snapshot", rest @ ..] => self.snapshot_command(rest),
+            ["backup", rest @ ..] => self.backup_command(rest),
+            ["create", new, ..] => self.is_free_vm_name(new),
+            ["clone" | "rename", vm, new] if vm != new => {
+                self.stopped_vm(vm).and(self.is_free_vm_name(new))
+            }
+            ["delete", vm, ..] => Some(!is_protected(self.stopped_vm(vm)?)),
+            ["set", vm, ..] => self.healthy_vm(vm).and(Some(true)),
+            _ => None,
+        }
+    }
+
+    fn volume_command(&self, words: &[&str]) -> Option<bool> {
+        let found = with_name(&self.view.volumes, words[1]);
+        if words[0] == "create" {
+            return Some(found.is_none());
+        }
+
+        let volume = found.filter(|volume| self.model.volumes.contains_key(&uid(volume)))?;
+        if words[0] == "recall" {
+            return Some(true);
+        }
+
+        let vm = match self.view.user_of(volume) {
+            Some((vm, _)) => Some(self.healthy_vm(name(vm))?),
+            None if self.is_healthy(volume) => None,
+            None => return None,
+        };
+        match words[0] {
+            "resize" | "move" => Some(true),
+            "delete" => Some(vm.is_none()),
+            "archive" => {
+                Some(vm.is_none_or(|vm| state(vm) == "stopped" && !self.has_snapshots(vm)))
+            }
+            _ => None,
+        }
+    }
+
+    fn snapshot_command(&self, words: &[&str]) -> Option<bool> {
+        let vm = self.healthy_vm(words[1])?;
+        if words[0] != "restore" {
+            return Some(true);
+        }
+
+        let snapshot = with_name(&self.view.snapshots, &format!("{}.{}", words[1], words[2]))?;
+        self.model.snapshots.contains_key(&uid(snapshot)).then(|| state(vm) == "stopped")
+    }
+
+    fn backup_command(&self, words: &[&str]) -> Option<bool> {
+        match words {
+            ["create", vm, ..] => self.healthy_vm(vm).and(Some(true)),
+            ["scan" | "pin" | "unpin", ..] => Some(true),
+            ["restore", .., "--disk", _, "--as", new] => {
+                Some(with_name(&self.view.volumes, new).is_none())
+            }
+            ["restore", .., "--as", new] => self.is_free_vm_name(new),
+            ["restore", backup, .., "--in-place", "--yes"] => self.restores_in_place(backup),
+            _ => None,
+        }
+    }
+
+    /// A stopped VM that still has the volumes of its backup can be restored.
+    fn restores_in_place(&self, backup: &str) -> Option<bool> {
+        let backup = self.model.backups.get(stored_id(with_name(&self.view.backups, backup)?))?;
+        let vm = self.healthy_vm(name(with_uid(&self.view.vms, &backup.vm)?))?;
+
+        let has_its_volumes = backup.disks.iter().all(|(disk, (volume, _))| {
+            self.view.disks_of(vm).any(|(own, found)| own == disk && uid(found) == *volume)
+        });
+        (has_its_volumes && !backup.disks.is_empty()).then(|| state(vm) == "stopped")
+    }
+
+    /// The volumes of a new VM are named after it, and may clash with others.
+    fn is_free_vm_name(&self, new: &str) -> Option<bool> {
+        if self.view.vm_named(new).is_some() {
+            return Some(false);
+        }
+        self.view.volumes.iter().all(|volume| !name(volume).starts_with(new)).then_some(true)
+    }
+
+    fn has_snapshots(&self, vm: &Value) -> bool {
+        self.view.snapshots.iter().any(|snapshot| snapshot["spec"]["vm"] == name(vm))
+    }
+
+    /// Whether a volume has known content in its pool, and no failed operation is being retried.
+    fn is_healthy(&self, volume: &Value) -> bool {
+        self.model.volumes.contains_key(&uid(volume))
+            && state(volume) == "ready"
+            && ["moving", "restoring", "archive"]
+                .iter()
+                .all(|work| volume["status"][work].is_null())
+    }
+
+    fn healthy_vm(&self, name: &str) -> Option<&Value> {
+        let vm = self.view.vm_named(name)?;
+        let mut disks = self.view.disks_of(vm).peekable();
+        (disks.peek().is_some() && disks.all(|(_, volume)| self.is_healthy(volume))).then_some(vm)
+    }
+
+    fn stopped_vm(&self, name: &str) -> Option<&Value> {
+        self.healthy_vm(name).filter(|vm| state(vm) == "stopped")
+    }
+}
