@@ -18,8 +18,8 @@ use self::site::Site;
 use self::step::{Focus, Step};
 
 const STEPS: usize = 100;
-/// Seeds for each of the four tests: 20,000 steps in the nightly.
-const NIGHTLY_SEEDS: usize = 50;
+/// Seeds for each of the five tests: 20,000 steps in the nightly.
+const NIGHTLY_SEEDS: usize = 40;
 const SHRINK_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// A step after which the data was not what the model expects.
@@ -30,8 +30,8 @@ struct Violation {
     script: Vec<String>,
 }
 
-fn run(steps: &[Step]) -> Result<(), Violation> {
-    let (mut site, mut model) = (Site::start(), Model::default());
+fn run(focus: Focus, steps: &[Step]) -> Result<(), Violation> {
+    let (mut site, mut model) = (Site::start(focus == Focus::Guests), Model::default());
     let mut before = site.view();
     for (number, step) in steps.iter().enumerate() {
         let checked = commands::perform(&mut site, &model, &before, *step).and_then(|effects| {
@@ -49,7 +49,7 @@ fn run(steps: &[Step]) -> Result<(), Violation> {
 }
 
 /// Leaves out ever smaller runs of steps for as long as the rest still fails.
-fn shrink(mut steps: Vec<Step>, mut violation: Violation) -> Violation {
+fn shrink(focus: Focus, mut steps: Vec<Step>, mut violation: Violation) -> Violation {
     let deadline = Instant::now() + SHRINK_TIME_MAX;
     steps.truncate(violation.steps);
     let mut length = steps.len().div_ceil(2);
@@ -58,7 +58,7 @@ fn shrink(mut steps: Vec<Step>, mut violation: Violation) -> Violation {
         while end > 0 && Instant::now() < deadline {
             let start = end.saturating_sub(length);
             let shorter = [&steps[..start], &steps[end..]].concat();
-            if let Err(found) = run(&shorter) {
+            if let Err(found) = run(focus, &shorter) {
                 (steps, violation) = (shorter[..found.steps].to_vec(), found);
             }
             end = start.min(steps.len() - 1);
@@ -80,9 +80,9 @@ fn seeds(focus: Focus) -> Vec<u64> {
 fn assert_no_data_is_lost(focus: Focus) {
     for seed in seeds(focus) {
         let steps = step::generate(seed, STEPS);
-        if let Err(violation) = run(&steps) {
+        if let Err(violation) = run(focus, &steps) {
             eprintln!("seed {seed}: {}\n{}", violation.problem, violation.script.join("\n"));
-            let Violation { problem, script, .. } = shrink(steps, violation);
+            let Violation { problem, script, .. } = shrink(focus, steps, violation);
             panic!("seed {seed}, shrunk: {problem}\n{}", script.join("\n"));
         }
     }
@@ -106,4 +106,9 @@ fn old_states_lose_no_data() {
 #[test]
 fn wrong_clocks_lose_no_data() {
     assert_no_data_is_lost(Focus::Clocks);
+}
+
+#[test]
+fn running_guests_lose_no_data() {
+    assert_no_data_is_lost(Focus::Guests);
 }

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::content::Content;
 use super::model::{Effects, Model, Volume};
 use super::predict::Predictor;
-use super::site::{DISK_SIZE, Site};
+use super::site::{DISK_SIZE, FIRST_NODE, SECOND_NODE, Site};
 use super::step::{Fault, Operation, Step};
-use super::view::{View, is_protected, name, state, stored_id, text, uid, with_uid};
+use super::view::{View, is_protected, name, node_of, state, stored_id, text, uid, with_uid};
 use crate::support::daemon::eventually;
 
 /// There are few names, so that they are soon used again.
@@ -133,7 +133,7 @@ impl<'a> Chooser<'a> {
 
     fn write(&self, site: &mut Site) -> Option<Effects> {
         let known = |volume: &Value| self.model.volumes.get(&uid(volume));
-        let volumes = self.view.volumes.iter();
+        let volumes = self.view.volumes.iter().filter(|each| !self.view.is_in_use(each));
         let volume =
             self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
         let (mut content, byte) = (known(volume)?.content, u8::try_from(self.choices[2]).unwrap());
@@ -160,6 +160,15 @@ impl<'a> Chooser<'a> {
             Operation::Protect => plain(format!("set {vm} --protected {}", !is_protected(object))),
             Operation::Snapshot => plain(format!("snapshot create {vm} s{}", self.serial)),
             Operation::BackUp => plain(format!("backup create {vm} --name b{}", self.serial)),
+            Operation::Start => plain(format!("start {vm}")),
+            Operation::Stop => plain(format!("stop {vm} --force --timeout 0s --yes")),
+            Operation::Migrate => {
+                let (_, volume) = self.view.disks_of(object).next()?;
+                let to = if node_of(volume) == SECOND_NODE { FIRST_NODE } else { SECOND_NODE };
+                plain(format!("migrate {vm} --to {to} --pool default"))
+            }
+            // A guest without a system never releases a disk.
+            Operation::Detach if state(object) == "running" => None,
             Operation::Attach => {
                 let detached =
                     self.view.volumes.iter().filter(|each| self.view.user_of(each).is_none());

@@ -84,7 +84,10 @@ impl Model {
             }
         }
         let files = site.pool_files();
-        after.volumes.iter().try_for_each(|volume| self.check_volume(site, &files, volume, effects))
+        after
+            .volumes
+            .iter()
+            .try_for_each(|volume| self.check_volume(site, after, &files, volume, effects))
     }
 
     /// A command that succeeds has created all of its volumes.
@@ -237,6 +240,7 @@ impl Model {
     fn check_volume(
         &mut self,
         site: &Site,
+        view: &View,
         files: &Files,
         volume: &Value,
         effects: &Effects,
@@ -257,7 +261,12 @@ impl Model {
 
         // A volume keeps its size when it returns to a smaller snapshot or backup.
         let expected = written.unwrap_or(known.content).grown_to(known.content.mib);
-        match site.read_volume(volume) {
+        let found = if view.is_in_use(volume) {
+            site.read_file(volume, None)
+        } else {
+            site.read_volume(volume)
+        };
+        match found {
             Ok(found) if found == expected || (found == known.content && !effects.is_certain) => {
                 known.content = found;
                 self.check_snapshots(site, volume, found.mib)

@@ -23,7 +23,7 @@ impl Predictor<'_> {
                 self.stopped_vm(vm).and(self.is_free_vm_name(new))
             }
             ["delete", vm, ..] => Some(!is_protected(self.stopped_vm(vm)?)),
-            ["set", vm, ..] => self.healthy_vm(vm).and(Some(true)),
+            ["set" | "start" | "stop" | "migrate", vm, ..] => self.healthy_vm(vm).and(Some(true)),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The system under test: one daemon, a second pool and a repository, and the faults that hit them.
+//! The system under test: one or two nodes, a second pool and a repository, and their faults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,9 +18,13 @@ use tokio::runtime::Runtime;
 use super::content::Content;
 use super::step::Fault;
 use super::view::{self, View};
+use crate::cluster::membership::{server, token};
 use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
 
 pub const DISK_SIZE: &str = "1MiB";
+/// The names of the nodes, and of their data directories.
+pub const FIRST_NODE: &str = "a";
+pub const SECOND_NODE: &str = "b";
 
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long an operation may act on storage that is not mounted.
@@ -28,6 +32,7 @@ const UNMOUNTED_TIME: Duration = Duration::from_secs(1);
 
 pub struct Site {
     daemon: Daemon,
+    _second_node: Option<Daemon>,
     dir: TempDir,
     runtime: Runtime,
     key: Key,
@@ -42,9 +47,13 @@ pub struct Site {
 }
 
 impl Site {
-    pub fn start() -> Self {
+    pub fn start(has_second_node: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]);
+        let mut daemon = if has_second_node {
+            server(dir.path(), FIRST_NODE, &[])
+        } else {
+            Daemon::stopped(&dir.path().join(FIRST_NODE), &[])
+        };
         daemon.up();
         let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
         daemon.run(&["pool", "create", "cold", "--path", &path("cold")]);
@@ -55,8 +64,20 @@ impl Site {
         daemon.run(&["backup", "delete", "first", "--yes"]);
         daemon.run(&["delete", "first", "--yes"]);
         let key = daemon.run(&["backup", "key", "export"]).trim().parse().unwrap();
+
+        let second_node = has_second_node.then(|| join_second_node(dir.path(), &daemon));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        Self { daemon, dir, runtime, key, clock: "", starts: 1, saves: 0, script: Vec::new() }
+        Self {
+            daemon,
+            _second_node: second_node,
+            dir,
+            runtime,
+            key,
+            clock: "",
+            starts: 1,
+            saves: 0,
+            script: Vec::new(),
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -69,7 +90,7 @@ impl Site {
     }
 
     fn response_body(&self, method: &str, path: &str) -> Vec<u8> {
-        let mut socket = UnixStream::connect(self.path("data/api.sock")).unwrap();
+        let mut socket = UnixStream::connect(self.path(FIRST_NODE).join("api.sock")).unwrap();
         let request = format!("{method} /v1/projects/default/{path} HTTP/1.0\r\n\r\n");
         socket.write_all(request.as_bytes()).unwrap();
         let mut response = Vec::new();
@@ -207,7 +228,7 @@ impl Site {
     }
 
     fn start_daemon(&mut self) {
-        let mut daemon = Daemon::stopped(&self.path("data"), &[]);
+        let mut daemon = Daemon::stopped(&self.path(FIRST_NODE), &[]);
         if !self.clock.is_empty() {
             daemon = daemon.env("LD_PRELOAD", FAKETIME).env("FAKETIME", self.clock);
             daemon = daemon.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
@@ -216,7 +237,8 @@ impl Site {
         self.daemon.spawn();
         // Polling with the CLI would slow the start down.
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        while UnixStream::connect(self.path("data/api.sock")).is_err() && Instant::now() < deadline
+        while UnixStream::connect(self.path(FIRST_NODE).join("api.sock")).is_err()
+            && Instant::now() < deadline
         {
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -267,7 +289,14 @@ impl Site {
     }
 
     fn volume_file(&self, volume: &Value) -> Result<PathBuf, String> {
-        let pool = self.path(if volume["spec"]["pool"] == "cold" { "cold" } else { "data/pools" });
+        let pool = if volume["spec"]["pool"] == "cold" {
+            self.path("cold")
+        } else if view::node_of(volume) == SECOND_NODE {
+            self.path(SECOND_NODE).join("pools")
+        } else {
+            self.path(FIRST_NODE).join("pools")
+        };
+
         let wanted = format!("{}.qcow2", view::uid(volume));
         let file = files_in(&pool).into_keys().find(|path| path.ends_with(&wanted));
         file.ok_or_else(|| "it has no file".to_owned())
@@ -316,7 +345,8 @@ impl Site {
 
     /// The files of the volumes in both pools.
     pub fn pool_files(&self) -> Files {
-        let mut files = files_in(&self.path("data/pools"));
+        let mut files = files_in(&self.path(FIRST_NODE).join("pools"));
+        files.extend(files_in(&self.path(SECOND_NODE).join("pools")));
         files.extend(files_in(&self.path("cold")));
         files
     }
@@ -347,6 +377,13 @@ impl Drop for Site {
             self.kill_daemon();
         }
     }
+}
+
+fn join_second_node(directory: &Path, first: &Daemon) -> Daemon {
+    let mut second = server(directory, SECOND_NODE, &["--join", &token(first, &[])]);
+    second.up();
+    first.until(&["node", "show", SECOND_NODE], "ready", |node| view::state(node) == "ready");
+    second
 }
 
 /// The inode, size and modification time of files.

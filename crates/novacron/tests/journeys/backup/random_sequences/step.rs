@@ -15,6 +15,9 @@ pub enum Operation {
     Attach,
     Detach,
     Protect,
+    Start,
+    Stop,
+    Migrate,
     Snapshot,
     RestoreSnapshot,
     DeleteSnapshot,
@@ -65,17 +68,28 @@ pub enum Focus {
     Absence,
     OldState,
     Clocks,
+    /// Guests run on two nodes, whose daemons are never restarted.
+    Guests,
 }
 
 const FOCUS_FACTOR: usize = 3;
 
 impl Focus {
     pub fn of_seed(seed: u64) -> Self {
-        [Self::Names, Self::Absence, Self::OldState, Self::Clocks][(seed % 4) as usize]
+        [Self::Names, Self::Absence, Self::OldState, Self::Clocks, Self::Guests]
+            [(seed % 5) as usize]
     }
 
     fn factor(self, operation: Operation) -> usize {
         use Operation as Op;
+        let left_out: &[Operation] = match self {
+            Self::Guests => &[Op::StepClock, Op::SaveState, Op::RestoreState, Op::Failover],
+            _ => &[Op::Start, Op::Stop, Op::Migrate],
+        };
+        if left_out.contains(&operation) {
+            return 0;
+        }
+
         let operations: &[Operation] = match self {
             Self::Names => &[Op::RenameVm, Op::RecreatePolicy, Op::RunPolicy],
             Self::Absence => &[Op::Move, Op::Prune],
@@ -83,6 +97,7 @@ impl Focus {
                 &[Op::SaveState, Op::RestoreState, Op::Resize, Op::Archive, Op::Recall]
             }
             Self::Clocks => &[Op::BackUp, Op::Failover],
+            Self::Guests => &[Op::Start, Op::Migrate, Op::Snapshot],
         };
         if operations.contains(&operation) { FOCUS_FACTOR } else { 1 }
     }
@@ -108,6 +123,9 @@ const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::Attach, 3),
     (Operation::Detach, 2),
     (Operation::Protect, 2),
+    (Operation::Start, 5),
+    (Operation::Stop, 5),
+    (Operation::Migrate, 5),
     (Operation::Snapshot, 2),
     (Operation::RestoreSnapshot, 2),
     (Operation::DeleteSnapshot, 2),
@@ -156,6 +174,7 @@ fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
     use Operation as Op;
     let kill = Fault::Kill(rng.below(150));
     let (one_in, faults): (u64, &[Fault]) = match operation {
+        _ if focus == Focus::Guests => return Fault::None,
         Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool, Fault::StartWithoutPool]),
         Op::BackUp | Op::RunPolicy if focus == Focus::Clocks => (6, &[Fault::ClockAhead]),
         Op::Prune | Op::Scan => (2, &[kill, Fault::UnmountRepository, Fault::HideBackups]),

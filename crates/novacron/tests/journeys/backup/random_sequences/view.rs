@@ -34,6 +34,10 @@ impl View {
         })
     }
 
+    pub fn is_in_use(&self, volume: &Value) -> bool {
+        self.user_of(volume).is_some_and(|(vm, _)| state(vm) == "running")
+    }
+
     /// The name of a volume's disk, which is empty if it is detached.
     pub fn disk_name(&self, volume: &Value) -> &str {
         self.user_of(volume).map_or("", |(_, disk)| disk)
@@ -71,6 +75,10 @@ pub fn uid(object: &Value) -> Uid {
 
 pub fn state(object: &Value) -> &str {
     text(&object["status"]["state"])
+}
+
+pub fn node_of(volume: &Value) -> &str {
+    text(&volume["status"]["location"]["node"])
 }
 
 pub fn is_protected(vm: &Value) -> bool {
