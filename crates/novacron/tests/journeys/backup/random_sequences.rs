@@ -11,7 +11,7 @@ mod site;
 mod step;
 mod view;
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use self::model::Model;
 use self::site::Site;
@@ -73,8 +73,12 @@ fn seeds(focus: Focus) -> Vec<u64> {
     if let Ok(seed) = std::env::var("NOVACRON_SEED") {
         return [seed.parse().unwrap()].into_iter().filter(is_own).collect();
     }
-    let count = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { NIGHTLY_SEEDS } else { 1 };
-    (0..).filter(is_own).take(count).collect()
+    if std::env::var_os("NOVACRON_NIGHTLY").is_none() {
+        return (0..).filter(is_own).take(1).collect();
+    }
+
+    let today = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
+    (today * 1000..).filter(is_own).take(NIGHTLY_SEEDS).collect()
 }
 
 fn assert_no_data_is_lost(focus: Focus) {
