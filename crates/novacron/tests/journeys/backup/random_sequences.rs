@@ -18,8 +18,8 @@ use self::site::Site;
 use self::step::{Focus, Step};
 
 const STEPS: usize = 100;
-/// Seeds for each of the five tests: 20,000 steps in the nightly.
-const NIGHTLY_SEEDS: usize = 40;
+/// Seeds for each of the six tests: over 20,000 steps in the nightly.
+const NIGHTLY_SEEDS: usize = 34;
 const SHRINK_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// A step after which the data was not what the model expects.
@@ -115,4 +115,9 @@ fn wrong_clocks_lose_no_data() {
 #[test]
 fn running_guests_lose_no_data() {
     assert_no_data_is_lost(Focus::Guests);
+}
+
+#[test]
+fn rotated_keys_lose_no_data() {
+    assert_no_data_is_lost(Focus::Keys);
 }

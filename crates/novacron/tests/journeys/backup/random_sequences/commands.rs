@@ -9,7 +9,9 @@ use super::model::{Effects, Model, Volume};
 use super::predict::Predictor;
 use super::site::{DISK_SIZE, FIRST_NODE, SECOND_NODE, Site};
 use super::step::{Fault, Operation, Step};
-use super::view::{View, is_protected, name, node_of, state, stored_id, text, uid, with_uid};
+use super::view::{
+    View, is_encrypted, is_protected, name, node_of, state, stored_id, text, uid, with_uid,
+};
 use crate::support::daemon::eventually;
 
 /// There are few names, so that they are soon used again.
@@ -34,7 +36,8 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
         Operation::Write => return Ok(chooser.write(site).unwrap_or_default()),
         Operation::Failover => return chooser.fail_over(site),
         Operation::RestoreState => {
-            return Ok(Effects { restores_state: site.restore_state()?, ..Effects::default() });
+            let restores_state = site.restore_state(model.saved_state_has_outdated_keys())?;
+            return Ok(Effects { restores_state, ..Effects::default() });
         }
         Operation::StepClock => {
             site.step_clock(["+2h", "+365d"][choices[0] % 2]);
@@ -133,7 +136,11 @@ impl<'a> Chooser<'a> {
 
     fn write(&self, site: &mut Site) -> Option<Effects> {
         let known = |volume: &Value| self.model.volumes.get(&uid(volume));
-        let volumes = self.view.volumes.iter().filter(|each| !self.view.is_in_use(each));
+        let volumes = self
+            .view
+            .volumes
+            .iter()
+            .filter(|each| !self.view.is_in_use(each) && !is_encrypted(each));
         let volume =
             self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
         let (mut content, byte) = (known(volume)?.content, u8::try_from(self.choices[2]).unwrap());
@@ -170,8 +177,9 @@ impl<'a> Chooser<'a> {
             // A guest without a system never releases a disk.
             Operation::Detach if state(object) == "running" => None,
             Operation::Attach => {
-                let detached =
-                    self.view.volumes.iter().filter(|each| self.view.user_of(each).is_none());
+                // The snapshots of an encrypted volume could not be read.
+                let unencrypted = self.view.volumes.iter().filter(|each| !is_encrypted(each));
+                let detached = unencrypted.filter(|each| self.view.user_of(each).is_none());
                 plain(format!("volume attach {} {vm}", name(self.pick(1, detached)?)))
             }
             Operation::Detach => {
@@ -212,6 +220,7 @@ impl<'a> Chooser<'a> {
         }
         let is_candidate = |volume: &&Value| match operation {
             Operation::Recall => state(volume) == "archived",
+            Operation::RotateKey => is_encrypted(volume) && self.has_data(volume),
             Operation::DeleteVolume => self.view.user_of(volume).is_none(),
             _ => true,
         };
@@ -223,6 +232,16 @@ impl<'a> Chooser<'a> {
         match operation {
             Operation::RenameVolume => plain(format!("volume rename {volume} {new}")),
             Operation::Move => plain(format!("volume move {volume} --pool {other_pool}")),
+            Operation::Encrypt => {
+                let copy =
+                    Volume { is_independent: true, ..*self.model.volumes.get(&uid(object))? };
+                let line = format!("volume clone {volume} {new} --encrypted");
+                Some((line, creates([(String::new(), copy)].into())))
+            }
+            Operation::RotateKey => {
+                let effects = Effects { rotates_key: Some(uid(object)), ..Effects::default() };
+                Some((format!("volume rotate-key {volume}"), effects))
+            }
             Operation::Resize => {
                 let content = self.model.volumes.get(&uid(object))?.content;
                 let grown = content.grown_to(content.mib + 1);

@@ -37,6 +37,7 @@ pub struct Effects {
     /// The UIDs of the objects, and the stored IDs of the backups, that may disappear.
     pub removes: BTreeSet<String>,
     pub pin: Option<(String, bool)>,
+    pub rotates_key: Option<Uid>,
     pub runs_policy: bool,
     pub restores_state: bool,
 }
@@ -52,6 +53,8 @@ pub struct Model {
     /// How often the state was saved, and the objects that the last copy must have.
     saves: usize,
     saved: BTreeSet<Uid>,
+    /// The volumes whose keys are newer than that copy.
+    rotated: BTreeSet<Uid>,
     /// What each volume's content depended on when it was last read.
     read: BTreeMap<Uid, String>,
     repository_files: Files,
@@ -70,7 +73,10 @@ impl Model {
         if self.saves != site.saves {
             self.saves = site.saves;
             self.saved = &before.uids() & &after.uids();
+            self.rotated.clear();
         }
+        self.rotated.extend(effects.rotates_key.clone());
+
         self.check_vanished(before, after, effects)?;
         self.check_no_disk_is_missing(after, effects)?;
 
@@ -88,6 +94,10 @@ impl Model {
             .volumes
             .iter()
             .try_for_each(|volume| self.check_volume(site, after, &files, volume, effects))
+    }
+
+    pub fn saved_state_has_outdated_keys(&self) -> bool {
+        self.saved.intersection(&self.rotated).any(|uid| self.volumes.contains_key(uid))
     }
 
     /// A command that succeeds has created all of its volumes.

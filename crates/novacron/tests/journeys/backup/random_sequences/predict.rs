@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use super::model::Model;
-use super::view::{View, is_protected, name, state, stored_id, uid, with_name, with_uid};
+use super::site::SECOND_NODE;
+use super::view::{View, is_protected, name, node_of, state, stored_id, uid, with_name, with_uid};
 
 pub struct Predictor<'a> {
     pub model: &'a Model,
@@ -45,7 +46,10 @@ impl Predictor<'_> {
             None => return None,
         };
         match words[0] {
-            "resize" | "move" => Some(true),
+            // The second pool's directory belongs to the first node.
+            "move" if node_of(volume) == SECOND_NODE => Some(false),
+            "resize" | "move" | "rotate-key" => Some(true),
+            "clone" => Some(with_name(&self.view.volumes, words[2]).is_none()),
             "delete" => Some(vm.is_none()),
             "archive" => {
                 Some(vm.is_none_or(|vm| state(vm) == "stopped" && !self.has_snapshots(vm)))

@@ -1,5 +1,7 @@
 //! The system under test: one or two nodes, a second pool and a repository, and their faults.
 
+mod keys;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
@@ -269,13 +271,24 @@ impl Site {
     }
 
     /// Goes back to the saved state, if there is one, and scans the repository as the manual says.
-    pub fn restore_state(&mut self) -> Result<bool, String> {
+    pub fn restore_state(&mut self, has_outdated_keys: bool) -> Result<bool, String> {
         let file = self.path("state");
         if !file.exists() {
             return Ok(false);
         }
-        self.daemon.stop();
-        self.script.push("novacron state restore state --replace".to_owned());
+
+        if has_outdated_keys {
+            self.restore_state_and_recover_keys()?;
+        } else {
+            self.daemon.stop();
+            self.start_from_state(&file);
+        }
+        self.run("backup scan").map(|_| true)
+    }
+
+    fn start_from_state(&mut self, file: &Path) {
+        let name = file.file_name().unwrap().display();
+        self.script.push(format!("novacron state restore {name} --replace"));
         self.daemon.run(&["state", "restore", file.to_str().unwrap(), "--replace"]);
         self.start_daemon();
         let deadline = Instant::now() + SETTLE_TIMEOUT;
@@ -285,7 +298,6 @@ impl Site {
         while self.list("volumes").iter().any(is_sought) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
-        self.run("backup scan").map(|_| true)
     }
 
     fn volume_file(&self, volume: &Value) -> Result<PathBuf, String> {
@@ -314,6 +326,10 @@ impl Site {
         if view::state(volume) == "archived" {
             return self.read_archive(volume);
         }
+        if view::is_encrypted(volume) {
+            return self.read_encrypted(volume);
+        }
+
         let path = format!("volumes/{}/export?format=raw", view::name(volume));
         let body = self.response_body("GET", &path);
         match serde_json::from_slice::<Value>(&body) {

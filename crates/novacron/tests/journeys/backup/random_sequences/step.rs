@@ -8,6 +8,8 @@ pub enum Operation {
     CreateVolume,
     Write,
     Resize,
+    Encrypt,
+    RotateKey,
     RenameVm,
     RenameVolume,
     DeleteVm,
@@ -70,23 +72,27 @@ pub enum Focus {
     Clocks,
     /// Guests run on two nodes, whose daemons are never restarted.
     Guests,
+    Keys,
 }
 
 const FOCUS_FACTOR: usize = 3;
 
 impl Focus {
     pub fn of_seed(seed: u64) -> Self {
-        [Self::Names, Self::Absence, Self::OldState, Self::Clocks, Self::Guests]
-            [(seed % 5) as usize]
+        [Self::Names, Self::Absence, Self::OldState, Self::Clocks, Self::Guests, Self::Keys]
+            [(seed % 6) as usize]
     }
 
     fn factor(self, operation: Operation) -> usize {
         use Operation as Op;
-        let left_out: &[Operation] = match self {
-            Self::Guests => &[Op::StepClock, Op::SaveState, Op::RestoreState, Op::Failover],
-            _ => &[Op::Start, Op::Stop, Op::Migrate],
+        let is_included = match operation {
+            Op::Start | Op::Stop | Op::Migrate => self == Self::Guests,
+            Op::Encrypt | Op::RotateKey => self == Self::Keys,
+            Op::SaveState | Op::RestoreState | Op::Failover => self != Self::Guests,
+            Op::StepClock => !matches!(self, Self::Guests | Self::Keys),
+            _ => true,
         };
-        if left_out.contains(&operation) {
+        if !is_included {
             return 0;
         }
 
@@ -98,6 +104,7 @@ impl Focus {
             }
             Self::Clocks => &[Op::BackUp, Op::Failover],
             Self::Guests => &[Op::Start, Op::Migrate, Op::Snapshot],
+            Self::Keys => &[Op::Encrypt, Op::RotateKey, Op::SaveState, Op::RestoreState],
         };
         if operations.contains(&operation) { FOCUS_FACTOR } else { 1 }
     }
@@ -116,6 +123,8 @@ const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::CreateVolume, 3),
     (Operation::Write, 14),
     (Operation::Resize, 4),
+    (Operation::Encrypt, 3),
+    (Operation::RotateKey, 4),
     (Operation::RenameVm, 5),
     (Operation::RenameVolume, 2),
     (Operation::DeleteVm, 4),
@@ -180,6 +189,7 @@ fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
         Op::Prune | Op::Scan => (2, &[kill, Fault::UnmountRepository, Fault::HideBackups]),
         Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, Fault::SaveState]),
         Op::Archive | Op::Recall => (4, &[kill, Fault::SaveState, Fault::UnmountRepository]),
+        Op::RotateKey => (4, &[kill]),
         Op::BackUp | Op::DeleteBackup => (10, &[kill, Fault::UnmountRepository]),
         Op::Clone | Op::DeleteVm | Op::Snapshot | Op::RestoreSnapshot | Op::RunPolicy => {
             (12, &[kill])

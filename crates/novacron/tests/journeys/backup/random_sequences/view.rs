@@ -81,6 +81,10 @@ pub fn node_of(volume: &Value) -> &str {
     text(&volume["status"]["location"]["node"])
 }
 
+pub fn is_encrypted(volume: &Value) -> bool {
+    volume["spec"]["encrypted"] == true
+}
+
 pub fn is_protected(vm: &Value) -> bool {
     vm["spec"]["protected"] == true
 }
