@@ -160,7 +160,11 @@ impl<'a> Chooser<'a> {
             return Some((line, empty_volume("root", false)));
         }
         let vms: Vec<&Value> = self.view.vms.iter().collect();
-        let object = self.pick_mostly(0, &vms, |vm| self.is_usable(vm))?;
+        let object = self.pick_mostly(0, &vms, |vm| match operation {
+            Operation::Start => state(vm) == "stopped",
+            Operation::Stop | Operation::Migrate => state(vm) == "running",
+            _ => self.is_usable(vm),
+        })?;
         let vm = name(object);
         match operation {
             Operation::RenameVm => plain(format!("rename {vm} {new}")),

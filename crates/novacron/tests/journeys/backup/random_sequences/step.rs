@@ -103,7 +103,7 @@ impl Focus {
                 &[Op::SaveState, Op::RestoreState, Op::Resize, Op::Archive, Op::Recall]
             }
             Self::Clocks => &[Op::BackUp, Op::Failover],
-            Self::Guests => &[Op::Start, Op::Migrate, Op::Snapshot],
+            Self::Guests => &[Op::Start, Op::Migrate, Op::Snapshot, Op::BackUp],
             Self::Keys => &[Op::Encrypt, Op::RotateKey, Op::SaveState, Op::RestoreState],
         };
         if operations.contains(&operation) { FOCUS_FACTOR } else { 1 }
