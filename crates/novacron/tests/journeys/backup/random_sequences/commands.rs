@@ -136,11 +136,13 @@ impl<'a> Chooser<'a> {
 
     fn write(&self, site: &mut Site) -> Option<Effects> {
         let known = |volume: &Value| self.model.volumes.get(&uid(volume));
-        let volumes = self
-            .view
-            .volumes
-            .iter()
-            .filter(|each| !self.view.is_in_use(each) && !is_encrypted(each));
+
+        // A volume that no guest has used is recreated when a VM on another node takes it.
+        let may_be_recreated =
+            |volume: &Value| site.has_second_node() && self.view.user_of(volume).is_none();
+        let volumes = self.view.volumes.iter().filter(|each| {
+            !self.view.is_in_use(each) && !is_encrypted(each) && !may_be_recreated(each)
+        });
         let volume =
             self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
         let (mut content, byte) = (known(volume)?.content, u8::try_from(self.choices[2]).unwrap());

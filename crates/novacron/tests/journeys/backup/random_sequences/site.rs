@@ -34,7 +34,7 @@ const UNMOUNTED_TIME: Duration = Duration::from_secs(1);
 
 pub struct Site {
     daemon: Daemon,
-    _second_node: Option<Daemon>,
+    second_node: Option<Daemon>,
     dir: TempDir,
     runtime: Runtime,
     key: Key,
@@ -71,7 +71,7 @@ impl Site {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         Self {
             daemon,
-            _second_node: second_node,
+            second_node,
             dir,
             runtime,
             key,
@@ -80,6 +80,10 @@ impl Site {
             saves: 0,
             script: Vec::new(),
         }
+    }
+
+    pub fn has_second_node(&self) -> bool {
+        self.second_node.is_some()
     }
 
     fn path(&self, name: &str) -> PathBuf {
