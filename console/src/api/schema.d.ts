@@ -5183,6 +5183,8 @@ export interface components {
     schemas: {
         /** @description An extension of a node's lease, for a planned restart of its daemon or a suspension of HA. Meanwhile its guests keep running and the node is not marked lost. */
         Absence: {
+            /** @description It is only for a suspension of HA, so the daemon is meant to keep running. */
+            is_suspension?: boolean;
             /** @description Maximum duration. */
             seconds: components["schemas"]["Seconds"];
         };

@@ -127,7 +127,7 @@ fn every_leader_honours_a_planned_absence() {
     let mut world = three_nodes();
     let mut leases = elect(&mut world, "a", secs(0));
     let lost = leases.evaluate_health(&world.snapshot(), "a", secs(6), world.now);
-    let absence = PlannedRestart { seconds: Seconds(60) };
+    let absence = PlannedRestart { seconds: Seconds(60), is_suspension: false };
     world.report(&world.key::<Node>("b"), "absence", &absence);
     let too_late = lost.iter().find(|change| change.node == "b").unwrap();
     assert!(world.commit(&too_late.txn).is_err(), "the absence was announced first");

@@ -213,7 +213,7 @@ fn a_node_that_returned_is_neither_powered_off_nor_fenced_by_the_old_attempt() {
 fn a_planned_outage_is_never_fenced() {
     let plans: [fn(&mut World, &Object<Node>); 3] = [
         |world, _| {
-            let restart = PlannedRestart { seconds: Seconds(120) };
+            let restart = PlannedRestart { seconds: Seconds(120), is_suspension: false };
             world.report(&world.key::<Node>("b"), "absence", &restart);
         },
         |world, b| {
@@ -232,6 +232,16 @@ fn a_planned_outage_is_never_fenced() {
         assert!(eventually_due(&world).is_empty());
         assert!(shown(&world, "b").status.fencing_suspended.is_some());
     }
+}
+
+#[test]
+fn a_node_that_died_during_a_suspension_of_ha_is_fenced_afterwards() {
+    let mut world = fenced_cluster();
+    let extension = PlannedRestart { seconds: Seconds(1800), is_suspension: true };
+    world.report(&world.key::<Node>("b"), "absence", &extension);
+
+    set_health(&mut world, "b", Lost);
+    assert_eq!(eventually_due(&world), ["b"]);
 }
 
 #[test]

@@ -211,6 +211,9 @@ pub struct Fence {
 pub struct PlannedRestart {
     /// Maximum duration.
     pub seconds: Seconds,
+    /// It is only for a suspension of HA, so the daemon is meant to keep running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspension: bool,
 }
 
 /// A request to keep all guests of a node stopped, regardless of their specs, before the host shuts
@@ -284,6 +287,11 @@ impl NodeStatus {
     pub fn is_fenced_in_advance(&self) -> bool {
         let losses = self.health.as_ref().map_or(0, |health| health.losses);
         self.fence.is_some_and(|fence| fence.loss > losses)
+    }
+
+    /// Whether the node's daemon has announced that it stops or restarts.
+    pub fn is_restarting(&self) -> bool {
+        self.absence.is_some_and(|absence| !absence.is_suspension)
     }
 
     /// Whether the node is in maintenance and must have no VMs.

@@ -28,7 +28,7 @@ impl LeaseWriter<'_> {
         while grants.changed().await.is_ok() {
             let suspension = *grants.borrow_and_update();
             let result = match suspension.filter(|_| self.leasing.watchdog.is_needed()) {
-                Some(remaining) => self.extend(remaining).await,
+                Some(seconds) => self.extend(PlannedRestart { seconds, is_suspension: true }).await,
                 None => self.shorten().await,
             };
             if let Err(error) = result {
@@ -43,27 +43,30 @@ impl LeaseWriter<'_> {
         if !matches!(self.node.leases.now(), LeaseState::Leased(_)) {
             return Ok(());
         }
-        let length = if self.leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
+        let seconds = if self.leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
+        let absence = PlannedRestart { seconds, is_suspension: false };
 
         // The first commit loses against one that was still in flight when the shutdown began.
         let announce = async {
-            match self.extend(length).await {
+            match self.extend(absence).await {
                 Ok(()) => Ok(()),
-                Err(_) => self.extend(length).await,
+                Err(_) => self.extend(absence).await,
             }
         };
         let announced = timeout(ANNOUNCE_TIMEOUT, announce).await;
         announced.map_err(|_| Error::unavailable("the commit timed out"))?
     }
 
-    async fn extend(&self, length: Seconds) -> Result<()> {
+    async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
-        let needed_until = now + Duration::from_secs(length.0);
+        let needed_until = now + Duration::from_secs(absence.seconds.0);
 
+        // A restart is recorded even if the lease is long enough, since it suspends power fencing.
         let mut parts = self.parts.lock().await;
         let current = parts.extension.filter(|current| current.number == lease.number);
-        if current.is_some() && needed_until <= parts.needed_until + TOLERANCE {
+        let is_covered = current.is_some() && needed_until <= parts.needed_until + TOLERANCE;
+        if is_covered && absence.is_suspension {
             parts.needed_until = parts.needed_until.min(needed_until);
             return Ok(());
         }
@@ -71,9 +74,9 @@ impl LeaseWriter<'_> {
 
         // The new absence confirms a prolonged suspension, and must also cover the current lease.
         let left = current.map_or(0, |current| current.until.saturating_sub(now).as_secs() + 1);
-        let length = length.max(Seconds(left));
-        let extension = Lease::requested_at(lease.number, now, length);
-        self.commit_absence(length).await?;
+        let seconds = absence.seconds.max(Seconds(left));
+        let extension = Lease::requested_at(lease.number, now, seconds);
+        self.commit_absence(PlannedRestart { seconds, ..absence }).await?;
 
         // A lease that has expired meanwhile must be renewed, not revived.
         let mut parts = self.parts.lock().await;
@@ -83,14 +86,14 @@ impl LeaseWriter<'_> {
         self.publish(&parts).await
     }
 
-    async fn commit_absence(&self, seconds: Seconds) -> Result<()> {
+    async fn commit_absence(&self, absence: PlannedRestart) -> Result<()> {
         let state = self.node.store.snapshot();
         if object::expect::<Node>(&state, None, self.node.name())?.status.is_lost() {
             return Err(Error::unavailable("the node is marked as lost"));
         }
 
         let node_key = Key::from(key::object::<Node>(None, self.node.name()));
-        let txn = report::section(&state, &node_key, ABSENCE, &PlannedRestart { seconds })?;
+        let txn = report::section(&state, &node_key, ABSENCE, &absence)?;
 
         // If the leader is marking the node lost right now, only one of the two commits succeeds.
         // And a delayed commit must not replace a longer absence.

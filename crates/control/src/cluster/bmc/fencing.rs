@@ -47,7 +47,7 @@ pub(super) fn suspension(
 }
 
 fn planned_outage(node: &Object<Node>) -> Option<&'static str> {
-    if node.status.absence.is_some() {
+    if node.status.is_restarting() {
         Some("the node's daemon was stopped or is restarting")
     } else if node.status.held().is_some() {
         Some("the node's guests were stopped for a reboot")

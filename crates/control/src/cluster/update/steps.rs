@@ -19,7 +19,6 @@ use uuid::Uuid;
 
 use super::{SECTION, checks};
 use crate::admission::{Admitted, Request};
-use crate::cluster::ha_suspension::is_suspended;
 use crate::cluster::host_operation::{self, HostOperation, is_responding};
 use crate::cluster::maintenance;
 use crate::compute::vm::is_live;
@@ -297,8 +296,7 @@ impl Updater<'_> {
 
     fn verify(&self, entry: &NodeUpdate, node: &Object<Node>) -> Progress {
         let name = node.name();
-        let is_restarting = node.status.absence.is_some() && !is_suspended(self.state);
-        if !is_responding(node) || is_restarting {
+        if !is_responding(node) || node.status.is_restarting() {
             return Progress::Blocked(format!("node \"{name}\" is not responding"));
         }
         if self.now < self.update.step_started_at.plus(SETTLE_TIME) {
