@@ -118,20 +118,18 @@ async fn run_command(
     store_result(node, node_key, request, &result).await
 }
 
-/// Fails if an update has taken away something that this node's VMs need.
+/// Fails if the host lacks something that this node's VMs need.
 async fn test_drivers(node: &Node) -> Result<()> {
     let broken = |cause: &str| Error::unavailable(format!("after the update, {cause}"));
     let vms = object::indexed::<Vm>(&node.store.snapshot(), key::NODE_INDEX, node.name());
 
     for driver in node.drivers.enabled() {
-        let before = driver.capabilities();
         let after = driver.self_test().await.map_err(|error| broken(&error.message))?;
 
-        for vm in vms.iter().filter(|vm| Driver::of_name(before.driver) == Some(vm.spec.driver)) {
-            let known = requirements::unmet(vm, &before.lacks, &before.machine_types);
+        for vm in vms.iter().filter(|vm| Driver::of_name(after.driver) == Some(vm.spec.driver)) {
             let unmet = requirements::unmet(vm, &after.lacks, &after.machine_types);
-            if let Some(new) = unmet.iter().find(|problem| !known.contains(problem)) {
-                return Err(broken(&format!("{new}, which VM \"{}\" needs", vm.name())));
+            if let Some(problem) = unmet.first() {
+                return Err(broken(&format!("{problem}, which VM \"{}\" needs", vm.name())));
             }
         }
     }

@@ -157,6 +157,22 @@ fn a_second_run_skips_the_nodes_that_the_first_has_finished() {
 }
 
 #[test]
+fn a_second_run_does_not_excuse_the_hypervisor_that_the_first_has_broken() {
+    let mut site = Site::new(4);
+    let mut report = site.world.get::<Node>("b").status.report.unwrap();
+    report.hypervisors.clear();
+    site.world.report(&site.world.key::<Node>("b"), "report", &report);
+
+    let task = site.update(RebootPolicy::Never, false).unwrap();
+    site.run(30);
+    site.world.advance_clock(1800);
+    site.run(1);
+
+    assert_eq!(site.journal, ["Update b+web"]);
+    assert!(site.world.outcome(task).contains("the qemu driver is missing on node \"b\""));
+}
+
+#[test]
 fn a_vm_that_fits_nowhere_blocks_a_reboot_unless_it_may_stop() {
     let mut site = Site::new(32);
     let refusal = error_text(site.update(RebootPolicy::Always, false));

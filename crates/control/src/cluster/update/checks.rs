@@ -111,7 +111,7 @@ pub(super) fn witnesses(view: &ClusterView) -> impl Iterator<Item = String> {
 }
 
 /// What the node's hypervisors lack for its VMs, including those that a drain has moved away.
-fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
+pub(super) fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
     let Some(report) = &node.status.report else { return Vec::new() };
     let vms =
         [index::NODE, index::AWAY].map(|index| object::indexed::<Vm>(state, index, node.name()));
@@ -131,9 +131,9 @@ fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
     unmet
 }
 
-/// What is wrong with the node's hypervisors, pools and uplinks.
+/// What is wrong with the node's pools and uplinks.
 pub(super) fn faults(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
-    let mut faults = unmet_requirements(state, node);
+    let mut faults = Vec::new();
     let node = node.name();
     for pool in object::list::<Pool>(state, None) {
         if pool.status.on(node).is_some_and(|usage| usage.error.is_some()) {

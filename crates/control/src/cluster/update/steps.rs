@@ -302,8 +302,13 @@ impl Updater<'_> {
         if self.now < self.update.step_started_at.plus(SETTLE_TIME) {
             return Progress::Working(format!("checking node \"{name}\""));
         }
-        let mut faults = checks::faults(self.state, node).into_iter();
-        match faults.find(|fault| !entry.preexisting_faults.contains(fault)) {
+
+        let mut faults = checks::faults(self.state, node);
+        faults.retain(|fault| !entry.preexisting_faults.contains(fault));
+
+        // These are never excused, because an earlier run of the same update may have caused them.
+        faults.extend(checks::unmet_requirements(self.state, node));
+        match faults.first() {
             Some(fault) => Progress::Blocked(format!("{fault} on node \"{name}\"")),
             None => Progress::Next(UpdateStep::Restoring),
         }
