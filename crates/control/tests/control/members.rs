@@ -197,6 +197,21 @@ fn worker_never_gets_a_replica() {
 }
 
 #[test]
+fn a_token_for_many_nodes_cannot_replace_a_worker() {
+    let mut world = one_member();
+    let spec = JoinTokenSpec { role: MemberRole::Worker, uses: Some(5), ..Default::default() };
+    issue_token(&mut world, "aa", spec).unwrap();
+    let worker = Joining { remote: true, ..joining("n2") };
+    join_as(&mut world, "aa", &worker).unwrap();
+
+    let other_host = Joining { key: "f".repeat(64), ..worker };
+    let result = world.submit(|request| {
+        Ok(Admitted { txn: member::rejoin(request, "aa", &other_host, 2)?.txn, task: None })
+    });
+    assert!(error_text(result).contains("single-use token"));
+}
+
+#[test]
 fn only_a_current_worker_rejoins_and_it_uses_up_the_token() {
     let mut world = one_member();
     let worker = Joining { remote: true, ..joining("n2") };

@@ -88,6 +88,11 @@ pub fn rejoin(
         )));
     }
 
+    // A token for many hosts is stored in many places, and must not lead to a node's secrets.
+    if token.spec.uses.is_some_and(|uses| uses > 1) {
+        return Err(token_error(format!("member \"{name}\" needs a single-use token to rejoin")));
+    }
+
     // A use by an earlier member of this name gives no right to this one.
     let mut txn = Txn::new();
     let is_retry = |used: &JoinUse| is_same_node(used, joining) && used.at >= member.meta.created;
