@@ -24,6 +24,8 @@ const POWER_OFF_DELAY: Duration = Duration::from_secs(5);
 const UPDATE_GRACE: Duration = Duration::from_mins(2);
 /// A node that was cut off must not power off when the others are back.
 const POWER_OFF_VALIDITY: Seconds = Seconds(300);
+/// After this time in contact, a node has read what was stored while it was cut off.
+const CATCH_UP_TIME: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(commands) = node.config.host_commands.clone() else { return };
@@ -91,13 +93,17 @@ async fn run_command(
         error: None,
     };
     if request.action == HostAction::PowerOff {
+        if !is_recent(node, request) {
+            tracing::warn!("ignoring an old request to power off: the node was cut off then");
+            return Ok(());
+        }
+
         // There may be no quorum left to confirm the request.
         sleep(POWER_OFF_DELAY).await;
         if timeout(UPDATE_GRACE, commands.wait_for_update()).await.is_err() {
             tracing::warn!("powering off although the update command is still running");
         }
-        let is_held = stop_guests::active_hold(node, &node.store.snapshot()).is_some();
-        if !is_held || node.now() > request.created_at.plus(POWER_OFF_VALIDITY) {
+        if stop_guests::active_hold(node, &node.store.snapshot()).is_none() {
             return Ok(());
         }
     } else if stored.is_none() {
@@ -116,6 +122,13 @@ async fn run_command(
     result.needs_reboot = novacron_host::system::reboot_reason().is_some();
     result.error = ended.err().map(|error| error.message);
     store_result(node, node_key, request, &result).await
+}
+
+/// Whether a request that has just arrived is new. Either node's wall clock may be wrong, so they
+/// decide only if this node has been out of contact.
+fn is_recent(node: &Node, request: &HostCommandRequest) -> bool {
+    node.leases.time_in_contact() >= CATCH_UP_TIME
+        || node.now() <= request.created_at.plus(POWER_OFF_VALIDITY)
 }
 
 /// Fails if the host lacks something that this node's VMs need.

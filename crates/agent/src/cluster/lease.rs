@@ -23,7 +23,7 @@ use novacron_host::watchdog::{ExpiryAction, FencingWatchdog};
 use novacron_model::cluster::lease::{Grant, Lease, RENEWAL, UNSTATED_LENGTH};
 use novacron_model::{Error, Result, Seconds};
 use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::stop_guests;
 use crate::node::Node;
@@ -32,6 +32,8 @@ use crate::node::Node;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a refused renewal is retried, with the leader or its successor.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
+/// A longer time without a grant counts as a loss of contact with the cluster.
+const CONTACT_GAP: Duration = Duration::from_secs(30);
 
 /// The client that requests leases from the cluster's leader.
 #[async_trait]
@@ -72,12 +74,40 @@ pub(crate) struct LeaseStates {
     now: watch::Sender<LeaseState>,
     /// Notified when the lease is lost or regained.
     pub changed: Notify,
+    contact: watch::Sender<Option<Contact>>,
+}
+
+/// A period in which a leader has kept granting leases.
+#[derive(Clone, Copy)]
+struct Contact {
+    first_grant: Instant,
+    last_grant: Instant,
 }
 
 impl LeaseStates {
     pub fn new(leasing: Option<LeaseConfig>) -> Self {
         let initial = if leasing.is_some() { LeaseState::Missing } else { LeaseState::Alone };
-        Self { leasing, now: watch::Sender::new(initial), changed: Notify::new() }
+        Self {
+            leasing,
+            now: watch::Sender::new(initial),
+            changed: Notify::new(),
+            contact: watch::Sender::new(None),
+        }
+    }
+
+    /// For how long the node has been in contact with a leader; zero if it is not.
+    pub fn time_in_contact(&self) -> Duration {
+        self.current_contact().map_or(Duration::ZERO, |contact| contact.first_grant.elapsed())
+    }
+
+    fn current_contact(&self) -> Option<Contact> {
+        self.contact.borrow().filter(|contact| contact.last_grant.elapsed() < CONTACT_GAP)
+    }
+
+    fn record_grant(&self) {
+        let last_grant = Instant::now();
+        let first_grant = self.current_contact().map_or(last_grant, |contact| contact.first_grant);
+        self.contact.send_replace(Some(Contact { first_grant, last_grant }));
     }
 
     pub fn now(&self) -> LeaseState {
@@ -191,6 +221,7 @@ impl LeaseWriter<'_> {
                 return Ok(());
             }
         };
+        self.node.leases.record_grant();
 
         let mut parts = self.parts.lock().await;
         parts.granted = Some(Lease::requested_at(grant.number, requested_at, grant.length));

@@ -42,7 +42,9 @@ pub(crate) fn blocker(node: &Node, volume: &Object<Volume>) -> Option<String> {
 pub(crate) fn is_awaiting_peer(node: &Node, volume: &Object<Volume>) -> bool {
     let is_new = volume.status.data.as_ref().is_none_or(|data| data.ready.is_none());
     volume.status.replication().is_some_and(|(placement, set)| {
-        let is_due = node.now() >= placement.created_at.plus(PEER_WAIT);
+        // A clock that is behind the leader's must not prolong the wait.
+        let is_due = node.now() >= placement.created_at.plus(PEER_WAIT)
+            || node.now().plus(PEER_WAIT) < placement.created_at;
         is_new && set.current.len() < placement.nodes.len() && !is_due
     })
 }

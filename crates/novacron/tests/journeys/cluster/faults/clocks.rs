@@ -2,6 +2,7 @@
 
 use super::site::Site;
 use crate::network::fixture::words;
+use crate::support::daemon::eventually;
 
 #[test]
 fn hosts_that_booted_with_a_wrong_date_return_with_the_whole_audit_log() {
@@ -24,6 +25,17 @@ fn hosts_that_booted_with_a_wrong_date_return_with_the_whole_audit_log() {
     site.hosts.lab().kill("d").unwrap();
     site.settle();
     site.hosts.api("a").run(&words("audit verify"));
+}
+
+#[test]
+fn a_host_with_a_fast_clock_powers_off_with_the_cluster() {
+    let site = Site::start();
+    site.set_clock("d", "+1h");
+
+    // A node that has only just reached a leader relies on its clock.
+    site.watch_for(&site.running_guests(), 30);
+    site.hosts.api("a").run(&words("cluster shutdown --yes --guest-timeout 1s"));
+    eventually("the power-off", || site.hosts.file("d", "off").exists());
 }
 
 #[test]
