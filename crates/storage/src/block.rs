@@ -90,8 +90,8 @@ pub trait Sharing: Send + Sync {
     async fn evict_clients(&self, name: &str) -> Result<()>;
 
     /// Stores who has the volume open, so that they can be evicted after they have gone silent.
-    /// Returns whether there is anyone.
-    async fn record_clients(&self, name: &str) -> Result<bool>;
+    /// Fails if nobody is known to have it open.
+    async fn record_clients(&self, name: &str) -> Result<()>;
 }
 
 /// The volumes of one LVM or RBD pool. Every `ensure` and `delete` is idempotent.
@@ -276,9 +276,9 @@ impl BlockPool {
         sharing.evict_clients(&self.name(uid)).await
     }
 
-    /// Whether the volume's clients could be evicted even if they were frozen.
-    pub async fn record_clients(&self, uid: Uuid) -> Result<bool> {
-        let Some(sharing) = self.backend.sharing() else { return Ok(true) };
+    /// Makes sure that the volume's clients can be evicted even if they are frozen.
+    pub async fn record_clients(&self, uid: Uuid) -> Result<()> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(()) };
         sharing.record_clients(&self.name(uid)).await
     }
 

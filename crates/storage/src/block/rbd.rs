@@ -247,13 +247,14 @@ impl Sharing for Rbd {
         Ok(())
     }
 
-    async fn record_clients(&self, name: &str) -> Result<bool> {
+    async fn record_clients(&self, name: &str) -> Result<()> {
         let status = self.query(&["status"], name).await?.unwrap_or_default();
         let addresses = strings(&status["watchers"], "address");
+
+        // A guest that has just been thawed needs a moment to watch its image again.
         if addresses.is_empty() {
-            return Ok(false);
+            return Err(Error::unavailable(format!("no Ceph client watches image \"{name}\"")));
         }
-        self.write_metadata(name, CLIENTS, &format!("{name} {}", addresses.join(" "))).await?;
-        Ok(true)
+        self.write_metadata(name, CLIENTS, &format!("{name} {}", addresses.join(" "))).await
     }
 }

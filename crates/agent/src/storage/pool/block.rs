@@ -100,7 +100,8 @@ impl VolumeStore for Block {
     }
 
     async fn prepare_freeze(&self, uid: Uuid, _: DiskFormat, _: Option<Claim>) -> Result<bool> {
-        self.pool.record_clients(uid).await
+        self.pool.record_clients(uid).await?;
+        Ok(true)
     }
 
     async fn evict_clients(&self, uid: Uuid) -> Result<()> {
