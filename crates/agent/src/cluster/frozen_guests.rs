@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use novacron_driver::Handle;
 use novacron_host::watchdog::{FencingWatchdog, GuestProcess};
-use novacron_model::cluster::ha::THAWED;
+use novacron_model::cluster::ha::{FROZEN, THAWED};
+use novacron_model::compute::vm::Run;
 use novacron_model::storage::replication::SET;
 use novacron_model::{Error, Kind, Level, Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
@@ -24,7 +25,7 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::lease::LeaseState;
-use super::rejoin;
+use super::{rejoin, stop_guests};
 use crate::compute::vm::{is_part_of_migration, machine};
 use crate::node::{Node, object_key_of};
 use crate::report;
@@ -34,6 +35,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The interval at other times.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a thaw may be held up before an event says why.
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(10);
+/// The event is repeated before its alert ends.
+const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The VMs whose guests were frozen at the last check.
 #[derive(Default)]
@@ -141,6 +146,10 @@ struct FrozenGuest {
     is_inherited: bool,
     /// A check of its locks, which lasts for as long as the file server does not respond.
     lock_check: Option<AbortOnDropHandle<Result<bool>>>,
+    /// When to say why it cannot be thawed.
+    report_at: Option<Instant>,
+    /// When a forced stop of its VM was first seen.
+    stop_seen_at: Option<Instant>,
 }
 
 impl FrozenGuest {
@@ -157,6 +166,8 @@ impl FrozenGuest {
             found_at: Instant::now(),
             is_inherited,
             lock_check: None,
+            report_at: None,
+            stop_seen_at: None,
         }
     }
 
@@ -202,11 +213,16 @@ impl FrozenGuest {
             Verdict::Thaw => {}
         }
 
+        let Some(lease_number) = lease_number else { return Ok(false) };
+
         // After a recovery or a fence, this state may not know who else runs the VM.
-        let may_run = rejoin::start_blocker(node.name(), &state).is_none();
-        let Some(lease_number) = lease_number.filter(|_| may_run) else { return Ok(false) };
+        if let Some(reason) = rejoin::start_blocker(node.name(), &state) {
+            return self.stay_frozen(&state, &vm, &reason).await;
+        }
         match self.has_lost_locks().await {
-            None => return Ok(false),
+            None => {
+                return self.stay_frozen(&state, &vm, "its file server is not responding").await;
+            }
             Some(true) => return self.kill("the file server has released its locks").await,
             Some(false) => {}
         }
@@ -217,6 +233,41 @@ impl FrozenGuest {
         node.driver(&vm).correct_clock(&guest);
         warn!(vm = %vm_key, "thawed the guest: its VM is still on this node");
         Ok(true)
+    }
+
+    /// Reports why the guest cannot be thawed. Returns whether it was killed for a forced stop.
+    async fn stay_frozen(
+        &mut self,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+        reason: &str,
+    ) -> Result<bool> {
+        if self.is_forced_stop_due(state, vm) {
+            return self.kill("it was stopped by force while frozen").await;
+        }
+
+        let now = Instant::now();
+        if now >= *self.report_at.get_or_insert(now + FIRST_REPORT_DELAY) {
+            let mut txn = Txn::new();
+            let text = format!("VM \"{}\" stays frozen: {reason}", vm.name());
+            report::add_event(&mut txn, &self.node, vm, Level::Warning, FROZEN, text)?;
+            self.node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+            self.report_at = Some(now + REPORT_INTERVAL);
+        }
+        Ok(false)
+    }
+
+    /// The guest gets the stop's whole timeout, in which it may be thawed and shut down.
+    fn is_forced_stop_due(&mut self, state: &Snapshot, vm: &Object<Vm>) -> bool {
+        let of_vm = (vm.spec.run == Run::Stopped).then_some(vm.status.orders.stop);
+        let of_node = stop_guests::hold_on_vm(&self.node, state, vm).map(|hold| hold.stop);
+        let Some(stop) = of_vm.into_iter().chain(of_node).find(|stop| stop.force) else {
+            self.stop_seen_at = None;
+            return false;
+        };
+
+        let waited = self.stop_seen_at.get_or_insert_with(Instant::now).elapsed();
+        waited >= Duration::from_secs(stop.timeout.0)
     }
 
     /// `None` while the file server has not responded.

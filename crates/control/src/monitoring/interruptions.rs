@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::cluster::ha::{FAILED_OVER, THAWED};
+use novacron_model::cluster::ha::{FAILED_OVER, FROZEN, THAWED};
 use novacron_model::compute::vm::ExitCause;
 use novacron_model::monitoring::alert::Severity;
 use novacron_model::monitoring::event;
@@ -49,7 +49,7 @@ fn interrupted_vms(state: &Snapshot, now: Time) -> Vec<Finding> {
 fn finding(state: &Snapshot, event: &Event) -> Option<Finding> {
     let vm = event.object.as_ref().filter(|_| event.level == Level::Warning)?;
     let action = match event.kind.as_str() {
-        THAWED => "frozen",
+        FROZEN | THAWED => "frozen",
         FAILED_OVER => "failed-over",
         STOPPED if was_fenced(state, vm) == Some(true) => "killed",
         _ => return None,

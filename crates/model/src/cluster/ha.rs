@@ -5,6 +5,8 @@ use utoipa::ToSchema;
 
 use crate::units::{Seconds, Time};
 
+/// The kind of the event that a guest stays frozen although its node has a lease again.
+pub const FROZEN: &str = "vm.frozen";
 /// The kind of the event that a frozen guest continues.
 pub const THAWED: &str = "vm.thawed";
 /// The kind of the event that a VM is given to another node.

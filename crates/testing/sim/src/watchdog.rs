@@ -33,6 +33,7 @@ struct State {
     killed: BTreeMap<GuestProcess, &'static str>,
     disabled: bool,
     never_freezes: bool,
+    is_file_server_down: bool,
     before_kill: Option<KillObserver>,
 }
 
@@ -51,6 +52,11 @@ impl SimWatchdog {
     /// Shows each guest that is about to be killed to `observer`.
     pub fn observe_kills(&self, observer: impl Fn(&Handle) + Send + 'static) {
         self.0.lock().before_kill = Some(Box::new(observer));
+    }
+
+    /// Makes every later check of a frozen guest's locks hang.
+    pub fn stop_file_server(&self) {
+        self.0.lock().is_file_server_down = true;
     }
 
     /// An injected bug: the lease is ignored.
@@ -154,6 +160,9 @@ impl FencingWatchdog for SimWatchdog {
     }
 
     async fn has_lost_locks(&self, _guest: GuestProcess) -> Result<bool> {
+        if self.0.lock().is_file_server_down {
+            return std::future::pending().await;
+        }
         Ok(false)
     }
 

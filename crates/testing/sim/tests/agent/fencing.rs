@@ -6,7 +6,9 @@ use novacron_control::cluster::fence;
 use novacron_control::compute::vm;
 use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::compute::vm::{Disk, Ha, RestartPolicy, Run, VmSpec, VmState};
-use novacron_model::{Bytes, Name, Node, Result, Vm, key};
+use novacron_model::monitoring::event;
+use novacron_model::request::StopRequest;
+use novacron_model::{Bytes, Name, Node, Result, Seconds, Vm, key};
 use novacron_store::{Selection, Store, Txn, object};
 use tokio::time::sleep;
 
@@ -130,4 +132,27 @@ async fn disk_claim_stops_a_delayed_start() {
         !run_with_delayed_start(true).await.guest_monitor.violations().is_empty(),
         "the oracle missed the injected bug"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_that_cannot_be_thawed_is_reported_and_can_be_stopped_by_force() {
+    let cluster = TestCluster::new(MACHINES).await;
+    cluster.activate_version().await;
+    let web = launch(&cluster, "web", Ha::Restart).await;
+    cluster.machines[&cluster.runs_on(web)[0]].watchdog.stop_file_server();
+
+    cluster.machines.keys().for_each(|machine| cluster.network.isolate(*machine));
+    sleep(Duration::from_mins(1)).await;
+    cluster.heal_network();
+    sleep(Duration::from_mins(1)).await;
+
+    let state = cluster.store.snapshot();
+    let events = state.stream(event::STREAM, 0).map(|entry| entry.value.get());
+    assert_eq!(events.filter(|text| text.contains("stays frozen: its file server")).count(), 1);
+
+    let stop = StopRequest { timeout: Some(Seconds(5)), force: true };
+    cluster.user.act::<Vm>("web", |request, web| vm::stop(request, web, &stop)).await.unwrap();
+    cluster
+        .wait_until("the stop", |cluster| get(cluster, "web").status.state == VmState::Stopped)
+        .await;
 }

@@ -71,7 +71,7 @@ pub struct TestCluster {
 pub struct Machine {
     pub node: SimNode,
     pub clock: Arc<SkewedClock>,
-    watchdog: SimWatchdog,
+    pub watchdog: SimWatchdog,
     daemon: Option<Daemon>,
 }
 
