@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::cluster::partitions::{Writer, leader};
 use crate::migration::live::parse_ticks;
 use crate::support::cluster::{TestCluster, read};
-use crate::support::daemon::{Daemon, checkout, eventually, processes, state_of};
+use crate::support::daemon::{Daemon, checkout, eventually, is_running, processes, state_of};
 
 const GUIDE: &str = "docs/start/getting-started.md";
 const SECTION: &str = "Build a cluster";
@@ -154,12 +154,13 @@ fn a_busy_vm_migrates_during_a_leader_partition_without_loss_or_duplication() {
     assert_eq!(node_of(&vm), free);
     writer.wait_for_progress();
 
-    // The VM on the leader's machine fails over after its old process has been killed.
+    // The VM on the leader's machine fails over after its old process has been frozen.
     let uid = vm["meta"]["uid"].as_str().unwrap().to_owned();
     let other = source.vm(ha_vm)["meta"]["uid"].as_str().unwrap().to_owned();
     let guests = |uid: &str| processes(&["qemu-system", uid]).len();
     source.vm_until(ha_vm, "elsewhere", |vm| {
-        assert!(guests(&other) <= 1, "it runs twice");
+        let pids = processes(&["qemu-system", &other]).into_iter();
+        assert!(pids.filter(|pid| is_running(*pid)).count() <= 1, "it runs twice");
         node_of(vm) != old && state_of(vm) == "running"
     });
     cluster.lab().heal().unwrap();
