@@ -16,6 +16,9 @@ const MODULES: [&str; 7] = [
     "nf_tables",
     "nft_reject_inet",
 ];
+/// Leaves out the features that QEMU emulates more slowly than the code that they replace.
+const CPU: &str = "max,-erms,-fsrm,-la57,-smap,-pku,-avx,-avx2,-vaes,-fma,-f16c,-xsave";
+const KERNEL_ARGS: [&str; 3] = ["net.ifnames=0", "init_on_alloc=0", "cryptomgr.notests"];
 const LOG: &str = "info,openraft=warn,novacron_agent::storage::replica=debug";
 const THIN_POOL: &str = "
     vgcreate -q vg0 /dev/vdb
@@ -77,7 +80,8 @@ impl Host {
     ) -> Result<Self> {
         let mut config = TestHostConfig::new(site.kernel.clone(), RootFs::Outer);
         config.modules.extend(MODULES.map(String::from));
-        config.kernel_args.push("net.ifnames=0".to_owned());
+        config.kernel_args.extend(KERNEL_ARGS.map(String::from));
+        config.qemu_args.extend(["-cpu", CPU].map(String::from));
         for (disk, size) in [("data", 1 << 30), ("pv", 2 << 30)] {
             let path = dir.join(format!("{name}-{disk}"));
             File::create(&path)?.set_len(size)?;
