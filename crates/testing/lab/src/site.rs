@@ -300,7 +300,8 @@ impl Site {
         self.until_within(TIMEOUT, args, what, condition)
     }
 
-    fn until_within(
+    /// Like [`Self::until`], for work that takes longer than one operation.
+    pub fn until_within(
         &self,
         timeout: Duration,
         args: &[&str],

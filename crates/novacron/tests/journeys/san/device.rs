@@ -1,6 +1,7 @@
 //! A pool on a plain device with 4 KiB sectors.
 
 use std::io::Result;
+use std::time::Duration;
 
 use novacron_lab::site::{Layout, POOL, Site, Storage, VM, VOLUME};
 
@@ -13,6 +14,9 @@ const WRITE_VOLUME_GROUP: &str = "
     head -c 8M /dev/vdb > $1
     wipefs -qa /dev/vdb
 ";
+
+/// A policy observes the volumes for a few steps, and then moves one after the other.
+const POLICY_TIMEOUT: Duration = Duration::from_mins(5);
 
 fn with_shared_disk(test: impl FnOnce(&mut Site) -> Result<()>) {
     run_on_site(Layout::TwoWorkers, Storage::SharedDisk { gib: 4 }, test);
@@ -74,7 +78,8 @@ fn a_policy_moves_volumes_both_ways_and_a_guests_volume_group_stays_hidden() {
                       --high-watermark 100 --step 30s --min-stay 0s --idle-after 30s --apply";
         site.run(&policy.split_whitespace().collect::<Vec<_>>())?;
         for (volume, pool) in [(VOLUME, "default"), ("idle", POOL)] {
-            site.until(&["volume", "show", volume], &format!("the move of {volume}"), |volume| {
+            let show = ["volume", "show", volume];
+            site.until_within(POLICY_TIMEOUT, &show, &format!("the move of {volume}"), |volume| {
                 volume["spec"]["pool"] == pool && volume["status"]["moving"].is_null()
             })?;
         }
