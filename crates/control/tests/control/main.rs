@@ -13,6 +13,7 @@ mod backups;
 mod balance;
 mod catalogue;
 mod clones;
+mod conflicts;
 mod deletion;
 mod dr_plans;
 mod drivers;

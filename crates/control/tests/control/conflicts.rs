@@ -1,0 +1,135 @@
+//! Every pair of operations on a VM and its volume, one after the other and at the same time.
+
+mod requests;
+
+use std::fmt::Write;
+
+use expect_test::expect_file;
+use novacron_model::compute::vm::VmState;
+use novacron_model::storage::archive::PROGRESS;
+use novacron_model::storage::volume_search::REQUESTED_AT;
+use novacron_model::{Backup, Bytes, Pool, Snapshot, Vm, Volume};
+use serde_json::json;
+
+use self::requests::{Admit, ON_VM, ON_VOLUME, VOLUME};
+use super::backup_fixture::Site;
+use super::fixture::World;
+
+fn all_requests() -> Vec<(String, Admit)> {
+    let on_vm = ON_VM.iter().map(|(name, admit)| ((*name).to_owned(), *admit));
+    let on_volume = ON_VOLUME.iter().map(|(name, admit)| (format!("volume-{name}"), *admit));
+    on_vm.chain(on_volume).collect()
+}
+
+/// The world after a request was committed, and before any node has acted on it.
+fn after(world: &World, name: &str) -> Option<World> {
+    let (_, admit) = all_requests().into_iter().find(|(each, _)| each == name).unwrap();
+    let mut next = world.fork();
+    next.submit(|request| admit(request, "first")).ok()?;
+    Some(next)
+}
+
+fn after_finished(world: &World, name: &str) -> World {
+    let mut next = after(world, name).unwrap();
+    next.run();
+    next
+}
+
+/// A stopped VM with a backup, and another node and pool to move to.
+fn stopped_vm(encrypted: bool) -> World {
+    let mut site = Site::new(&[]);
+    let disk = json!({"name": "root", "size": 1 << 30, "encrypted": encrypted});
+    site.world.create::<Vm>("web", json!({"disks": [disk]})).unwrap();
+    site.settle();
+    site.world.create::<Backup>("old", json!({"vm": "web", "repository": "vault"})).unwrap();
+    site.settle();
+
+    let mut world = site.world;
+    world.add_node("n2", 8, Bytes::gib(64));
+    world.create::<Pool>("cold", json!({"path": "/srv/cold"})).unwrap();
+    for (pool, node) in [("default", "n1"), ("default", "n2"), ("cold", "n1")] {
+        let usage = json!({"path": "/srv", "total": 1_u64 << 40, "free": 1_u64 << 40});
+        let report = json!({"node": node, "usage": usage});
+        world.report(&world.key::<Pool>(pool), &format!("nodes/{node}"), &report);
+    }
+    world
+}
+
+/// No single state allows all operations: a snapshot rules out an archive, for example.
+fn idle_worlds() -> Vec<(&'static str, World)> {
+    let mut with_snapshots = stopped_vm(false);
+    for name in ["web.kept", "web.spare"] {
+        with_snapshots.create::<Snapshot>(name, json!({"vm": "web"})).unwrap();
+        with_snapshots.run();
+    }
+
+    let encrypted = stopped_vm(true);
+    let mut archived = after(&encrypted, "volume-archive").unwrap();
+    let id = archived.get::<Volume>(VOLUME).status.archive.unwrap().id;
+    for step in ["stored", "released"] {
+        archived.report(
+            &archived.key::<Volume>(VOLUME),
+            PROGRESS,
+            &json!({"id": id, "step": step}),
+        );
+        archived.run_planners();
+    }
+
+    vec![
+        ("A running VM with snapshots", after_finished(&with_snapshots, "start")),
+        ("A stopped VM with snapshots", with_snapshots),
+        ("A running VM with an encrypted volume", after_finished(&encrypted, "start")),
+        ("A detached, encrypted volume", after_finished(&encrypted, "volume-detach")),
+        ("A stopped VM with an encrypted volume", encrypted),
+        ("A stopped VM with an archived volume", archived),
+    ]
+}
+
+/// A world for each thing that can be in progress. A rename ends with its commit.
+fn busy_worlds(idle: &World) -> Vec<(String, World)> {
+    let mut worlds = Vec::new();
+    for (name, _) in all_requests().into_iter().filter(|(name, _)| !name.ends_with("rename")) {
+        worlds.extend(after(idle, &name).map(|world| (name, world)));
+    }
+
+    let mut runtime = idle.get::<Vm>("web").status.runtime.unwrap();
+    runtime.state = VmState::Unknown;
+    for (name, object_key, section, value) in [
+        ("an import", idle.key::<Vm>("web"), "import", json!({"plan": "move", "boot": "never"})),
+        ("a hypervisor outage", idle.key::<Vm>("web"), "runtime", json!(runtime)),
+        ("a state restore", idle.key::<Volume>(VOLUME), REQUESTED_AT, json!(idle.now)),
+    ] {
+        let mut world = idle.fork();
+        world.report(&object_key, section, &value);
+        worlds.push((name.to_owned(), world));
+    }
+    worlds
+}
+
+/// A star marks a refused request that commits anyway if it was admitted just before the other.
+#[test]
+fn each_pair_has_its_recorded_answer() {
+    let mut text = String::new();
+    for (title, mut idle) in idle_worlds() {
+        let mut accepted = Vec::new();
+        for (name, admit) in all_requests() {
+            if let Ok(admitted) = idle.admit(|request| admit(request, "second")) {
+                accepted.push((name, admit, admitted.txn));
+            }
+        }
+        let names: Vec<&str> = accepted.iter().map(|(name, ..)| name.as_str()).collect();
+        writeln!(text, "{title} accepts: {}", names.join(" ")).unwrap();
+
+        for (first, mut busy) in busy_worlds(&idle) {
+            write!(text, "  {first} refuses:").unwrap();
+            for (second, admit, concurrent) in &accepted {
+                if busy.admit(|request| admit(request, "second")).is_err() {
+                    let star = if busy.snapshot().after(concurrent).is_ok() { "*" } else { "" };
+                    write!(text, " {second}{star}").unwrap();
+                }
+            }
+            text.push('\n');
+        }
+    }
+    expect_file!["conflicts/answers.txt"].assert_eq(&text);
+}
