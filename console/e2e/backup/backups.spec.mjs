@@ -79,7 +79,7 @@ test('a restore in place needs the name of the VM, and shows why it is refused',
     .fill('web')
   await click('Restore', dialog())
   await dialog()
-    .getByText(/is not stopped/)
+    .getByText(/VM "web" is running/)
     .waitFor()
   await click('Cancel', dialog())
 })

@@ -37,10 +37,11 @@ use uuid::Uuid;
 
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, check_not_deleting,
-    display_keys, first_name, require_unchanged, require_unchanged_record,
+    display_keys, first_name, require_unchanged_record,
 };
 use crate::cluster::member::version;
 use crate::compute::vm;
+use crate::conflict::{self, Operation};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::storage_placement::{self, LOCATION};
@@ -66,7 +67,7 @@ impl Resource for Backup {
         }
         let vm = object::get::<Vm>(state, scope, spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", spec.vm.as_str()).at("spec.vm"))?;
-        let node = check_source(state, &mut txn, &project, &without_excluded(&vm, &spec)?)?;
+        let node = check_source(state, &mut txn, &without_excluded(&vm, &spec)?)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         let key =
             reference::find::<BackupKey>(state, &mut txn, scope, spec.key.as_str(), "spec.key")?;
@@ -219,15 +220,10 @@ fn check_bandwidth(bandwidth: Option<Bytes>) -> Result<()> {
 }
 
 /// Checks that the VM can be backed up now, and returns its node.
-fn check_source(
-    state: &Snapshot,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-) -> Result<Name> {
+fn check_source(state: &Snapshot, txn: &mut Txn, vm: &Object<Vm>) -> Result<Name> {
     vm.spec.driver.require(Capability::Backups)?;
     let name = vm.name();
-    vm::check_not_busy(vm)?;
+    txn.merge(conflict::admit_vm(state, Operation::BackUp, vm)?);
     if vm.spec.disks.is_empty() {
         return Err(Error::conflict(format!("VM \"{name}\" has no disks to back up")));
     }
@@ -239,39 +235,7 @@ fn check_source(
     if !drivers.any(|driver| driver.powers.iter().any(|capability| capability == CAPABILITY)) {
         return Err(Error::unsupported(format!("node \"{node}\" of VM \"{name}\" cannot back up")));
     }
-    require_unchanged(txn, Some(project.uid), vm);
-    require_no_running_backup(state, txn, vm)?;
-    restore::check_disks(state, project, vm, restore::check_not_being_written)?;
-    restore::check_disks(state, project, vm, crate::storage::archive::check_present)?;
-    restore::check_disks(state, project, vm, crate::storage::volume_search::check_found)?;
     Ok(node.clone())
-}
-
-/// Requires that the VM is not being backed up, now or at commit.
-pub(crate) fn require_no_running_backup(
-    state: &Snapshot,
-    txn: &mut Txn,
-    vm: &Object<Vm>,
-) -> Result<()> {
-    let (name, value) = row(index::BACKING_UP, &vm.meta.uid);
-    let running = state.indexed(&name, &value, "");
-    if !running.is_empty() {
-        let message =
-            format!("VM \"{}\" is being backed up: {}", vm.name(), display_keys(&running));
-        return Err(Error::conflict(message).hint("wait for the backup, or cancel its task"));
-    }
-    txn.preconditions.push(Precondition::NoIndex(name, value));
-    Ok(())
-}
-
-/// Whether a backup or an instant restore keeps the VM on its node for a limited time.
-pub(crate) fn is_in_progress(state: &Snapshot, vm: &Object<Vm>) -> bool {
-    let (name, value) = row(index::BACKING_UP, &vm.meta.uid);
-    let is_restoring = |project: ProjectRef| {
-        restore::check_disks(state, &project, vm, restore::check_not_being_written).is_err()
-    };
-    !state.indexed(&name, &value, "").is_empty()
-        || ProjectRef::of(state, vm).is_ok_and(is_restoring)
 }
 
 fn spec_rows(

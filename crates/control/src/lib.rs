@@ -57,6 +57,7 @@ pub mod autoscaling;
 pub mod backup;
 pub mod cluster;
 pub mod compute;
+pub mod conflict;
 mod controller;
 mod events;
 pub mod identity;

@@ -30,8 +30,6 @@ use crate::events::display_ref;
 use crate::{index, reference};
 use changes::Changes;
 
-pub(crate) use vm::record_snapshot;
-
 /// Renames the object `old` of a kind. A snapshot's `new` name has no VM prefix.
 pub fn rename(request: &mut Request<'_>, kind: KindId, old: &str, new: &Name) -> Result<Admitted> {
     version::require(request.state, RENAME, "renaming")?;

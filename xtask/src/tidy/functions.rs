@@ -8,7 +8,7 @@ const P95_MAX: usize = 40;
 const FUNCTION_MAX: usize = 70;
 
 /// Tables and dispatchers that read best in one piece: (file, function).
-const TABLES: [(&str, &str); 0] = [];
+const TABLES: [(&str, &str); 1] = [("crates/control/src/conflict/table.rs", "rule")];
 
 pub fn violations(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();

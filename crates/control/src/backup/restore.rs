@@ -26,7 +26,7 @@ use crate::admission::{
 use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::index::{self, Row, row};
-use crate::storage::{unused_volume, volume, volume_search};
+use crate::storage::{unused_volume, volume};
 use crate::task;
 
 pub(crate) const RESTORING: &str = "restoring";
@@ -304,69 +304,6 @@ fn restore_disk(
     let task = task::start(request, txn, Action::Create, &volume, 0)?;
     source.start_restore(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
     Ok(task)
-}
-
-/// Rejects a volume whose content is incomplete because it is being restored or moved.
-pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
-    volume_search::check_found(volume)?;
-    check_no_transfer(volume)
-}
-
-fn check_no_transfer(volume: &Object<Volume>) -> Result<()> {
-    crate::storage::volume_move::check_not_moving(volume)?;
-    crate::storage::archive::check_present(volume)?;
-    let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
-    let (name, backup) = (volume.name(), &restore.backup);
-    if volume.status.is_read_only() {
-        let message = format!("volume \"{name}\" is a read-only view of backup \"{backup}\"");
-        let hint = format!("remove it with `novacron backup detach {name}`");
-        return Err(Error::conflict(message).hint(hint));
-    }
-    let source = volume.status.describe_source(restore);
-    Err(Error::conflict(format!("volume \"{name}\" is being restored from {source}"))
-        .hint("wait until the restore is done"))
-}
-
-/// Like [`check_complete`], but allows a read-only view of a backup, an archived volume and one
-/// that has not been found yet.
-pub(crate) fn check_not_being_written(volume: &Object<Volume>) -> Result<()> {
-    let status = &volume.status;
-    if status.is_read_only() || status.blocking_archive().is_some() {
-        Ok(())
-    } else {
-        check_no_transfer(volume)
-    }
-}
-
-/// Applies [`check_complete`] to all disks of a VM.
-pub(crate) fn check_disks_complete(
-    state: &Snapshot,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-) -> Result<()> {
-    check_disks(state, project, vm, check_complete)
-}
-
-/// Applies [`check_not_being_written`] to all disks of a VM.
-pub(crate) fn check_disks_not_being_written(
-    state: &Snapshot,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-) -> Result<()> {
-    check_disks(state, project, vm, check_not_being_written)
-}
-
-pub(super) fn check_disks(
-    state: &Snapshot,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-    check: fn(&Object<Volume>) -> Result<()>,
-) -> Result<()> {
-    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        volume.as_ref().map_or(Ok(()), check)?;
-    }
-    Ok(())
 }
 
 /// Releases the backup once the volume no longer needs it.

@@ -33,7 +33,7 @@ use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, k
 use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 
 use self::next::{MigrationState, Next, next};
-use crate::admission::{ProjectRef, Request, require_unchanged, require_unchanged_record};
+use crate::admission::{ProjectRef, Request, require_unchanged_record};
 use crate::compute::capacity::VmAllocation;
 use crate::compute::scheduler::Assignment;
 use crate::compute::vm::PLACEMENT;
@@ -393,29 +393,5 @@ pub(crate) fn check_cancellable(
     };
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     require_unchanged_record(txn, request.state, &key::section(&vm_key, MIGRATION));
-    Ok(())
-}
-
-/// Rejects changes to a migrating VM or its disks: both nodes must use the same machine definition.
-pub(crate) fn check_not_migrating(vm: &Object<Vm>) -> Result<()> {
-    let Some(migration) = &vm.status.migration else { return Ok(()) };
-    let (name, to, task) = (vm.name(), &migration.to, migration.task);
-    Err(Error::conflict(format!("VM \"{name}\" is migrating to node \"{to}\""))
-        .hint(format!("wait for the migration to finish, or run `novacron task cancel {task}`")))
-}
-
-/// Requires that the VM that the volume is attached to is not migrating, now or at commit.
-pub(crate) fn check_volume_not_migrating(
-    state: &Snapshot,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    volume: &Object<novacron_model::Volume>,
-) -> Result<()> {
-    let Some(attachment) = &volume.status.attachment else { return Ok(()) };
-    if let Some(vm) = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str())? {
-        check_not_migrating(&vm)?;
-        super::import::lock::check_unlocked(&vm)?;
-        require_unchanged(txn, Some(project.uid), &vm);
-    }
     Ok(())
 }

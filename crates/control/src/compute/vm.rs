@@ -15,7 +15,7 @@ use novacron_model::{Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_not_deleting};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource};
 use crate::compute::scheduler::{self, NodeCache};
 use crate::compute::{import, migration};
 use crate::plan::Plan;
@@ -182,18 +182,6 @@ pub(crate) fn plan(
         return Ok(Plan::commit(txn));
     }
     scheduler::plan(state, vm_key, &vm, now, cache)
-}
-
-/// Rejects a VM that is being deleted, migrated or imported.
-pub(crate) fn check_not_busy(vm: &Object<Vm>) -> Result<()> {
-    import::lock::check_unlocked(vm)?;
-    check_not_deleting_or_migrating(vm)
-}
-
-fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
-    check_not_deleting(vm)?;
-    remote::check_available(vm)?;
-    migration::check_not_migrating(vm)
 }
 
 /// The node's name, once it has one.

@@ -2,42 +2,21 @@
 
 use novacron_model::compute::vm::VmState;
 use novacron_model::network::floating_ip::BINDING;
-use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{Backup, Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key};
-use novacron_store::version::RENAME;
-use novacron_store::{Snapshot as StateSnapshot, Txn, object};
-use uuid::Uuid;
+use novacron_store::object;
 
 use super::busy;
 use super::changes::Changes;
-use crate::admission::{check_not_deleting, require_unchanged};
-use crate::cluster::member::version;
-use crate::compute::migration::MIGRATION;
-use crate::compute::vm::{ORDERS, PLACEMENT, check_not_busy, is_stopped};
+use crate::compute::vm::{ORDERS, PLACEMENT, is_stopped};
+use crate::conflict::{self, Operation};
 use crate::index;
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::volume::ATTACHMENT;
 use crate::storage::volume_copy;
 
-/// Status section of a VM with the UID of its newest snapshot. A rename requires that it is
-/// unchanged, so that it cannot miss a snapshot that is created concurrently.
-const LAST_SNAPSHOT: &str = "last_snapshot";
 const RUNTIME: &str = "runtime";
 const SCHEDULE: &str = "schedule";
-
-/// Makes a concurrent rename plan again with this new snapshot.
-pub(crate) fn record_snapshot(
-    txn: &mut Txn,
-    state: &StateSnapshot,
-    vm_key: &str,
-    snapshot: Uuid,
-) -> Result<()> {
-    if version::require(state, RENAME, "").is_err() {
-        return Ok(());
-    }
-    object::put_section(txn, state, vm_key, LAST_SNAPSHOT, &snapshot, Vec::new())
-}
 
 /// A running guest is not interrupted: a new actor adopts it, as after a restart of the daemon.
 pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
@@ -128,10 +107,8 @@ pub(super) fn rename_snapshot(
 
 /// Requires that nothing is in progress on a VM, now or at commit. Returns its snapshots.
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
-    check_not_busy(vm)?;
+    changes.txn.merge(conflict::admit_vm(changes.state, Operation::Rename, vm)?);
     changes.require_no_waiters(vm)?;
-    volume_copy::require_no_copies(changes.state, &mut changes.txn, vm)?;
-    crate::backup::require_no_running_backup(changes.state, &mut changes.txn, vm)?;
     let (state, uid) = (changes.state, vm.meta.uid.to_string());
     if let Some(left) = vm.status.left.first() {
         return Err(busy(vm, &format!("waits for node \"{}\" to clean up", left.node)));
@@ -150,18 +127,11 @@ fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object
     if is_changing || !state.indexed(index::LEAVING, &uid, "").is_empty() {
         return Err(busy(vm, "has a change that its node has not completed"));
     }
-    require_unchanged(&mut changes.txn, Some(changes.project), vm);
-    changes.require_sections(
-        vm,
-        &[PLACEMENT, ORDERS, RUNTIME, MIGRATION, SCHEDULE, LAST_SNAPSHOT, "away"],
-    );
+    changes.require_sections(vm, &[PLACEMENT, RUNTIME, SCHEDULE, "away"]);
     let snapshots = object::indexed::<Snapshot>(state, index::VM, &uid);
     let mut runs = vm.status.schedule.iter().flat_map(|schedule| &schedule.runs);
-    let is_unfinished = |snapshot: &Object<Snapshot>| {
-        matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
-            || snapshot.status.taken_for.is_some()
-    };
-    if snapshots.iter().any(is_unfinished) || runs.any(|run| run.taking.is_some()) {
+    let is_temporary = |snapshot: &Object<Snapshot>| snapshot.status.taken_for.is_some();
+    if snapshots.iter().any(is_temporary) || runs.any(|run| run.taking.is_some()) {
         return Err(busy(vm, "has a snapshot in progress"));
     }
     for snapshot in &snapshots {
@@ -172,13 +142,11 @@ fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object
 
 /// Moves a volume, and updates the source of the volumes that were copied from it.
 fn move_volume(changes: &mut Changes<'_>, volume: &Object<Volume>, new: &str) -> Result<()> {
-    check_not_deleting(volume)?;
-    crate::backup::restore::check_complete(volume)?;
+    changes.txn.merge(conflict::admit_volume(changes.state, Operation::RenameVolume, volume)?);
     if volume.status.state == VolumeState::Creating {
         return Err(busy(volume, "is still being created"));
     }
-    volume_copy::require_no_copies(changes.state, &mut changes.txn, volume)?;
-    changes.require_sections(volume, &[ATTACHMENT, LOCATION]);
+    changes.require_sections(volume, &[LOCATION]);
     changes.move_object(volume, new)?;
     for copy in object::list::<Volume>(changes.state, Some(changes.project)) {
         if copy.spec.source.is_some() {

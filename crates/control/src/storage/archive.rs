@@ -16,7 +16,7 @@ use novacron_model::storage::archive::{
     RecallRequest, VolumeArchive,
 };
 use novacron_model::storage::snapshot::MEMORY_OF;
-use novacron_model::storage::volume::{DiskFormat, Location, VolumeData, VolumeState};
+use novacron_model::storage::volume::{DiskFormat, Location, VolumeData};
 use novacron_model::task::Action;
 use novacron_model::{
     BackupKey, Error, Name, Node, Object, Pool, Result, Task, Time, Vm, Volume, key,
@@ -25,28 +25,29 @@ use novacron_store::version::{BACKUP_INTEGRITY, TIERING};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{storage_placement, unused_volume, volume, volume_copy, volume_search};
+use super::{storage_placement, unused_volume, volume};
 use crate::admission::{
-    Admitted, ProjectRef, Request, check_not_deleting, project_row, require_unchanged,
-    require_unchanged_record, rewrite,
+    Admitted, ProjectRef, Request, project_row, require_unchanged, require_unchanged_record,
+    rewrite,
 };
 use crate::backup::key::mark_data_kept;
-use crate::backup::{repository, require_no_running_backup};
+use crate::backup::repository;
 use crate::cluster::member::version;
 use crate::compute::vm;
+use crate::conflict::{self, Activity, Operation, Subject};
 use crate::index::{self, row};
 use crate::reference;
 use crate::task::{self, Verdict};
 
 /// A volume with its project and its key.
-struct Subject<'a> {
+struct ArchivedVolume<'a> {
     state: &'a Snapshot,
     volume: &'a Object<Volume>,
     project: ProjectRef,
     key: String,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> ArchivedVolume<'a> {
     fn new(state: &'a Snapshot, volume: &'a Object<Volume>) -> Result<Self> {
         let project = ProjectRef::of(state, volume)?;
         let key = key::object::<Volume>(Some(project.uid), volume.name());
@@ -58,56 +59,36 @@ impl<'a> Subject<'a> {
         object::get::<Vm>(self.state, Some(self.project.uid), attachment.vm.as_str())
     }
 
-    /// Requires that nothing needs the volume's data in its pool, now or at commit.
-    fn require_unused(&self, txn: &mut Txn) -> Result<()> {
-        let (state, name) = (self.state, self.volume.name());
-        check_not_deleting(self.volume)?;
+    /// Checks that nothing needs the volume's data in its pool, apart from the conflict table.
+    fn check_unused(&self) -> Result<()> {
+        let name = self.volume.name();
         if self.volume.meta.annotations.contains_key(MEMORY_OF) {
             return Err(Error::conflict(format!("volume \"{name}\" holds a snapshot's memory")));
         }
-        let status = &self.volume.status;
-        if status.state != VolumeState::Ready
-            || status.restoring.is_some()
-            || status.moving.is_some()
-        {
-            let message = format!("volume \"{name}\" is not ready, or is being moved or restored");
-            return Err(Error::conflict(message).hint("wait until its tasks are done"));
-        }
-        require_unchanged(txn, Some(self.project.uid), self.volume);
-        for section in [volume::ATTACHMENT, "moving", "restoring"] {
-            require_unchanged_record(txn, state, &key::section(&self.key, section));
-        }
-        volume_copy::require_no_copies(state, txn, self.volume)?;
+        volume::check_ready(self.volume)?;
+
         let Some(owner) = self.vm()? else { return Ok(()) };
         owner.spec.driver.require(Capability::Backups)?;
-        vm::check_not_busy(&owner)?;
-        if !vm::is_stopped(&owner) {
-            let message = format!("volume \"{name}\" is in use by VM \"{}\"", owner.name());
-            return Err(Error::conflict(message).hint("stop the VM, or detach the volume"));
-        }
-        let (index, value) = row(index::VM, &owner.meta.uid);
-        if !object::indexed::<novacron_model::Snapshot>(state, &index, &value).is_empty() {
+        let uid = owner.meta.uid.to_string();
+        if !object::indexed::<novacron_model::Snapshot>(self.state, index::VM, &uid).is_empty() {
             let message =
                 format!("VM \"{}\" has snapshots, which an archive cannot keep", owner.name());
             return Err(Error::conflict(message).hint("delete the snapshots first"));
         }
-        require_unchanged(txn, Some(self.project.uid), &owner);
-        require_no_running_backup(state, txn, &owner)
+        Ok(())
     }
 
     /// Checks a request, and returns the transaction with its preconditions.
     fn admit(&self, wanted: &ArchiveRequest) -> Result<Txn> {
         version::require(self.state, TIERING, "archiving a volume")?;
-        volume_search::check_found(self.volume)?;
-        check_present(self.volume)?;
+        let mut txn = conflict::admit_volume(self.state, Operation::Archive, self.volume)?;
         if self.volume.status.replica_placement.is_some() {
             let message = format!("volume \"{}\" is replicated", self.volume.name());
             return Err(
                 Error::conflict(message).hint("move it to another pool, and archive it there")
             );
         }
-        let mut txn = Txn::new();
-        self.require_unused(&mut txn)?;
+        self.check_unused()?;
         if let Some(earlier) = &self.volume.status.archive {
             let (name, repository) = (self.volume.name(), &earlier.repository);
             let message = format!("volume \"{name}\" still has a copy in \"{repository}\"");
@@ -151,12 +132,16 @@ impl<'a> Subject<'a> {
 
     /// The commit point. The archive holds all data, so the volume no longer depends on an image.
     fn commit(&self, archive: &VolumeArchive) -> Result<Txn> {
-        let mut txn = Txn::new();
         if self.volume.meta.generation != archive.generation {
             return Err(Error::conflict("the volume was changed"));
         }
-        self.require_unused(&mut txn)?;
+
+        // It is admitted once more, without the upload that it has itself begun.
         let mut new = self.volume.clone();
+        new.status.archive = None;
+        let mut txn = conflict::admit_volume(self.state, Operation::Archive, &new)?;
+        self.check_unused()?;
+
         (new.spec.image, new.spec.image_disk, new.spec.source) = (None, None, None);
         let rows = vec![project_row(&self.project), row(index::POOL, &new.spec.pool)];
         rewrite(&mut txn, self.state, Some(self.project.uid), self.volume, &new, Some(rows))?;
@@ -233,18 +218,9 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Rejects a volume that is archived or being archived.
-pub(crate) fn check_present(volume: &Object<Volume>) -> Result<()> {
-    let Some(archive) = volume.status.blocking_archive() else { return Ok(()) };
-    let (name, repository) = (volume.name(), &archive.repository);
-    let state = if volume.status.is_archived() { "archived" } else { "being archived" };
-    Err(Error::conflict(format!("volume \"{name}\" is {state} in repository \"{repository}\""))
-        .hint(format!("recall it with `novacron volume recall {name}`")))
-}
-
 /// Returns the reason why [`start`] would refuse.
 pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &ArchiveRequest) -> Result<()> {
-    Subject::new(state, volume)?.admit(wanted).map(drop)
+    ArchivedVolume::new(state, volume)?.admit(wanted).map(drop)
 }
 
 pub fn start(
@@ -252,7 +228,7 @@ pub fn start(
     volume: &Object<Volume>,
     wanted: &ArchiveRequest,
 ) -> Result<Admitted> {
-    let subject = Subject::new(request.state, volume)?;
+    let subject = ArchivedVolume::new(request.state, volume)?;
     let mut txn = subject.admit(wanted)?;
     // Requests that were admitted on the earlier state of either object must be admitted again.
     rewrite(&mut txn, request.state, Some(subject.project.uid), volume, volume, None)?;
@@ -283,16 +259,14 @@ pub fn recall(
     volume: &Object<Volume>,
     body: RecallRequest,
 ) -> Result<Admitted> {
-    check_not_deleting(volume)?;
-    volume_search::check_found(volume)?;
+    let mut txn = conflict::admit_volume(request.state, Operation::Recall, volume)?;
     if body.skip_damaged {
         version::require(request.state, BACKUP_INTEGRITY, "skipping damaged data")?;
     }
-    let (subject, name) = (Subject::new(request.state, volume)?, volume.name());
+    let (subject, name) = (ArchivedVolume::new(request.state, volume)?, volume.name());
     let archive = volume.status.archive.as_ref().filter(|it| it.phase != ArchivePhase::Discarding);
     let archive =
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
-    let mut txn = Txn::new();
     let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
     let salvage = body.skip_damaged.then_some(task);
     match (archive.phase, volume.status.archive_report().map(|progress| progress.step)) {
@@ -322,16 +296,17 @@ pub fn recall(
 pub(crate) fn cancel(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
     match &volume.status.archive {
         Some(archive) if archive.phase == ArchivePhase::Uploading => {
-            Subject::new(state, volume)?.put(txn, archive, ArchivePhase::Discarding)
+            ArchivedVolume::new(state, volume)?.put(txn, archive, ArchivePhase::Discarding)
         }
-        _ => check_present(volume),
+        _ => Subject::volume(state, volume)?.check_no(Activity::Archive),
     }
 }
 
 /// Lets the deletion of a volume end although its repository is lost. The data stays there.
 pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
     if volume.status.archive.is_some() {
-        txn.deletes.push(Key::from(key::section(&Subject::new(state, volume)?.key, ARCHIVE)));
+        txn.deletes
+            .push(Key::from(key::section(&ArchivedVolume::new(state, volume)?.key, ARCHIVE)));
     }
     Ok(())
 }
@@ -343,7 +318,7 @@ pub(super) fn adopt(
     volume: &Object<Volume>,
     archive: &VolumeArchive,
 ) -> Result<()> {
-    let subject = Subject::new(state, volume)?;
+    let subject = ArchivedVolume::new(state, volume)?;
     let vm_uid = volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
     subject.put(txn, &VolumeArchive { vm_uid, ..archive.clone() }, archive.phase)?;
     let (id, step) = (archive.id, ArchiveStep::Released);
@@ -393,7 +368,7 @@ pub(super) fn reassign(
 /// The next step of a volume's archive, if one is due.
 pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Result<Option<Txn>> {
     let Some(archive) = &volume.status.archive else { return Ok(None) };
-    let (subject, mut txn) = (Subject::new(state, volume)?, Txn::new());
+    let (subject, mut txn) = (ArchivedVolume::new(state, volume)?, Txn::new());
     let step = volume.status.archive_report().map(|progress| progress.step);
     let is_wanted = subject.is_wanted(archive)?;
     match (archive.phase, step) {

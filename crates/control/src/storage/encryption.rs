@@ -2,15 +2,16 @@
 //! one. [`novacron_model::storage::encryption`] shows what the node does.
 
 use novacron_model::storage::encryption::ROTATION;
-use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeState};
+use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
 use novacron_model::task::Action;
 use novacron_model::{Error, KindId, Object, Pool, Project, Result, Task, Vm, Volume, key};
 use novacron_store::version::ENCRYPTED_VOLUMES;
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
+use crate::admission::{Admitted, ProjectRef, Request};
 use crate::cluster::member::version;
+use crate::conflict::{self, Operation};
 use crate::index;
 use crate::task::{self, goal::Verdict};
 
@@ -88,18 +89,11 @@ pub fn rotate_key(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<
             "make an encrypted copy: `novacron volume clone {name} NEW --encrypted`"
         )));
     }
-    if volume.status.state != VolumeState::Ready || volume.status.restoring.is_some() {
-        return Err(Error::conflict(format!("volume \"{name}\" is not ready"))
-            .hint(format!("see `novacron volume show {name}`")));
-    }
-    if let Some(task) = volume.status.pending_key_rotation() {
-        return Err(Error::conflict(format!("the key of volume \"{name}\" is being rotated"))
-            .hint(format!("see `novacron task show {task}`")));
-    }
+
+    let mut txn = conflict::admit_volume(state, Operation::RotateKey, volume)?;
+    super::volume::check_ready(volume)?;
+
     let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), name);
-    let mut txn = Txn::new();
-    require_unchanged_record(&mut txn, state, &volume_key);
-    require_unchanged_record(&mut txn, state, &key::section(&volume_key, ROTATION));
     let task = task::start(request, &mut txn, Action::RotateKey, volume, 0)?;
     object::put_section(&mut txn, state, &volume_key, ROTATION, &task, Vec::new())?;
     Ok(Admitted::task(txn, task))

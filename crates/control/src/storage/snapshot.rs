@@ -11,9 +11,9 @@ use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_immutable, check_not_deleting, project_row,
-    require_unchanged,
 };
 use crate::cluster::member::version;
+use crate::conflict::{self, Operation};
 use crate::index::{self, row};
 use crate::plan::Plan;
 use crate::storage::{storage_placement, volume_copy};
@@ -99,11 +99,9 @@ pub(crate) fn take(
     vm: &Object<Vm>,
     draft: Draft<Snapshot>,
 ) -> Result<Object<Snapshot>> {
-    crate::compute::vm::check_not_busy(vm)?;
+    txn.merge(conflict::admit_vm(request.state, Operation::Snapshot, vm)?);
     check_snapshot_support(request.state, vm)?;
     let project = request.project_ref()?;
-    require_unchanged(txn, Some(project.uid), vm);
-    crate::backup::restore::check_disks_complete(request.state, &project, vm)?;
     let meta = request.new_meta::<Snapshot>(txn, draft.meta)?;
     let mut spec = SnapshotSpec { parent: parent(request.state, vm), ..draft.spec };
     if spec.memory {
@@ -113,7 +111,7 @@ pub(crate) fn take(
     let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    crate::rename::record_snapshot(txn, request.state, &vm_key, snapshot.meta.uid)?;
+    conflict::record_snapshot(txn, request.state, &vm_key, snapshot.meta.uid)?;
     Ok(snapshot)
 }
 

@@ -15,7 +15,7 @@ use crate::admission::{
     project_row, require_unchanged_record,
 };
 use crate::backup::key::mark_data_kept;
-use crate::compute::migration;
+use crate::conflict::{self, Operation};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
@@ -67,18 +67,11 @@ impl Resource for Volume {
         }
         check_immutable(old, &new)?;
         let mut txn = Txn::new();
-        if old.spec != new.spec {
-            migration::check_volume_not_migrating(
-                request.state,
-                &mut txn,
-                &request.project_ref()?,
-                old,
-            )?;
-        }
         if old.spec.size != new.spec.size {
             check_new_size(old, new.spec.size)?;
-            crate::backup::restore::check_complete(old)?;
-            volume_copy::require_no_copies(request.state, &mut txn, old)?;
+            txn = conflict::admit_volume(request.state, Operation::Resize, old)?;
+        } else if old.spec != new.spec {
+            txn = conflict::admit_volume(request.state, Operation::SetLimits, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
         if old.spec.limits != new.spec.limits {
@@ -121,9 +114,7 @@ impl Resource for Volume {
             return Err(Error::conflict(message).hint(hint));
         }
 
-        let mut txn = Txn::new();
-        require_unattached(request, &mut txn, old)?;
-        volume_copy::require_no_copies(request.state, &mut txn, old)?;
+        let mut txn = conflict::admit_volume(request.state, Operation::DeleteVolume, old)?;
         let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -305,36 +296,18 @@ pub(crate) fn disk_of(image: &Object<Image>) -> Option<Bytes> {
     has_disk.then_some(content.virtual_size)
 }
 
-/// Checks that the volume can be attached now.
-pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
-    check_not_deleting(volume)?;
-    volume_move::check_not_moving(volume)?;
-    let Some(attachment) = &volume.status.attachment else { return Ok(()) };
-    let (name, vm) = (volume.name(), &attachment.vm);
-    if attachment.leaving {
-        let message = format!("volume \"{name}\" is still being detached from VM \"{vm}\"");
-        return Err(Error::conflict(message)
-            .at(field)
-            .hint("wait until the guest has released it, or stop the VM"));
+/// Checks that the volume's node has created it with its full size, and reports no failure.
+pub(super) fn check_ready(volume: &Object<Volume>) -> Result<()> {
+    if volume.status.state == VolumeState::Ready && volume.status.restoring.is_none() {
+        return Ok(());
     }
-    let mut error = Error::conflict(format!("volume \"{name}\" is attached to VM \"{vm}\""));
-    if !field.is_empty() {
-        error = error.at(field);
-    }
-    Err(error.hint("detach it first"))
+    Err(not_ready(volume))
 }
 
-/// Requires that the volume is unattached, now and at commit.
-pub(crate) fn require_unattached(
-    request: &Request<'_>,
-    txn: &mut Txn,
-    volume: &Object<Volume>,
-) -> Result<()> {
-    check_free(volume, "")?;
-    let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), volume.name());
-    let attachment = Key::from(key::section(&volume_key, ATTACHMENT));
-    txn.preconditions.push(Precondition::Absent(attachment));
-    Ok(())
+pub(super) fn not_ready(volume: &Object<Volume>) -> Error {
+    let name = volume.name();
+    Error::conflict(format!("volume \"{name}\" is not ready"))
+        .hint(format!("see `novacron volume show {name}`"))
 }
 
 /// Attaches a volume to a VM. The commit fails if it is already attached.

@@ -111,36 +111,28 @@ pub(crate) fn finish(object_key: &str, volume: &Object<Volume>) -> Option<Txn> {
     ready.then(|| Txn::new().delete(key::section(object_key, COPYING)))
 }
 
-/// Requires that no copy is being made from this object, now or at commit.
+/// Checks that no copy is being made from this object.
+pub(crate) fn check_no_copies<K: Kind>(state: &StateSnapshot, original: &Object<K>) -> Result<()> {
+    let mut copies: Vec<Key> = state.indexed(index::COPIES, &original.meta.uid.to_string(), "");
+    copies.dedup();
+    if copies.is_empty() {
+        return Ok(());
+    }
+
+    let source = display_ref(&original.reference());
+    Err(Error::conflict(format!("{source} is being copied into {}", display_keys(&copies)))
+        .hint("wait until the copy is ready, or delete it"))
+}
+
+/// Requires that no copy reads an object that is about to be deleted or replaced, now or at commit.
 pub(crate) fn require_no_copies<K: Kind>(
     state: &StateSnapshot,
     txn: &mut Txn,
     original: &Object<K>,
 ) -> Result<()> {
-    let uid = original.meta.uid.to_string();
-    let mut copies: Vec<Key> = state.indexed(index::COPIES, &uid, "");
-    copies.dedup();
-    if !copies.is_empty() {
-        let (what, into) = (display_ref(&original.reference()), display_keys(&copies));
-        return Err(Error::conflict(format!("{what} is being copied into {into}"))
-            .hint("wait until the copy is ready, or delete it"));
-    }
-    txn.preconditions.push(Precondition::NoIndex(index::COPIES.to_owned(), uid));
-    Ok(())
-}
+    check_no_copies(state, original)?;
 
-/// Applies [`require_no_copies`] to a VM and all its disks.
-pub(crate) fn require_no_disk_copies(
-    state: &StateSnapshot,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-) -> Result<()> {
-    require_no_copies(state, txn, vm)?;
-    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        if let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? {
-            require_no_copies(state, txn, &volume)?;
-        }
-    }
+    let uid = original.meta.uid.to_string();
+    txn.preconditions.push(Precondition::NoIndex(index::COPIES.to_owned(), uid));
     Ok(())
 }

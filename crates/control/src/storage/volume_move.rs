@@ -6,17 +6,15 @@ mod admit;
 use novacron_model::storage::replication;
 use novacron_model::storage::volume_move::{MOVED, MOVING, MoveRequest, MoveState, VolumeMove};
 use novacron_model::task::{Action, Outcome, TaskState};
-use novacron_model::{Error, Level, Name, Node, Object, Pool, Result, Task, Time, Vm, Volume, key};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_model::{Error, Level, Name, Node, Object, Pool, Result, Task, Time, Volume, key};
+use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, ProjectRef, Request, project_row, require_unchanged_record, rewrite,
 };
-use crate::compute::migration::MIGRATION;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, Row, row};
 use crate::storage::storage_placement::{self, LOCATION};
-use crate::storage::volume::ATTACHMENT;
 use crate::storage::{unused_volume, volume_copy};
 use crate::{reference, task};
 
@@ -32,24 +30,16 @@ pub fn start(
     wanted: &MoveRequest,
 ) -> Result<Admitted> {
     let (state, project) = (request.state, request.project_ref()?);
-    let planned = admit::resolve(state, volume, wanted)?;
+    let (planned, mut txn) = admit::resolve(state, volume, wanted)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    let mut txn = Txn::new();
     reference::pool(state, &mut txn, &wanted.pool, "pool")?;
-    volume_copy::require_no_copies(state, &mut txn, volume)?;
-    for section in [MOVING, ATTACHMENT, LOCATION, "restoring", replication::PLACEMENT] {
+    for section in [LOCATION, replication::PLACEMENT] {
         require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
     }
     // Rewriting both objects invalidates concurrent requests that saw no move.
     rewrite(&mut txn, state, Some(project.uid), volume, volume, None)?;
     if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
         rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
-        let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-        require_unchanged_record(&mut txn, state, &key::section(&vm_key, MIGRATION));
-        let (name, value) = row(index::VM, &vm.meta.uid);
-        if state.indexed(&name, &value, "").is_empty() {
-            txn.preconditions.push(Precondition::NoIndex(name, value));
-        }
     }
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
     let task = task::start(request, &mut txn, Action::Move, volume, 0)?;
@@ -63,26 +53,6 @@ pub fn start(
 fn rows(moving: &VolumeMove, other_pool: &Name) -> Vec<Row> {
     let node = key::object::<Node>(None, moving.node.as_str());
     vec![row(index::POOL, other_pool), row(index::WAITS_ON, &node)]
-}
-
-/// Rejects a volume that is being moved.
-pub(crate) fn check_not_moving(volume: &Object<Volume>) -> Result<()> {
-    let Some(VolumeMove { to, task, .. }) = &volume.status.moving else { return Ok(()) };
-    Err(Error::conflict(format!("volume \"{}\" is moving to pool \"{to}\"", volume.name()))
-        .hint(format!("wait for the move to finish, or run `novacron task cancel {task}`")))
-}
-
-/// Applies [`check_not_moving`] to all disks of a VM.
-pub(crate) fn check_no_disk_moving(
-    state: &Snapshot,
-    project: &ProjectRef,
-    vm: &Object<Vm>,
-) -> Result<()> {
-    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        volume.as_ref().map_or(Ok(()), check_not_moving)?;
-    }
-    Ok(())
 }
 
 /// Whether this task's move has not ended yet.

@@ -6,7 +6,7 @@ use novacron_model::storage::archive::ARCHIVE;
 use novacron_model::storage::volume_move::VolumeMove;
 use novacron_model::storage::volume_search::{FoundVolume, REQUESTED_AT, RESULT};
 use novacron_model::{
-    BackupKey, Bytes, Error, Level, Object, Pool, Repository, Result, Seconds, Time, Volume, key,
+    BackupKey, Bytes, Level, Object, Pool, Repository, Result, Seconds, Time, Volume, key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 
@@ -37,19 +37,6 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
     }
     super::san::forget_boot_ids(txn, state)?;
     crate::compute::import::bulk::abandon_all(txn, state, now)
-}
-
-/// Rejects a volume whose object may not describe its data.
-pub(crate) fn check_found(volume: &Object<Volume>) -> Result<()> {
-    let status = &volume.status;
-    if !status.is_being_searched() {
-        return status.search_error().cloned().map_or(Ok(()), Err);
-    }
-    let name = volume.name();
-    Err(Error::conflict(format!(
-        "volume \"{name}\" has not been found since the state was restored"
-    ))
-    .hint(format!("try again shortly, or see `novacron volume show {name}`")))
 }
 
 /// What the search waits for.

@@ -12,9 +12,10 @@ use super::goal;
 use crate::admission::{Admitted, Request};
 use crate::cluster::maintenance;
 use crate::compute::{migration, vm};
+use crate::conflict::{self, Activity, Operation, Subject};
 use crate::events::display_ref;
 use crate::index::OPEN;
-use crate::storage::{image, storage_placement, volume, volume_copy};
+use crate::storage::{image, storage_placement, volume_copy};
 
 /// Requests cancellation. The task finishes once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {
@@ -53,12 +54,14 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         }
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = target::<Volume>(request, task)? {
-                volume::require_unattached(request, txn, &volume)?;
+                txn.merge(conflict::admit_volume(request.state, Operation::DeleteVolume, &volume)?);
             }
             delete_target::<Volume>(request, txn, task)
         }
         (Action::Create, Vm::KIND) => {
-            target::<Vm>(request, task)?.as_ref().map_or(Ok(()), migration::check_not_migrating)?;
+            if let Some(vm) = target::<Vm>(request, task)? {
+                Subject::vm(request.state, &vm)?.check_no(Activity::Migration)?;
+            }
             delete_target::<Vm>(request, txn, task)
         }
         (Action::Move, Volume::KIND) => {
@@ -119,7 +122,7 @@ fn revert_run_state(
     if is_finished || newer {
         return Ok(());
     }
-    migration::check_not_migrating(&target)?;
+    Subject::vm(request.state, &target)?.check_no(Activity::Migration)?;
     vm::set_run_state(request, txn, &target, run)
 }
 

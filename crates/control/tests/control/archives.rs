@@ -220,7 +220,8 @@ fn volumes_in_use_or_with_snapshots_are_not_archived() {
     let mut world = Site::new(&["web"]).world;
     let mut running = world.fork();
     running.vm_action("web", vm::start).unwrap();
-    assert!(error_text(start(&mut running)).contains("is in use"));
+    assert!(error_text(start(&mut running)).contains("is not stopped"));
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
+    world.run();
     assert!(error_text(start(&mut world)).contains("has snapshots"));
 }

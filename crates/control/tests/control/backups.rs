@@ -62,7 +62,9 @@ fn an_instant_restore_holds_its_backup_and_key_until_the_disk_is_complete() {
 fn a_snapshot_rollback_and_a_restore_in_place_exclude_each_other() {
     let mut world = site().world;
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
-    assert!(error_text(restore_one(&mut world, json!({"in_place": true}))).contains("snapshotted"));
+    assert!(
+        error_text(restore_one(&mut world, json!({"in_place": true}))).contains("is being taken")
+    );
     world.run();
     let roll_back = |world: &mut World| {
         let body = from_value(json!({"snapshot": "before"})).unwrap();

@@ -15,6 +15,9 @@ use self::requests::{Admit, ON_VM, ON_VOLUME, VOLUME};
 use super::backup_fixture::Site;
 use super::fixture::World;
 
+/// No request begins it, so no precondition can rule it out.
+const OUTAGE: &str = "a hypervisor outage";
+
 fn all_requests() -> Vec<(String, Admit)> {
     let on_vm = ON_VM.iter().map(|(name, admit)| ((*name).to_owned(), *admit));
     let on_volume = ON_VOLUME.iter().map(|(name, admit)| (format!("volume-{name}"), *admit));
@@ -96,7 +99,7 @@ fn busy_worlds(idle: &World) -> Vec<(String, World)> {
     runtime.state = VmState::Unknown;
     for (name, object_key, section, value) in [
         ("an import", idle.key::<Vm>("web"), "import", json!({"plan": "move", "boot": "never"})),
-        ("a hypervisor outage", idle.key::<Vm>("web"), "runtime", json!(runtime)),
+        (OUTAGE, idle.key::<Vm>("web"), "runtime", json!(runtime)),
         ("a state restore", idle.key::<Volume>(VOLUME), REQUESTED_AT, json!(idle.now)),
     ] {
         let mut world = idle.fork();
@@ -106,7 +109,6 @@ fn busy_worlds(idle: &World) -> Vec<(String, World)> {
     worlds
 }
 
-/// A star marks a refused request that commits anyway if it was admitted just before the other.
 #[test]
 fn each_pair_has_its_recorded_answer() {
     let mut text = String::new();
@@ -124,8 +126,11 @@ fn each_pair_has_its_recorded_answer() {
             write!(text, "  {first} refuses:").unwrap();
             for (second, admit, concurrent) in &accepted {
                 if busy.admit(|request| admit(request, "second")).is_err() {
-                    let star = if busy.snapshot().after(concurrent).is_ok() { "*" } else { "" };
-                    write!(text, " {second}{star}").unwrap();
+                    write!(text, " {second}").unwrap();
+
+                    // It must not get through by being admitted just before the first commits.
+                    let commits = busy.snapshot().after(concurrent).is_ok();
+                    assert!(!commits || first == OUTAGE, "{title}: {second} races with {first}");
                 }
             }
             text.push('\n');

@@ -85,7 +85,7 @@ fn a_rename_does_not_miss_a_concurrent_snapshot() {
     world.submit(|request| Snapshot::create(request, Draft { meta, spec })).unwrap();
     assert!(world.commit(&planned.txn).is_err());
     let refusal = error_text(submit(&mut world, KindId::Vm, "web", "shop"));
-    assert!(refusal.contains("snapshot in progress"), "{refusal}");
+    assert!(refusal.contains("is being taken"), "{refusal}");
 }
 
 #[test]

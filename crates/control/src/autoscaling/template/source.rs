@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::admission::Request;
 use crate::compute::vm;
+use crate::conflict::{self, Operation};
 use crate::reference;
 use crate::storage::{image, snapshot};
 
@@ -41,7 +42,7 @@ pub(super) fn copy_vm(
     let project = Some(request.project_ref()?.uid);
     let source: Object<Vm> =
         reference::find(request.state, txn, project, from.vm.as_str(), "spec.from.vm")?;
-    vm::check_not_busy(&source)?;
+    txn.merge(conflict::admit_vm(request.state, Operation::CreateTemplate, &source)?);
     from.copied = Some(request.now);
     let copies_disks = !from.no_disks && !source.spec.disks.is_empty();
     if copies_disks {

@@ -3,11 +3,10 @@
 use novacron_model::backup::BackupSpec;
 use novacron_model::backup::policy::{PolicyRun, PolicyRunVm, PolicyVmState};
 use novacron_model::{Backup, Code, Error, Level, Result, Seconds, Vm};
-use novacron_store::Txn;
 
 use super::run::add_error;
 use super::{PolicyPass, bandwidth_share};
-use crate::backup::require_no_running_backup;
+use crate::conflict::{Activity, Subject};
 
 /// The delays before the second and third attempt of a scheduled run.
 const RETRY_DELAYS: [Seconds; 2] = [Seconds(60), Seconds(600)];
@@ -51,9 +50,9 @@ impl PolicyPass<'_> {
     /// Whether the VM must wait for a migration or for another backup, such as another policy's.
     fn is_busy(&self, entry: &PolicyRunVm) -> bool {
         let Some(vm) = self.controller.get::<Vm>(&entry.name) else { return false };
-        let is_free =
-            require_no_running_backup(self.controller.state, &mut Txn::new(), &vm).is_ok();
-        (!is_free || vm.status.migration.is_some()) && self.controller.check_node(&vm).is_ok()
+        let is_busy = Subject::vm(self.controller.state, &vm)
+            .is_ok_and(|subject| subject.has_any(&[Activity::Backup, Activity::Migration]));
+        is_busy && self.controller.check_node(&vm).is_ok()
     }
 
     /// The result of a running backup. One whose node is down must not hold up the policy.

@@ -1,20 +1,18 @@
 //! Restores over the disks of a stopped VM.
 
 use novacron_model::backup::BackupDisk;
-use novacron_model::backup::restore::{RestoreMode, RestorePhase, VolumeRestore};
+use novacron_model::backup::restore::{RestoreMode, RestorePhase};
 use novacron_model::compute::driver::Capability;
-use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::{Action, TaskSpec};
 use novacron_model::{Backup, Error, Name, Object, Result, Task, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{RestoreSource, check_complete};
+use super::RestoreSource;
 use crate::admission::{ProjectRef, Request, require_unchanged};
-use crate::backup::require_no_running_backup;
 use crate::compute::vm;
+use crate::conflict::{self, Operation};
 use crate::index;
-use crate::storage::{volume_copy, volume_search};
 use crate::task::{self, Verdict};
 
 pub(super) fn restore_in_place(
@@ -26,13 +24,6 @@ pub(super) fn restore_in_place(
     let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
-    vm::check_not_busy(&target)?;
-    if !vm::is_stopped(&target) {
-        return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
-    }
-    check_no_snapshot_work(state, &target)?;
-    require_no_running_backup(state, txn, &target)?;
-    volume_copy::require_no_disk_copies(state, txn, &project, &target)?;
     // Requests that were admitted on the VM's earlier state must be admitted again.
     vm::put_spec(txn, state, &target, target.clone(), None)?;
     let disks = match &source.body.disk {
@@ -76,22 +67,6 @@ fn check_foreign_target(
     Err(Error::conflict(message).hint(hint))
 }
 
-/// The node would order a pending snapshot or rollback after the restore.
-fn check_no_snapshot_work(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
-    let snapshots =
-        object::indexed::<novacron_model::Snapshot>(state, index::VM, &vm.meta.uid.to_string());
-    let rolled_back = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
-    let work = if rolled_back < vm.status.orders.restore {
-        "restored to a snapshot"
-    } else if snapshots.iter().any(|snapshot| snapshot.status.state == SnapshotState::Creating) {
-        "snapshotted"
-    } else {
-        return Ok(());
-    };
-    let message = format!("VM \"{}\" is being {work}", vm.name());
-    Err(Error::conflict(message).hint("wait until that is done"))
-}
-
 /// The VM's volume that receives a disk.
 fn overwritten_volume(
     state: &Snapshot,
@@ -106,15 +81,8 @@ fn overwritten_volume(
             .hint("restore single disks with --disk, or restore the VM as a copy")
     })?;
     let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
-    // Another backup may replace a restore that keeps failing.
-    let is_failing = |restore: &VolumeRestore| {
-        let progress = volume.status.restore_progress(restore.request);
-        restore.mode == RestoreMode::InPlace && progress.is_some_and(|it| it.error.is_some())
-    };
-    volume_search::check_found(&volume)?;
-    if !volume.status.restoring.as_ref().is_some_and(is_failing) {
-        check_complete(&volume)?;
-    }
+    txn.merge(conflict::admit_volume(state, Operation::RestoreBackup, &volume)?);
+
     let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
     if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
         let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);

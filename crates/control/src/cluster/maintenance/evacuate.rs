@@ -7,6 +7,7 @@ use novacron_store::{Snapshot, object};
 
 use super::requests;
 use crate::compute::vm::node as node_of;
+use crate::conflict::{Activity, Subject};
 use crate::index;
 use crate::plan::Plan;
 
@@ -32,7 +33,12 @@ pub(super) fn plan(
             continue;
         }
         // It can migrate later, so it must not be stopped.
-        if crate::backup::is_in_progress(state, vm) {
+        if Subject::vm(state, vm)?.has_any(&[
+            Activity::Backup,
+            Activity::VolumeMove,
+            Activity::BackupRestore,
+            Activity::FailingRestore,
+        ]) {
             continue;
         }
         let away = original_node(state, vm, &home_node);

@@ -6,11 +6,12 @@ use novacron_model::request::AddDiskRequest;
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
 use novacron_model::{Error, Name, Object, Pool, Result, Vm, Volume, key};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{Snapshot, object};
 
 use super::attach::start_volume_task;
-use super::{PLACEMENT, check_not_busy, disks, ha, hardware, put_spec};
+use super::{PLACEMENT, disks, ha, hardware, put_spec};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
+use crate::conflict::{self, Operation};
 use crate::events::display_ref;
 use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
@@ -23,7 +24,7 @@ pub fn add_disk(
     body: &AddDiskRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_busy(vm)?;
+    let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
     let state = request.state;
     let project = request.project_ref()?;
     let is_encrypted = encryption::encrypted_volume(state, project.uid, vm).is_some();
@@ -42,7 +43,6 @@ pub fn add_disk(
     hardware::check(&new.spec).map_err(|error| error.at("name"))?;
     new.spec.disks.pop();
 
-    let mut txn = Txn::new();
     let created = disks::create_empty(request, &mut txn, &project, vm.name(), &mut disk)
         .map_err(at_body_field)?;
     new.spec.disks.push(disk);

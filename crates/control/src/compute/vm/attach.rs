@@ -16,13 +16,14 @@ use novacron_model::task::Action;
 use novacron_model::{Code, Error, Level, Name, Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
-use super::{PLACEMENT, check_not_busy, disks, ha, hardware, is_live, is_stopped, node, put_spec};
+use super::{PLACEMENT, disks, ha, hardware, is_live, is_stopped, node, put_spec};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
+use crate::conflict::{self, Operation};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
+use crate::storage::unused_volume;
 use crate::storage::volume::{self, ATTACHMENT};
-use crate::storage::{unused_volume, volume_copy};
 use crate::task::{self, Watched};
 
 /// Status section that the VM's node writes.
@@ -35,16 +36,14 @@ pub fn attach(
     body: &AttachRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_busy(vm)?;
+    let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
     let project = request.project_ref()?;
     if let Some(kept) = kept_by_guest(request.state, &project, vm, &body.volume)? {
         return cancel_detach(request, vm, body, kept);
     }
-    let mut txn = Txn::new();
     let volume =
         disks::resolve_free_volume(request.state, &mut txn, &project, &body.volume, "volume")?;
-    // The guest would write to the volume while a copy is reading it.
-    volume_copy::require_no_copies(request.state, &mut txn, &volume)?;
+    txn.merge(conflict::admit_volume(request.state, Operation::Attach, &volume)?);
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: body.disk.clone().unwrap_or_else(|| body.volume.clone()),
@@ -166,7 +165,6 @@ pub fn detach(
     body: &DetachRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    check_not_busy(vm)?;
     let project = request.project_ref()?;
     let volume_key = key::object::<Volume>(Some(project.uid), body.volume.as_str());
     let Some(found_volume) = attached_volume(request.state, &volume_key, vm)? else {
@@ -174,24 +172,21 @@ pub fn detach(
         let message = format!("volume \"{volume}\" is not attached to VM \"{vm}\"");
         return Err(Error::conflict(message).at("volume"));
     };
+    let mut txn = conflict::admit_volume(request.state, Operation::Detach, &found_volume)?;
     check_not_protected(vm, &found_volume)?;
     check_not_in_snapshot(request.state, vm, &found_volume)?;
-    crate::backup::restore::check_not_being_written(&found_volume)?;
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
     if new.spec.disks.len() == vm.spec.disks.len() {
         // Already detaching: a new generation makes the agent ask the guest again.
-        let mut txn = Txn::new();
         let new = put_spec(&mut txn, request.state, vm, new, None)?;
         return start_volume_task(request, txn, Action::Detach, &found_volume, &new);
     }
     let is_removed = |name: &String| new.spec.disks.iter().all(|disk| disk.name.as_str() != name);
     let was_present = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
     new.spec.boot.retain(|name| !(was_present(name) && is_removed(name)));
-    let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let section = key::section(&volume_key, ATTACHMENT);
-    require_unchanged_record(&mut txn, request.state, &section);
     let reference = vm.reference();
     if is_stopped(vm) {
         txn.deletes.push(Key::from(section));

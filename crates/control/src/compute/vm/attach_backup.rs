@@ -8,9 +8,10 @@ use novacron_model::{Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn};
 use uuid::Uuid;
 
-use super::{check_not_busy, ha, hardware, put_spec};
+use super::{ha, hardware, put_spec};
 use crate::admission::Request;
 use crate::backup::restore::RestoreSource;
+use crate::conflict::{self, Operation};
 use crate::storage::volume;
 use crate::task::{self, Watched};
 
@@ -26,7 +27,7 @@ pub(crate) fn attach_backup(
     name: Option<&Name>,
 ) -> Result<Uuid> {
     vm.spec.driver.require(Capability::Backups)?;
-    check_not_busy(vm)?;
+    txn.merge(conflict::admit_vm(request.state, Operation::AddDisk, vm)?);
     let (state, project) = (request.state, request.project_ref()?);
     let (disk_name, default_name) = free_names(state, project.uid, vm);
     let name = name.cloned().map_or_else(|| Name::new(default_name), Ok)?;

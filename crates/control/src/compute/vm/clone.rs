@@ -14,8 +14,9 @@ use novacron_store::{Txn, object};
 
 use super::create::attach_all;
 use super::{copy_identity, disks, hardware, is_stopped};
-use crate::admission::{Admitted, ProjectRef, Request, check_not_deleting, require_unchanged};
+use crate::admission::{Admitted, ProjectRef, Request};
 use crate::backup::restore::RESTORED_FROM;
+use crate::conflict::{self, Operation};
 use crate::storage::{volume, volume_copy};
 use crate::task;
 
@@ -25,14 +26,11 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     if vm.spec.driver.is_remote() {
         return super::remote::clone(request, vm, body);
     }
-    check_not_deleting(vm)?;
-    crate::compute::import::lock::check_unlocked(vm)?;
+    let mut txn = conflict::admit_vm(request.state, Operation::CloneVm, vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
     let project = request.project_ref()?;
-    let mut txn = Txn::new();
-    require_unchanged(&mut txn, Some(project.uid), vm);
     let mut labels = vm.meta.labels.clone();
     let selected =
         copy_identity::choose_labels(request.state, &project, &mut labels, body.no_labels);

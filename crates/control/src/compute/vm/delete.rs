@@ -3,13 +3,13 @@
 use novacron_model::request::DeletePreview;
 use novacron_model::task::Action;
 use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume};
-use novacron_store::{Snapshot as StateSnapshot, Txn, object};
+use novacron_store::{Snapshot as StateSnapshot, object};
 
 use super::is_live;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request};
-use crate::compute::migration;
+use crate::conflict::{self, Operation};
 use crate::index;
-use crate::storage::{storage_placement, volume_copy};
+use crate::storage::storage_placement;
 use crate::task;
 
 pub(super) fn delete(
@@ -20,8 +20,7 @@ pub(super) fn delete(
     if old.meta.deleting.is_some() {
         return task::find_or_start(request, old, Action::Delete);
     }
-    migration::check_not_migrating(old)?;
-    super::remote::check_available(old)?;
+    let mut txn = conflict::admit_vm(request.state, Operation::DeleteVm, old)?;
     if old.spec.protected && !options.unprotect {
         let message = format!("VM \"{}\" is protected against deletion", old.name());
         let hint = "to delete it anyway, use --unprotect";
@@ -31,8 +30,6 @@ pub(super) fn delete(
         return Err(Error::conflict(format!("VM \"{}\" is running", old.name()))
             .hint("stop it first, or delete it with --force"));
     }
-    let mut txn = Txn::new();
-    volume_copy::require_no_disk_copies(request.state, &mut txn, &request.project_ref()?, old)?;
     let task = storage_placement::start_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }

@@ -9,7 +9,8 @@ use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeState, Volum
 use novacron_model::{Bytes, Error, Image, Name, Object, Result, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use crate::admission::{ProjectRef, Request, require_unchanged};
+use crate::admission::{ProjectRef, Request};
+use crate::conflict::{self, Operation};
 use crate::index::Row;
 use crate::storage::pending_image::is_awaited;
 use crate::storage::volume;
@@ -142,7 +143,8 @@ pub(super) fn resolve_free_volume(
         return Err(Error::invalid(field, format!("volume \"{name}\" does not exist"))
             .hint("list volumes with `novacron volume list`"));
     };
-    volume::check_free(&found, field)?;
+    let no_conflict = conflict::admit_volume(state, Operation::AttachToNewVm, &found);
+    txn.merge(no_conflict.map_err(|error| error.at(field))?);
     if found.meta.annotations.contains_key(MEMORY_OF) {
         return Err(
             Error::conflict(format!("volume \"{name}\" holds a snapshot's memory")).at(field)
@@ -152,7 +154,6 @@ pub(super) fn resolve_free_volume(
         let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));
     }
-    require_unchanged(txn, Some(project.uid), &found);
     Ok(found)
 }
 

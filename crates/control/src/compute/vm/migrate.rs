@@ -11,11 +11,8 @@ use novacron_model::compute::vm::migration::{
 use novacron_model::compute::vm::platform::POST_COPY_PREEMPT;
 use novacron_model::compute::vm::{CellShare, Cpu, NumaPolicy, Placement, Run, VmState};
 use novacron_model::request::MigrateRequest;
-use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::{Action, MigrationReport};
-use novacron_model::{
-    Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Time, Vm, key,
-};
+use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::version::FIRMWARE_STATE;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
@@ -26,8 +23,9 @@ use crate::admission::{
 use crate::cluster::member::version;
 use crate::compute::scheduler::{self, Assignment, PlacementConstraints};
 use crate::compute::{capacity, migration};
+use crate::conflict::{self, Operation, Subject};
 use crate::events::display_ref;
-use crate::{backup, index, task};
+use crate::task;
 
 /// The allowed downtime limits. No network could meet a shorter one.
 const DOWNTIME_MS: std::ops::RangeInclusive<u64> = 1..=60_000;
@@ -48,22 +46,16 @@ pub fn migrate(
     if vm.spec.driver.is_remote() {
         return super::remote::migrate(request, vm, body);
     }
-    super::check_not_busy(vm)?;
+
+    let subject = Subject::vm(request.state, vm)?;
+    let mut no_conflict = subject.admit(migration_operation(vm))?;
+    if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
+        no_conflict.merge(subject.admit(Operation::MigrateDisks)?);
+    }
+
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let project = request.project_ref()?;
-    let mut not_read = Txn::new();
-    backup::require_no_running_backup(request.state, &mut not_read, vm)?;
-    // Only the node that has a SAN volume can copy it.
-    if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
-        crate::storage::volume_copy::require_no_disk_copies(
-            request.state,
-            &mut not_read,
-            &project,
-            vm,
-        )?;
-    }
-    backup::restore::check_disks_complete(request.state, &project, vm)?;
     let live = is_moved_live(request.state, vm)?;
     if live {
         super::devices::check_can_migrate_live(vm)?;
@@ -91,8 +83,12 @@ pub fn migrate(
         let limits = MigrationLimits { body, constraints: &constraints, live };
         start_migration(request, &project, vm, &to, &limits)?
     };
-    admitted.txn.merge(not_read);
+    admitted.txn.merge(no_conflict);
     Ok(admitted)
+}
+
+pub(crate) fn migration_operation(vm: &Object<Vm>) -> Operation {
+    if super::is_live(vm) { Operation::MigrateLive } else { Operation::MigrateOffline }
 }
 
 fn check_limits(body: &MigrateRequest) -> Result<()> {
@@ -132,17 +128,10 @@ fn is_moved_live(state: &StateSnapshot, vm: &Object<Vm>) -> Result<bool> {
     }
 }
 
-/// Checks that a stopped VM has no disk operation in progress and no node-local state besides its
-/// disks.
+/// Checks that a stopped VM has no node-local state besides its disks.
 fn check_can_move_offline(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> {
-    let (orders, done) = (&vm.status.orders, vm.status.runtime.as_ref().map(|it| it.done));
-    let restored = done.is_some_and(|done| done.restore >= orders.restore);
-    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
-    let busy = |snapshot: &Object<Snapshot>| {
-        matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
-    };
-    if !restored || snapshots.iter().any(busy) {
-        return Err(refused(vm, "has a disk operation in progress").hint("try again in a moment"));
+    if vm.status.runtime.is_none() {
+        return Err(refused(vm, "is being created").hint("try again in a moment"));
     }
     if vm.spec.has_firmware_state() && !super::firmware_can_move(state, vm)? {
         let hint = "start it first: its UEFI variables and TPM state then move with it";
@@ -430,17 +419,17 @@ pub(super) fn place_on_other_node(
     now: Time,
 ) -> Result<Result<Txn, String>> {
     let from = node(vm).ok_or_else(|| refused(vm, "has no node"))?;
-    let mut no_backup = Txn::new();
     let can_move = vm
         .spec
         .driver
         .require(Capability::Migration)
-        .and_then(|()| backup::require_no_running_backup(state, &mut no_backup, vm))
-        .and_then(|()| backup::restore::check_disks_complete(state, project, vm))
-        .and_then(|()| check_can_move_offline(state, vm));
-    if let Err(error) = can_move {
-        return Ok(Err(error.message));
-    }
+        .and_then(|()| check_can_move_offline(state, vm))
+        .and_then(|()| conflict::admit_vm(state, Operation::MigrateOffline, vm));
+    let no_conflict = match can_move {
+        Ok(txn) => txn,
+        Err(error) => return Ok(Err(error.message)),
+    };
+
     let mut constraints = scheduler::placement_constraints(state, project, vm)?;
     constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, false, None)?);
     let assignment = match scheduler::choose(state, vm, &constraints, None) {
@@ -448,7 +437,7 @@ pub(super) fn place_on_other_node(
         Err(reason) => return Ok(Err(reason)),
     };
     let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
-    txn.merge(no_backup);
+    txn.merge(no_conflict);
     Ok(Ok(txn))
 }
 

@@ -8,8 +8,9 @@ use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, check_not_busy, is_live, put_spec, reservation};
-use crate::admission::{Admitted, Request, require_unchanged};
+use super::{ORDERS, is_live, put_spec, reservation};
+use crate::admission::{Admitted, Request};
+use crate::conflict::{self, Operation};
 use crate::events::display_ref;
 use crate::task;
 
@@ -17,7 +18,7 @@ const TIMEOUT_MAX: Seconds = Seconds(24 * 3600);
 
 /// Starts a stopped VM, or a failed one again. A VM that runs already is left alone.
 pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_busy(vm)?;
+    let txn = conflict::admit_vm(request.state, Operation::Start, vm)?;
     let state = vm.status.state;
     if vm.spec.run == Run::Paused || state == VmState::Paused {
         return Err(state_error(vm, "is paused").hint("resume it"));
@@ -25,73 +26,75 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     let in_progress =
         vm.spec.run == Run::Running && !matches!(state, VmState::Failed | VmState::Stopped);
     if in_progress {
-        return task_only(request, vm, Action::Start);
+        return task_only(request, txn, vm, Action::Start);
     }
     check_node_allows_start(request, vm)?;
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    admit_action(request, vm, new, &vm.status.orders, Action::Start, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Start, 0)
 }
 
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
-    check_not_busy(vm)?;
+    let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     let order = stop_order(body)?;
     let in_progress = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
     if in_progress {
-        return task_only(request, vm, Action::Stop);
+        return task_only(request, txn, vm, Action::Stop);
     }
     let mut new = vm.clone();
     new.spec.run = Run::Stopped;
     let orders = RequestCounters { stop: order, ..vm.status.orders.clone() };
-    admit_action(request, vm, new, &orders, Action::Stop, 0)
+    admit_action(request, txn, vm, new, &orders, Action::Stop, 0)
 }
 
 /// Stops and starts the guest, like [`stop`] followed by [`start`].
 pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
+    let txn = conflict::admit_vm(request.state, Operation::Start, vm)?;
     check_running(vm, "restarted")?;
     let stop = stop_order(body)?;
     let before = &vm.status.orders;
     let orders = RequestCounters { restart: before.restart + 1, stop, ..before.clone() };
     let order = orders.restart;
-    admit_action(request, vm, vm.clone(), &orders, Action::Restart, order)
+    admit_action(request, txn, vm, vm.clone(), &orders, Action::Restart, order)
 }
 
 /// Hard-resets the guest, without a shutdown.
 pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Reset)?;
+    let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     check_running(vm, "reset")?;
     let before = &vm.status.orders;
     let orders = RequestCounters { reset: before.reset + 1, ..before.clone() };
     let order = orders.reset;
-    admit_action(request, vm, vm.clone(), &orders, Action::Reset, order)
+    admit_action(request, txn, vm, vm.clone(), &orders, Action::Reset, order)
 }
 
 /// Halts the guest's CPUs.
 pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Pause)?;
-    check_not_busy(vm)?;
+    let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     if vm.spec.run == Run::Paused {
-        return task_only(request, vm, Action::Pause);
+        return task_only(request, txn, vm, Action::Pause);
     }
     check_running(vm, "paused")?;
     let mut new = vm.clone();
     new.spec.run = Run::Paused;
-    admit_action(request, vm, new, &vm.status.orders, Action::Pause, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Pause, 0)
 }
 
 /// Resumes a paused guest, including one that was paused because a disk was full.
 pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_busy(vm)?;
+    let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
-        return task_only(request, vm, Action::Resume);
+        return task_only(request, txn, vm, Action::Resume);
     }
     if vm.spec.run != Run::Paused && vm.status.state != VmState::Paused {
         return Err(state_error(vm, "is not paused"));
     }
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    admit_action(request, vm, new, &vm.status.orders, Action::Resume, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Resume, 0)
 }
 
 /// Sets `spec.run` to roll back a cancelled task.
@@ -109,22 +112,25 @@ pub(crate) fn set_run_state(
 }
 
 /// Creates only a task, for a VM that is already in or approaching the requested state.
-fn task_only(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
-    let mut txn = Txn::new();
-    require_unchanged(&mut txn, Some(request.project_ref()?.uid), vm);
+fn task_only(
+    request: &mut Request<'_>,
+    mut txn: Txn,
+    vm: &Object<Vm>,
+    action: Action,
+) -> Result<Admitted> {
     let task = task::start(request, &mut txn, action, vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
 pub(super) fn admit_action(
     request: &mut Request<'_>,
+    mut txn: Txn,
     old: &Object<Vm>,
     new: Object<Vm>,
     orders: &RequestCounters,
     action: Action,
     order: u64,
 ) -> Result<Admitted> {
-    let mut txn = Txn::new();
     let new = write_spec_and_orders(request, &mut txn, old, new, orders)?;
     start_task(request, txn, &new, action, order)
 }
@@ -193,7 +199,6 @@ pub(super) fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) ->
 }
 
 fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
-    check_not_busy(vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
         return Ok(());
     }

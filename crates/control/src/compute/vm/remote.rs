@@ -11,7 +11,7 @@ mod report;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::hypervisor::RemoteHost;
 use novacron_model::compute::vm::remote::Relocation;
-use novacron_model::compute::vm::{MigrationMode, Run, VmSpec, VmState};
+use novacron_model::compute::vm::{MigrationMode, Run, VmSpec};
 use novacron_model::request::MigrateRequest;
 use novacron_model::task::Action;
 use novacron_model::text::count;
@@ -19,9 +19,10 @@ use novacron_model::{Bytes, Code, Error, Name, Node, Object, Result, Task, Vm, k
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
-use super::{check, check_not_busy, node, put_spec, schedule};
+use super::{check, node, put_spec, schedule};
 use crate::admission::{Admitted, Request, check_immutable, check_not_deleting};
 use crate::compute::{capacity, hypervisor};
+use crate::conflict;
 use crate::task::{self, Verdict};
 
 pub use adopt::{adopt, release};
@@ -37,28 +38,15 @@ pub fn hypervisor_of(vm: &Object<Vm>) -> Option<&Name> {
     vm.spec.remote.as_ref()?.hypervisor.as_ref()
 }
 
-/// Refuses requests while the VM's state is unknown or its hypervisor migrates it.
-pub(super) fn check_available(vm: &Object<Vm>) -> Result<()> {
-    let name = vm.name();
-    if vm.status.state == VmState::Unknown {
-        let reason = vm.status.reason.as_deref().unwrap_or_default();
-        return Err(Error::unavailable(format!("the state of VM \"{name}\" is unknown: {reason}"))
-            .hint("try again when it is reachable; see `novacron hypervisor list`"));
-    }
-    if vm.status.relocation.is_some() {
-        return Err(Error::conflict(format!("VM \"{name}\" is being migrated")));
-    }
-    Ok(())
-}
-
 pub(super) fn update(
     request: &Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
     check_not_deleting(old)?;
+    let mut txn = Txn::new();
     if old.spec != new.spec {
-        check_available(old)?;
+        txn = conflict::admit_vm(request.state, conflict::Operation::UpdateVm, old)?;
         check_immutable(old, &new)?;
         check_settings(&mut new.spec, &old.spec)?;
         crate::compute::import::exclusive::check_update(request.state, old, &new)?;
@@ -67,7 +55,6 @@ pub(super) fn update(
             return Err(Error::invalid("spec.run", "only a running VM can be paused"));
         }
     }
-    let mut txn = Txn::new();
     if old.spec.run != new.spec.run {
         super::update::handle_run_change(request, &mut txn, &request.project_ref()?, old, &new)?;
     }
@@ -146,7 +133,7 @@ pub(super) fn migrate(
     vm: &Object<Vm>,
     body: &MigrateRequest,
 ) -> Result<Admitted> {
-    check_not_busy(vm)?;
+    let mut txn = conflict::admit_vm(request.state, conflict::Operation::MigrateLive, vm)?;
     let mode =
         body.mode.filter(|mode| matches!(mode, MigrationMode::Auto | MigrationMode::PreCopy));
     if *body != (MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() }) {
@@ -175,7 +162,6 @@ pub(super) fn migrate(
     };
     let (target, remote) = choose_host(request.state, hypervisor, &vm.spec, is_allowed)?;
     let relocation = Relocation { to: Name::new(target.name())?, host: remote.host.id };
-    let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.state, vm, vm.clone(), None)?;
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     object::put_section(&mut txn, request.state, &vm_key, RELOCATION, &relocation, Vec::new())?;

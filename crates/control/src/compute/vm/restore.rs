@@ -13,14 +13,15 @@ use uuid::Uuid;
 
 use super::power::{admit_action, check_node_allows_start, start_task, state_error};
 use super::update::update_spec;
-use super::{ORDERS, check_not_busy, is_live, is_stopped};
+use super::{ORDERS, is_live, is_stopped};
 use crate::admission::{
     Admitted, ProjectRef, Request, commit_error, finalize, require_unchanged,
     require_unchanged_record,
 };
+use crate::conflict::{self, Activity, Operation, Subject};
 use crate::events::CONTROL;
 use crate::storage::snapshot::memory;
-use crate::storage::{volume_copy, volume_move};
+use crate::storage::volume_copy;
 
 /// A guest whose memory and disks are all replaced has nothing to save.
 const POWER_OFF: StopOptions = StopOptions { timeout: Seconds(0), force: true };
@@ -31,6 +32,9 @@ pub fn restore(
     vm: &Object<Vm>,
     body: &RestoreRequest,
 ) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Snapshots)?;
+    let no_conflict = conflict::admit_vm(request.state, Operation::RestoreSnapshot, vm)?;
+
     let project = request.project_ref()?;
     let snapshot = find_snapshot(request, vm, body)?;
     let mut data = snapshot.status.data.clone().unwrap_or_default();
@@ -74,18 +78,19 @@ pub fn restore(
         memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
     }
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
-    volume_move::check_no_disk_moving(request.state, &project, vm)?;
-    volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
+    admitted.txn.merge(no_conflict);
     Ok(admitted)
 }
 
 /// Refuses other hardware for a live guest whose restore is being checked. That restore would
 /// fail after the guest was stopped, or would be undone together with this change.
-pub(super) fn check_update(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
-    let orders = &old.status.orders;
-    let is_pending = old.status.runtime.iter().any(|runtime| runtime.done.restore < orders.restore);
-    if is_pending && is_live(old) && old.spec.hardware() != new.spec.hardware() {
-        return Err(state_error(old, "is being restored to a snapshot").hint("wait for that task"));
+pub(super) fn check_update(
+    state: &StateSnapshot,
+    old: &Object<Vm>,
+    new: &Object<Vm>,
+) -> Result<()> {
+    if is_live(old) && old.spec.hardware() != new.spec.hardware() {
+        Subject::vm(state, old)?.check_no(Activity::SnapshotRestore)?;
     }
     Ok(())
 }
@@ -184,10 +189,7 @@ fn find_snapshot(
     vm: &Object<Vm>,
     body: &RestoreRequest,
 ) -> Result<Object<Snapshot>> {
-    vm.spec.driver.require(Capability::Snapshots)?;
-    check_not_busy(vm)?;
     let project = request.project_ref()?;
-    crate::backup::restore::check_disks_not_being_written(request.state, &project, vm)?;
     let name = format!("{}.{}", vm.name(), body.snapshot);
     let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
@@ -244,7 +246,15 @@ fn admit(
     orders: &RequestCounters,
 ) -> Result<Admitted> {
     if new.spec == old.spec {
-        return admit_action(request, old, new, orders, Action::Restore, orders.restore);
+        return admit_action(
+            request,
+            Txn::new(),
+            old,
+            new,
+            orders,
+            Action::Restore,
+            orders.restore,
+        );
     }
     let mut txn = update_spec(request, old, new, false)
         .map_err(|error| Error {

@@ -343,7 +343,7 @@ impl ScheduleContext<'_> {
     }
 
     fn is_in_use(&self, snapshot: &Object<Snapshot>) -> bool {
-        let copied = volume_copy::require_no_copies(self.state, &mut Txn::new(), snapshot).is_err();
+        let copied = volume_copy::check_no_copies(self.state, snapshot).is_err();
         copied || self.is_being_restored(snapshot)
     }
 

@@ -11,8 +11,9 @@ use novacron_store::{Precondition, Snapshot as StateSnapshot, Txn, object};
 use super::migrate::refused;
 use crate::admission::{ProjectRef, require_unchanged};
 use crate::compute::scheduler::PlacementConstraints;
+use crate::conflict::{self, Operation};
 use crate::index::{self, row};
-use crate::storage::{storage_placement, volume_copy};
+use crate::storage::storage_placement;
 
 /// Validates the destination pool.
 pub(super) fn check_pool(
@@ -103,7 +104,7 @@ pub(super) fn disks_to_move(
     live: bool,
 ) -> Result<Vec<MigratingDisk>> {
     if !constraints.local.is_empty() {
-        volume_copy::require_no_disk_copies(state, txn, project, vm)?;
+        txn.merge(conflict::admit_vm(state, Operation::MigrateDisks, vm)?);
     }
     let mirrored = live && !constraints.local.is_empty();
     let snapshots = mirrored && have_snapshots(state, project, vm, constraints);

@@ -7,12 +7,11 @@ use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{
-    ORDERS, check, check_not_busy, ha, hardware, is_live, is_stopped, reservation, schedule,
-};
+use super::{ORDERS, check, ha, hardware, is_live, is_stopped, reservation, schedule};
 use crate::admission::{Admitted, ProjectRef, Request, check_immutable};
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::import::{exclusive, lock};
+use crate::conflict::{self, Operation};
 use crate::tenancy::quota;
 
 pub(super) fn update(
@@ -21,7 +20,7 @@ pub(super) fn update(
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
     crate::compute::profile::assign_to_changed(request.state, &old.spec, &mut new.spec)?;
-    super::restore::check_update(old, &new)?;
+    super::restore::check_update(request.state, old, &new)?;
     update_spec(request, old, new, true)
 }
 
@@ -35,8 +34,8 @@ pub(super) fn update_spec(
     if old.spec.driver.is_remote() {
         return super::remote::update(request, old, new);
     }
-    super::check_not_deleting_or_migrating(old)?;
-    lock::check_update(old, &new)?;
+    let mut txn = conflict::admit_vm(request.state, Operation::UpdateVm, old)?;
+    lock::check_update(request.state, old, &new)?;
     exclusive::check_update(request.state, old, &new)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
@@ -53,7 +52,6 @@ pub(super) fn update_spec(
     if ha(&old.spec) != ha(&new.spec) {
         ha::check(request.state, &project, &new.spec, &[])?;
     }
-    let mut txn = Txn::new();
     if old.spec.image != new.spec.image {
         super::container::check_new_image(request, &mut txn, old, &new.spec)?;
     }
@@ -168,7 +166,6 @@ pub(super) fn handle_run_change(
 
 /// Discards pending changes: resets the spec to the running guest's hardware.
 pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_not_busy(vm)?;
     let mut new = vm.clone();
     if let Some(running) = hardware::running_hardware(vm) {
         new.spec.revert_to(&running);

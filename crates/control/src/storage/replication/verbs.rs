@@ -8,8 +8,9 @@ use novacron_store::{Snapshot, Txn, object};
 use super::{ReplicatedVolume, is_lost, peer};
 use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged_record};
 use crate::cluster::fence;
-use crate::compute::{migration, vm};
-use crate::storage::{volume_copy, volume_search};
+use crate::compute::vm;
+use crate::conflict::{self, Operation};
+use crate::storage::volume_copy;
 
 fn replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<ReplicatedVolume> {
     check_not_deleting(volume)?;
@@ -27,7 +28,7 @@ pub fn move_replica(
 ) -> Result<Admitted> {
     let (state, project, node) = (request.state, request.project_ref()?, &body.node);
     let replicated = replicated(state, volume)?;
-    volume_search::check_found(volume)?;
+    let mut txn = conflict::admit_volume(state, Operation::MoveReplica, volume)?;
     object::expect::<Node>(state, None, node.as_str()).map_err(|error| error.at("node"))?;
     if replicated.placement.nodes.contains(node) {
         let message = format!("volume \"{}\" has a copy on node \"{node}\"", volume.name());
@@ -39,8 +40,7 @@ pub fn move_replica(
         let message = format!("node \"{node}\" cannot get a copy: {obstacle}");
         return Err(Error::conflict(message).at("node"));
     }
-    let mut txn = peer::replace(state, &volumes, node, request.now)?;
-    migration::check_volume_not_migrating(state, &mut txn, &project, volume)?;
+    txn.merge(peer::replace(state, &volumes, node, request.now)?);
     Ok(Admitted::done(txn))
 }
 

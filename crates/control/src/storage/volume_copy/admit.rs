@@ -1,18 +1,14 @@
 //! Admission of volume copies: validates the source and inherits its properties.
 
-use novacron_model::compute::vm::VmState;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::{Copying, DiskFormat, VolumeSource, VolumeSpec};
-use novacron_model::{Bytes, Error, Kind, Object, Result, Snapshot, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Kind, Object, Result, Snapshot, Volume};
 use novacron_store::{Txn, object};
 
 use super::{attached_vm, failure, snapshot_of_vm};
-use crate::admission::{
-    ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
-};
-use crate::compute::vm;
+use crate::admission::{ProjectRef, Request, check_not_deleting, require_unchanged};
+use crate::conflict::{self, Operation};
 use crate::storage::storage_placement::is_block;
-use crate::storage::volume::ATTACHMENT;
 
 /// Validates the source of a new volume and fills omitted fields from it. `path` is the spec's
 /// field path in the request; `temporary` is a snapshot created in the same transaction.
@@ -31,12 +27,15 @@ pub(crate) fn resolve_source(
         Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
             .hint("list volumes with `novacron volume list`")
     })?;
-    check_not_deleting(&found).map_err(|error| error.at(&field))?;
-    crate::backup::restore::check_complete(&found).map_err(|error| error.at(&field))?;
+
+    let operation =
+        if source.snapshot.is_some() { Operation::CloneSnapshot } else { Operation::CloneVolume };
+    let no_conflict = conflict::admit_volume(request.state, operation, &found);
+    txn.merge(no_conflict.map_err(|error| error.at(&field))?);
     if let Some(error) = failure(&found) {
         return Err(error.at(field));
     }
-    require_unchanged(txn, Some(project.uid), &found);
+
     let snapshot_uid = match (&source.snapshot, temporary) {
         (_, Some(temporary)) => {
             check_format(request, &found, &field)
@@ -44,7 +43,7 @@ pub(crate) fn resolve_source(
             Some(temporary.meta.uid)
         }
         (Some(_), None) => Some(resolve_snapshot(request, txn, project, &found, &source, path)?),
-        (None, None) => require_idle(request, txn, project, &found, &field).map(|()| None)?,
+        (None, None) => None,
     };
     inherit_from_source(&found, spec, path)?;
     Ok(Some(Copying { volume_uid: found.meta.uid, snapshot_uid }))
@@ -87,37 +86,6 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
     Ok(())
 }
 
-/// Requires that no guest writes to the volume, now or before the copy is ready.
-fn require_idle(
-    request: &Request<'_>,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    volume: &Object<Volume>,
-    field: &str,
-) -> Result<()> {
-    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    require_unchanged_record(txn, request.state, &key::section(&volume_key, ATTACHMENT));
-    let Some(vm) = attached_vm(request.state, project, volume)? else { return Ok(()) };
-    check_not_deleting(&vm).map_err(|error| error.at(field))?;
-    crate::compute::import::lock::check_unlocked(&vm).map_err(|error| error.at(field))?;
-    require_unchanged(txn, Some(project.uid), &vm);
-    check_stopped(&vm).map_err(|error| error.at(field))
-}
-
-/// The current contents of a VM's disks can be copied only while the VM is stopped.
-fn check_stopped(vm: &Object<Vm>) -> Result<()> {
-    if vm::is_stopped(vm) {
-        return Ok(());
-    }
-    let reason = match vm.status.state {
-        VmState::Running => "running",
-        VmState::Paused => "paused",
-        _ => "not stopped",
-    };
-    Err(Error::conflict(format!("VM \"{}\" is {reason}", vm.name()))
-        .hint("stop it first, or clone one of its snapshots with --snapshot"))
-}
-
 /// Validates the snapshot to copy from and returns its uid.
 fn resolve_snapshot(
     request: &Request<'_>,
@@ -135,8 +103,6 @@ fn resolve_snapshot(
         let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
         return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
     };
-    check_not_deleting(&vm).map_err(|error| error.at(&field))?;
-    require_unchanged(txn, Some(project.uid), &vm);
     let full = format!("{}.{short}", vm.name());
     let snapshot = snapshot_of_vm(request.state, project, &vm, &full)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(Snapshot::KIND, &full).at(&field))?;

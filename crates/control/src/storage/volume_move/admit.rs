@@ -2,40 +2,38 @@
 
 use novacron_model::compute::vm::Ha;
 use novacron_model::storage::pool::PoolKind;
-use novacron_model::storage::snapshot::SnapshotState;
-use novacron_model::storage::volume::{DiskFormat, VolumeState};
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::storage::volume_move::{MoveRequest, VolumeMove};
 use novacron_model::{Bytes, Code, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, Volume};
 use novacron_store::version::POOL_BACKENDS;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{ProjectRef, check_not_deleting};
+use crate::admission::ProjectRef;
 use crate::cluster::member::version;
 use crate::compute::vm;
+use crate::conflict::{self, Operation};
 use crate::index;
+use crate::storage::volume::{check_ready, not_ready};
 use crate::storage::volume_copy;
 
 const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
 const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
 
-/// The move that a request results in, without its task.
+/// The move that a request results in, without its task, and its preconditions.
 pub(super) fn resolve(
     state: &StateSnapshot,
     volume: &Object<Volume>,
     wanted: &MoveRequest,
-) -> Result<VolumeMove> {
+) -> Result<(VolumeMove, Txn)> {
     version::require(state, POOL_BACKENDS, "moving a volume")?;
-    if wanted.bandwidth.is_some_and(|limit| !(BANDWIDTH_MIN..=BANDWIDTH_MAX).contains(&limit)) {
-        let message = format!("the limit must be {BANDWIDTH_MIN} to {BANDWIDTH_MAX} per second");
-        return Err(Error::invalid("bandwidth", message));
-    }
+    check_bandwidth(wanted)?;
     let to = object::get::<Pool>(state, None, wanted.pool.as_str())?.ok_or_else(|| {
         Error::invalid("pool", format!("pool \"{}\" does not exist", wanted.pool))
             .hint("see `novacron pool list`")
     })?;
-    crate::storage::volume_search::check_found(volume)?;
-    let node = check_volume(state, volume, wanted)?;
+    let no_conflict = conflict::admit_volume(state, Operation::Move, volume)?;
+    let node = check_volume(volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
     if to.spec.kind == PoolKind::Drbd && volume.status.replica_placement.is_some() {
@@ -48,7 +46,7 @@ pub(super) fn resolve(
     let snapshot = match &owner {
         Some(owner) => {
             check_vm(owner, volume, &to)?;
-            first_snapshot(state, owner, volume)?
+            first_snapshot(state, owner, volume)
         }
         None => None,
     };
@@ -76,7 +74,7 @@ pub(super) fn resolve(
         && (is_flattened || from_format == DiskFormat::Raw);
     let used = volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
     check_space(&to, node, if is_thick { volume.spec.size } else { used })?;
-    Ok(VolumeMove {
+    let planned = VolumeMove {
         task: Uuid::nil(),
         node: node.clone(),
         from: volume.spec.pool.clone(),
@@ -88,7 +86,8 @@ pub(super) fn resolve(
         bandwidth: wanted.bandwidth,
         reset_change_tracking: wanted.reset_change_tracking,
         cancelled: false,
-    })
+    };
+    Ok((planned, no_conflict))
 }
 
 fn check_stays_encrypted(volume: &Object<Volume>, format: DiskFormat) -> Result<()> {
@@ -99,45 +98,40 @@ fn check_stays_encrypted(volume: &Object<Volume>, format: DiskFormat) -> Result<
     Err(Error::invalid("pool", message).hint("use qcow2 in a directory, replicated or SAN pool"))
 }
 
-/// Checks that the volume is ready and otherwise idle, and returns its node.
-fn check_volume<'a>(
-    state: &StateSnapshot,
-    volume: &'a Object<Volume>,
-    wanted: &MoveRequest,
-) -> Result<&'a Name> {
-    let (name, status) = (volume.name(), &volume.status);
-    check_not_deleting(volume)?;
-    crate::backup::restore::check_complete(volume)?;
+fn check_bandwidth(wanted: &MoveRequest) -> Result<()> {
+    if wanted.bandwidth.is_some_and(|limit| !(BANDWIDTH_MIN..=BANDWIDTH_MAX).contains(&limit)) {
+        let message = format!("the limit must be {BANDWIDTH_MIN} to {BANDWIDTH_MAX} per second");
+        return Err(Error::invalid("bandwidth", message));
+    }
+    Ok(())
+}
+
+/// Checks that the volume is ready, and returns its node.
+fn check_volume<'a>(volume: &'a Object<Volume>, wanted: &MoveRequest) -> Result<&'a Name> {
     if volume.spec.pool == wanted.pool {
-        let message = format!("volume \"{name}\" is in pool \"{}\" already", wanted.pool);
+        let message =
+            format!("volume \"{}\" is in pool \"{}\" already", volume.name(), wanted.pool);
         return Err(Error::conflict(message).at("pool"));
     }
-    volume_copy::require_no_copies(state, &mut Txn::new(), volume)?;
-    let is_ready = status.state == VolumeState::Ready
-        && status.restoring.is_none()
-        && status.attachment.as_ref().is_none_or(|attachment| !attachment.leaving);
-    let location = status.location.as_ref().filter(|_| is_ready);
-    location.map(|location| &location.node).ok_or_else(|| {
-        Error::conflict(format!("volume \"{name}\" is not ready"))
-            .hint(format!("see `novacron volume show {name}`"))
-    })
+    check_ready(volume)?;
+
+    let status = &volume.status;
+    let is_leaving = status.attachment.as_ref().is_some_and(|attachment| attachment.leaving);
+    let location = status.location.as_ref().filter(|_| !is_leaving);
+    location.map(|location| &location.node).ok_or_else(|| not_ready(volume))
 }
 
 fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
-    vm::check_not_busy(owner)?;
     if !owner.spec.driver.is_qemu() {
         let message = format!("driver {} does not support volume moves", owner.spec.driver);
         return Err(Error::unsupported(message));
     }
-    let (name, pool, status) = (owner.name(), to.name(), &owner.status);
-    let restored = status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
-    if restored < status.orders.restore {
-        let message = format!("VM \"{name}\" is being restored from a snapshot");
-        return Err(Error::conflict(message).hint("try again in a moment"));
-    }
     if owner.spec.ha == Ha::None {
         return Ok(());
     }
+
+    let name = owner.name();
+    let pool = to.name();
     let local = (!to.spec.survives_node_loss()).then(|| "it is local to each node".to_owned());
     let Some(problem) = local.or_else(|| to.status.ha_problem()) else { return Ok(()) };
     let message = format!(
@@ -155,20 +149,13 @@ fn first_snapshot(
     state: &StateSnapshot,
     owner: &Object<Vm>,
     volume: &Object<Volume>,
-) -> Result<Option<String>> {
+) -> Option<String> {
     let all = object::indexed::<Snapshot>(state, index::VM, &owner.meta.uid.to_string());
-    let is_changing = |snapshot: &&Object<Snapshot>| {
-        matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
-    };
-    if let Some(snapshot) = all.iter().find(is_changing) {
-        let message = format!("snapshot \"{}\" is being taken or deleted", snapshot.name());
-        return Err(Error::conflict(message).hint("try again in a moment"));
-    }
     let covers = |snapshot: &&Object<Snapshot>| {
         let data = snapshot.status.data.as_ref().filter(|data| data.error.is_none());
         data.is_some_and(|data| data.volumes.iter().any(|name| name.as_str() == volume.name()))
     };
-    Ok(all.iter().find(covers).map(|snapshot| snapshot.meta.name.clone()))
+    all.iter().find(covers).map(|snapshot| snapshot.meta.name.clone())
 }
 
 fn check_snapshots_move(

@@ -14,11 +14,12 @@ use novacron_model::text::excerpt;
 use novacron_model::{Bytes, Error, Hypervisor, MilliCpu, Name, Node, Object, Result, Vm, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
-use super::super::{PLACEMENT, check_not_busy, node};
+use super::super::{PLACEMENT, node};
 use super::{check_settings, choose_host};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::compute::capacity::{self, VmAllocation};
 use crate::compute::hypervisor::{REMOTE, VMS_INDEX, inventory};
+use crate::conflict::{self, Operation};
 use crate::index::{self, row};
 use crate::task;
 
@@ -60,7 +61,8 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
 
 /// Clones a VM on its own host.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
-    check_not_busy(vm)?;
+    // The hypervisor clones from a snapshot of its own.
+    let no_conflict = conflict::admit_vm(request.state, Operation::Snapshot, vm)?;
     if body.snapshot.is_some() {
         let message = format!("driver {} does not support cloning a snapshot", vm.spec.driver);
         return Err(Error::unsupported(message).at("snapshot"));
@@ -85,7 +87,10 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         labels: if body.no_labels { BTreeMap::new() } else { vm.meta.labels.clone() },
         annotations: vm.meta.annotations.clone(),
     };
-    admit(request, &hypervisor, &host, Draft { meta, spec }, Some(source.id.clone()))
+    let draft = Draft { meta, spec };
+    let mut admitted = admit(request, &hypervisor, &host, draft, Some(source.id.clone()))?;
+    admitted.txn.merge(no_conflict);
+    Ok(admitted)
 }
 
 fn admit(

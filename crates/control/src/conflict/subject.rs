@@ -1,0 +1,115 @@
+//! Applies the conflict table to the objects that an operation concerns.
+
+use std::borrow::Cow;
+
+use novacron_model::{Kind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::activity::{Detection, Marker};
+use super::{Activity, Decision, Operation};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
+use crate::index;
+use crate::storage::volume::ATTACHMENT;
+use crate::storage::volume_copy::attached_vm;
+
+/// A VM with its volumes, or a volume with its VM.
+pub(crate) struct Subject<'a> {
+    state: &'a Snapshot,
+    project: Uuid,
+    vm: Option<Cow<'a, Object<Vm>>>,
+    volumes: Vec<Cow<'a, Object<Volume>>>,
+}
+
+impl<'a> Subject<'a> {
+    pub fn vm(state: &'a Snapshot, vm: &'a Object<Vm>) -> Result<Self> {
+        let project = ProjectRef::of(state, vm)?.uid;
+
+        let mut volumes = Vec::new();
+        for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+            volumes.extend(object::get(state, Some(project), name.as_str())?.map(Cow::Owned));
+        }
+        Ok(Self { state, project, vm: Some(Cow::Borrowed(vm)), volumes })
+    }
+
+    pub fn volume(state: &'a Snapshot, volume: &'a Object<Volume>) -> Result<Self> {
+        let project = ProjectRef::of(state, volume)?;
+        let vm = attached_vm(state, &project, volume)?.map(Cow::Owned);
+        Ok(Self { state, project: project.uid, vm, volumes: vec![Cow::Borrowed(volume)] })
+    }
+
+    /// Fails during an activity, with an error that describes it.
+    pub fn check_no(&self, activity: Activity) -> Result<()> {
+        match activity.detection() {
+            Detection::Vm(check, _) => self.vm.iter().try_for_each(|vm| check(self.state, vm)),
+            Detection::Volume(check, _) => {
+                self.volumes.iter().try_for_each(|volume| check(self.state, volume))
+            }
+        }
+    }
+
+    pub fn has_any(&self, activities: &[Activity]) -> bool {
+        activities.iter().any(|activity| self.check_no(*activity).is_err())
+    }
+
+    /// See [`super::admit_vm`].
+    pub fn admit(&self, operation: Operation) -> Result<Txn> {
+        // The subject must still consist of these objects.
+        let mut txn = Txn::new();
+        self.require_no_marker(&mut txn, self.vm.as_slice(), Marker::Spec);
+        self.require_no_marker(&mut txn, &self.volumes, Marker::Section(ATTACHMENT));
+
+        for activity in operation.activities(Decision::Refuse) {
+            self.check_no(activity).map_err(|error| match (operation, activity) {
+                (Operation::CloneVolume, Activity::Guest) => {
+                    error.hint("stop it first, or clone one of its snapshots with --snapshot")
+                }
+                (Operation::Archive, Activity::Guest) => {
+                    error.hint("stop the VM, or detach the volume")
+                }
+                _ => error,
+            })?;
+
+            match activity.detection() {
+                Detection::Vm(_, marker) => {
+                    self.require_no_marker(&mut txn, self.vm.as_slice(), marker);
+                }
+                Detection::Volume(_, marker) => {
+                    self.require_no_marker(&mut txn, &self.volumes, marker);
+                }
+            }
+        }
+
+        txn.preconditions.dedup();
+        Ok(txn)
+    }
+
+    /// Makes the commit fail if the marker is written for one of these objects in the meantime.
+    fn require_no_marker<K: Kind>(
+        &self,
+        txn: &mut Txn,
+        objects: &[Cow<'_, Object<K>>],
+        marker: Marker,
+    ) {
+        let scope = Some(self.project);
+        for target in objects {
+            let uid = target.meta.uid.to_string();
+            match marker {
+                Marker::Spec => require_unchanged(txn, scope, target),
+                Marker::Section(section) => {
+                    let object_key = key::object::<K>(scope, target.name());
+                    require_unchanged_record(txn, self.state, &key::section(&object_key, section));
+                }
+                Marker::Index(name) => {
+                    txn.preconditions.push(Precondition::NoIndex(name.to_owned(), uid));
+                }
+                Marker::SnapshotSpec => {
+                    for snapshot in object::indexed::<VmSnapshot>(self.state, index::VM, &uid) {
+                        require_unchanged(txn, scope, &snapshot);
+                    }
+                }
+                Marker::None => {}
+            }
+        }
+    }
+}

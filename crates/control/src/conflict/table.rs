@@ -1,0 +1,166 @@
+//! The conflict table. `docs/reference/conflicts.md` is generated from it.
+
+use super::Activity::{
+    self, Archive, Attachment, Backup, BackupRestore, BackupView, FailingRestore, Guest,
+    HypervisorOutage, Import, KeyRotation, Migration, Search, SnapshotCreation, SnapshotDeletion,
+    SnapshotRestore, TemplateCopy, VmDeletion, VolumeCopy, VolumeDeletion, VolumeMove,
+};
+use super::Operation;
+
+/// What happens to an operation that is requested during an activity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    Start,
+    /// It is accepted, and its node may hold it back until the activity has ended.
+    Wait,
+    Refuse,
+}
+
+/// Something else controls the VM. Both nodes of a migration must use one machine definition.
+const VM_BUSY: &[Activity] = &[Import, VmDeletion, HypervisorOutage, Migration];
+/// A volume's content is being replaced, or is about to be in another place.
+const WRITING: &[Activity] = &[VolumeMove, BackupRestore, FailingRestore];
+/// A volume's pool does not have its content, or may not have it.
+const NOT_IN_POOL: &[Activity] = &[Search, Archive, BackupView];
+/// A copy needs its source to stay as it is.
+const COPYING: &[Activity] = &[TemplateCopy, VolumeCopy];
+/// The VM's node has yet to change the snapshots in the volumes.
+const SNAPSHOT_WORK: &[Activity] = &[SnapshotCreation, SnapshotDeletion, SnapshotRestore];
+
+impl Operation {
+    /// Whether the operation starts, waits or is refused during an activity.
+    pub fn during(self, activity: Activity) -> Decision {
+        let rule = self.rule();
+        if rule.refused_during.iter().any(|group| group.contains(&activity)) {
+            Decision::Refuse
+        } else if rule.waits_for.iter().any(|group| group.contains(&activity)) {
+            Decision::Wait
+        } else {
+            Decision::Start
+        }
+    }
+
+    /// The activities for which the operation gets this decision.
+    pub fn activities(self, decision: Decision) -> impl Iterator<Item = Activity> {
+        Activity::ALL.iter().copied().filter(move |activity| self.during(*activity) == decision)
+    }
+
+    fn rule(self) -> Rule {
+        match self {
+            Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
+                WRITING,
+                COPYING,
+                &[Search, Archive, Backup, SnapshotCreation, SnapshotRestore, KeyRotation],
+            ]),
+            Self::ChangePower | Self::CreateTemplate | Self::AddDisk => refused_during(&[VM_BUSY]),
+            Self::UpdateVm => refused_during(&[&[VmDeletion, HypervisorOutage, Migration]]),
+            Self::Rename => refused_during(&[VM_BUSY, SNAPSHOT_WORK, &[Backup, TemplateCopy]]),
+            Self::DeleteVm => refused_during(&[COPYING, &[HypervisorOutage, Migration]]),
+
+            Self::MigrateLive => refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[Backup]]),
+            Self::MigrateOffline => {
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, SNAPSHOT_WORK, &[Backup]])
+            }
+            // Only the node that has such a volume can copy it.
+            Self::MigrateDisks => refused_during(&[COPYING]),
+
+            Self::CloneVm => refused_during(&[WRITING, NOT_IN_POOL, &[Import, VmDeletion]])
+                .waits_for(&[&[Backup]]),
+            Self::CloneVolume => refused_during(&[
+                WRITING,
+                NOT_IN_POOL,
+                &[Import, VmDeletion, VolumeDeletion, Guest],
+            ])
+            .waits_for(&[COPYING, &[Backup, KeyRotation]]),
+            Self::CloneSnapshot => {
+                refused_during(&[WRITING, NOT_IN_POOL, &[VmDeletion, VolumeDeletion]])
+            }
+
+            Self::Snapshot => refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[
+                COPYING,
+                SNAPSHOT_WORK,
+                &[Backup, KeyRotation],
+            ]),
+            Self::RestoreSnapshot => refused_during(&[VM_BUSY, WRITING, COPYING])
+                .waits_for(&[SNAPSHOT_WORK, &[Search, Archive, Backup, KeyRotation]]),
+
+            // A backup leaves out the view of another backup.
+            Self::BackUp => refused_during(&[VM_BUSY, WRITING, &[Backup, Search, Archive]])
+                .waits_for(&[COPYING, SNAPSHOT_WORK, &[KeyRotation]]),
+            // Another backup may replace a restore that keeps failing.
+            Self::RestoreBackup => refused_during(&[
+                VM_BUSY,
+                NOT_IN_POOL,
+                COPYING,
+                &[Guest, Backup, SnapshotCreation, SnapshotRestore, VolumeMove, BackupRestore],
+            ]),
+
+            // A running guest would write to the volume while a copy reads it.
+            Self::Attach | Self::DeleteVolume => {
+                refused_during(&[&[VolumeDeletion, VolumeMove, VolumeCopy, Attachment]])
+            }
+            Self::AttachToNewVm => refused_during(&[&[VolumeDeletion, VolumeMove, Attachment]])
+                .waits_for(&[WRITING, &[Search, Archive, VolumeCopy]]),
+            Self::Detach => {
+                refused_during(&[VM_BUSY, WRITING, &[SnapshotCreation]]).waits_for(&[&[Backup]])
+            }
+
+            Self::SetLimits => refused_during(&[&[Import, Migration, VolumeDeletion]]),
+            Self::Resize => refused_during(&[
+                WRITING,
+                NOT_IN_POOL,
+                &[Import, Migration, VolumeDeletion, VolumeCopy],
+            ])
+            .waits_for(&[&[Backup, TemplateCopy]]),
+            Self::RenameVolume => {
+                refused_during(&[WRITING, NOT_IN_POOL, &[VolumeDeletion, VolumeCopy]])
+            }
+
+            Self::Move => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                NOT_IN_POOL,
+                SNAPSHOT_WORK,
+                &[VolumeDeletion, VolumeCopy],
+            ])
+            .waits_for(&[&[Backup, TemplateCopy]]),
+            Self::Archive => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                NOT_IN_POOL,
+                SNAPSHOT_WORK,
+                &[Guest, Backup, VolumeDeletion, VolumeCopy],
+            ]),
+            Self::Recall => refused_during(&[&[VolumeDeletion, Search]]),
+
+            // The target of a migration or a move would lack the new key.
+            Self::RotateKey => refused_during(&[&[
+                VolumeDeletion,
+                BackupRestore,
+                FailingRestore,
+                BackupView,
+                KeyRotation,
+            ]])
+            .waits_for(&[&[Migration, VolumeMove, Search, Archive, Backup, VolumeCopy]]),
+            Self::MoveReplica => refused_during(&[&[Import, Migration, Search]]),
+        }
+    }
+}
+
+type Groups = &'static [&'static [Activity]];
+
+/// One row of the table. The operation starts during any activity that it does not list.
+struct Rule {
+    refused_during: Groups,
+    waits_for: Groups,
+}
+
+fn refused_during(groups: Groups) -> Rule {
+    Rule { refused_during: groups, waits_for: &[] }
+}
+
+impl Rule {
+    fn waits_for(self, groups: Groups) -> Self {
+        Self { waits_for: groups, ..self }
+    }
+}
