@@ -64,16 +64,20 @@ impl Operation {
             // Only the node that has such a volume can copy it.
             Self::MigrateDisks => refused_during(&[COPYING]),
 
-            Self::CloneVm => refused_during(&[WRITING, NOT_IN_POOL, &[Import, VmDeletion]])
-                .waits_for(&[&[Backup]]),
+            // A migration deletes the files that a copy reads. A snapshot restore could come between
+            // the copies of two disks.
+            Self::CloneVm => {
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[&[Backup]])
+            }
             Self::CloneVolume => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,
-                &[Import, VmDeletion, VolumeDeletion, Guest],
+                VM_BUSY,
+                &[VolumeDeletion, Guest, SnapshotRestore],
             ])
             .waits_for(&[COPYING, &[Backup, KeyRotation]]),
             Self::CloneSnapshot => {
-                refused_during(&[WRITING, NOT_IN_POOL, &[VmDeletion, VolumeDeletion]])
+                refused_during(&[WRITING, NOT_IN_POOL, &[VmDeletion, Migration, VolumeDeletion]])
             }
 
             Self::Snapshot => refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[

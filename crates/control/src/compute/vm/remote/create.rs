@@ -61,8 +61,7 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
 
 /// Clones a VM on its own host.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
-    // The hypervisor clones from a snapshot of its own.
-    let no_conflict = conflict::admit_vm(request.state, Operation::Snapshot, vm)?;
+    let no_conflict = conflict::admit_vm(request.state, Operation::CloneVm, vm)?;
     if body.snapshot.is_some() {
         let message = format!("driver {} does not support cloning a snapshot", vm.spec.driver);
         return Err(Error::unsupported(message).at("snapshot"));
