@@ -5,10 +5,12 @@ mod requests;
 use std::fmt::Write;
 
 use expect_test::expect_file;
-use novacron_model::compute::vm::VmState;
+use novacron_control::backup::policy;
+use novacron_control::cluster::maintenance;
+use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::storage::archive::PROGRESS;
 use novacron_model::storage::volume_search::REQUESTED_AT;
-use novacron_model::{Backup, Bytes, Pool, Snapshot, Vm, Volume};
+use novacron_model::{Backup, BackupPolicy, Bytes, Node, Pool, Snapshot, Vm, Volume};
 use serde_json::json;
 
 use self::requests::{Admit, ON_VM, ON_VOLUME, VOLUME};
@@ -137,4 +139,31 @@ fn each_pair_has_its_recorded_answer() {
         }
     }
     expect_file!["conflicts/answers.txt"].assert_eq(&text);
+}
+
+#[test]
+fn a_drain_does_not_stop_a_vm_that_can_migrate_later() {
+    let running = after_finished(&stopped_vm(false), "start");
+    for work in ["clone", "create-template", "backup", "volume-move"] {
+        let mut world = after(&running, work).unwrap();
+        let node = world.get::<Node>("n1");
+        let body = serde_json::from_value(json!({"stop": true})).unwrap();
+        world.submit(|request| maintenance::drain(request, &node, &body)).unwrap();
+
+        world.run_planners();
+        assert_eq!(world.get::<Vm>("web").spec.run, Run::Running, "{work}");
+    }
+}
+
+#[test]
+fn a_backup_policy_waits_for_a_volume_move() {
+    let mut world = after(&stopped_vm(false), "volume-move").unwrap();
+    world.create::<BackupPolicy>("nightly", json!({"repository": "vault"})).unwrap();
+    world.run_planners();
+    let nightly = world.get::<BackupPolicy>("nightly");
+    world.submit(|request| policy::run_now(request, &nightly)).unwrap();
+
+    world.run_planners();
+    let entry = &world.get::<BackupPolicy>("nightly").status.run.unwrap().vms[0];
+    assert_eq!((entry.name.as_str(), entry.retry_at), ("web", None), "no attempt has failed");
 }

@@ -47,11 +47,12 @@ impl PolicyPass<'_> {
         Ok(run.vms.iter().all(is_finished))
     }
 
-    /// Whether the VM must wait for a migration or for another backup, such as another policy's.
+    /// Whether the VM must wait for a migration, a move or another policy's backup.
     fn is_busy(&self, entry: &PolicyRunVm) -> bool {
         let Some(vm) = self.controller.get::<Vm>(&entry.name) else { return false };
-        let is_busy = Subject::vm(self.controller.state, &vm)
-            .is_ok_and(|subject| subject.has_any(&[Activity::Backup, Activity::Migration]));
+        let awaited = [Activity::Backup, Activity::Migration, Activity::VolumeMove];
+        let is_busy =
+            Subject::vm(self.controller.state, &vm).is_ok_and(|subject| subject.has_any(&awaited));
         is_busy && self.controller.check_node(&vm).is_ok()
     }
 

@@ -15,6 +15,15 @@ use crate::plan::Plan;
 /// multiples of the interval, so that many reconciliations share one timer.
 const RETRY_MS: i64 = 10_000;
 
+/// The work that keeps a running VM on its node for a limited time.
+const DELAYS_MIGRATION: &[Activity] = &[
+    Activity::Backup,
+    Activity::BackupRestore,
+    Activity::VolumeMove,
+    Activity::VolumeCopy,
+    Activity::TemplateCopy,
+];
+
 pub(super) fn plan(
     state: &Snapshot,
     node: &Object<Node>,
@@ -32,22 +41,17 @@ pub(super) fn plan(
         {
             continue;
         }
-        // It can migrate later, so it must not be stopped.
-        if Subject::vm(state, vm)?.has_any(&[
-            Activity::Backup,
-            Activity::VolumeMove,
-            Activity::BackupRestore,
-            Activity::FailingRestore,
-        ]) {
-            continue;
-        }
         let away = original_node(state, vm, &home_node);
         let refused = match requests::migrate_and_record(state, vm, None, away.clone(), now) {
             Ok(txn) => return Ok(Plan::commit(txn)),
             Err(refused) => refused,
         };
         tracing::debug!(vm = vm.name(), %refused, "cannot leave its node");
-        if let Some(stop_order) = desired.stop.as_ref().filter(|_| is_up(vm)) {
+
+        // A VM that can migrate later must not be stopped.
+        if let Some(stop_order) = desired.stop.as_ref().filter(|_| is_up(vm))
+            && !Subject::vm(state, vm)?.has_any(DELAYS_MIGRATION)
+        {
             return requests::stop(state, vm, stop_order, away, now).map(Plan::commit);
         }
     }
