@@ -1,5 +1,6 @@
 //! The system under test: one or two nodes, a second pool and a repository, and their faults.
 
+mod faults;
 mod keys;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use novacron_backup::{BlockSource, Key, Location, Namespace, Repository};
@@ -29,8 +30,6 @@ pub const FIRST_NODE: &str = "a";
 pub const SECOND_NODE: &str = "b";
 
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long an operation may act on storage that is not mounted.
-const UNMOUNTED_TIME: Duration = Duration::from_secs(1);
 
 pub struct Site {
     daemon: Daemon,
@@ -125,79 +124,6 @@ impl Site {
         self.run_with(Fault::None, line)
     }
 
-    pub fn run_with(&mut self, fault: Fault, line: &str) -> Result<bool, String> {
-        let hidden = match fault {
-            Fault::UnmountPool | Fault::StartWithoutPool => Some(self.path("cold")),
-            Fault::UnmountRepository => Some(self.path("vault")),
-            Fault::HideBackups => {
-                Some(self.path("vault/namespaces").join(self.key.namespace_id()).join("backups"))
-            }
-            Fault::None | Fault::Kill(_) | Fault::SaveState | Fault::ClockAhead => None,
-        };
-        let steps_clock = fault == Fault::ClockAhead && self.clock.is_empty();
-        if steps_clock {
-            self.step_clock("+365d");
-        }
-        let disk = self.path("disk");
-        if let Some(mount_point) = &hidden {
-            fs::rename(mount_point, &disk).unwrap();
-            fs::create_dir(mount_point).unwrap();
-        }
-        if fault == Fault::StartWithoutPool {
-            self.kill_daemon();
-            self.start_daemon();
-        }
-        let mut command = self.daemon.command();
-        command.args(line.split(' ')).stdin(Stdio::null()).stdout(Stdio::null());
-        let errors = fs::File::create(self.path("errors")).unwrap();
-        let mut child = command.stderr(errors).spawn().unwrap();
-        let succeeded = match fault {
-            Fault::None | Fault::ClockAhead => wait(&mut child, SETTLE_TIMEOUT),
-            Fault::Kill(after) => wait(&mut child, Duration::from_millis(after)),
-            Fault::SaveState => {
-                self.save_state_in_mid_operation(&mut child);
-                wait(&mut child, SETTLE_TIMEOUT)
-            }
-            _ => wait(&mut child, UNMOUNTED_TIME),
-        };
-        self.record(fault, line, succeeded);
-        let restarts = match fault {
-            Fault::Kill(_) | Fault::UnmountPool | Fault::StartWithoutPool => true,
-            Fault::UnmountRepository | Fault::HideBackups => !self.running_tasks().is_empty(),
-            Fault::None | Fault::SaveState | Fault::ClockAhead => false,
-        };
-        if restarts {
-            self.kill_daemon();
-        }
-        if let Some(mount_point) = &hidden {
-            // The disk hides whatever was written to its mount point.
-            fs::remove_dir_all(mount_point).unwrap();
-            fs::rename(&disk, mount_point).unwrap();
-        }
-        if restarts {
-            self.start_daemon();
-        }
-        self.settle()?;
-        if steps_clock {
-            self.step_clock("");
-        }
-        Ok(succeeded)
-    }
-
-    fn record(&mut self, fault: Fault, line: &str, succeeded: bool) {
-        let mut notes = Vec::new();
-        if fault != Fault::None {
-            notes.push(format!("{fault:?}"));
-        }
-        if !succeeded {
-            let errors = fs::read_to_string(self.path("errors")).unwrap();
-            let error = errors.lines().find(|line| line.starts_with("error"));
-            notes.push(error.unwrap_or("interrupted").to_owned());
-        }
-        let comment = if notes.is_empty() { "" } else { "  # " };
-        self.script.push(format!("novacron {line}{comment}{}", notes.join("; ")));
-    }
-
     fn running_tasks(&self) -> Vec<Value> {
         let mut tasks = self.list("tasks?limit=500");
         tasks.retain(|task| view::state(task) == "running");
@@ -265,13 +191,6 @@ impl Site {
         let _missing = fs::remove_file(&file);
         self.daemon.run(&["state", "backup", file.to_str().unwrap()]);
         self.saves += 1;
-    }
-
-    fn save_state_in_mid_operation(&mut self, child: &mut Child) {
-        while self.running_tasks().is_empty() && child.try_wait().unwrap().is_none() {
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        self.save_state();
     }
 
     /// Goes back to the saved state, if there is one, and scans the repository as the manual says.
@@ -420,14 +339,4 @@ fn files_in(directory: &Path) -> Files {
         }
     }
     files
-}
-
-/// Whether the command succeeds in time. It is killed otherwise.
-fn wait(child: &mut Child, limit: Duration) -> bool {
-    let deadline = Instant::now() + limit;
-    while child.try_wait().unwrap().is_none() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(3));
-    }
-    child.kill().unwrap();
-    child.wait().unwrap().success()
 }

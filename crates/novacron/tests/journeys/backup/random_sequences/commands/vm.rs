@@ -1,0 +1,91 @@
+//! The commands for VMs and their snapshots.
+
+use serde_json::Value;
+
+use super::{Chooser, Command, creates, empty_volume, plain, removes};
+use crate::backup::random_sequences::model::{Effects, Volume};
+use crate::backup::random_sequences::site::{DISK_SIZE, FIRST_NODE, SECOND_NODE, Site};
+use crate::backup::random_sequences::step::Operation;
+use crate::backup::random_sequences::view::{
+    is_encrypted, is_protected, name, node_of, state, text, uid,
+};
+
+impl Chooser<'_> {
+    pub(super) fn vm_command(&self, operation: Operation) -> Option<Command> {
+        let new = self.new_vm_name();
+        if operation == Operation::CreateVm {
+            let size = format!("--disk {DISK_SIZE} --cpus 1 --memory 64MiB");
+            let line = format!("create {new} {size} --no-ssh-key");
+            return Some((line, empty_volume("root", false)));
+        }
+        let vms: Vec<&Value> = self.view.vms.iter().collect();
+        let object = self.pick_mostly(0, &vms, |vm| match operation {
+            Operation::Start => state(vm) == "stopped",
+            Operation::Stop | Operation::Migrate => state(vm) == "running",
+            _ => self.is_usable(vm),
+        })?;
+        let vm = name(object);
+        match operation {
+            Operation::RenameVm => plain(format!("rename {vm} {new}")),
+            Operation::Protect => plain(format!("set {vm} --protected {}", !is_protected(object))),
+            Operation::Snapshot => plain(format!("snapshot create {vm} s{}", self.serial)),
+            Operation::BackUp => plain(format!("backup create {vm} --name b{}", self.serial)),
+            Operation::Start => plain(format!("start {vm}")),
+            Operation::Stop => plain(format!("stop {vm} --force --timeout 0s --yes")),
+            Operation::Migrate => {
+                let (_, volume) = self.view.disks_of(object).next()?;
+                let to = if node_of(volume) == SECOND_NODE { FIRST_NODE } else { SECOND_NODE };
+                plain(format!("migrate {vm} --to {to} --pool default"))
+            }
+            // A guest without a system never releases a disk.
+            Operation::Detach if state(object) == "running" => None,
+            Operation::Attach => {
+                // The snapshots of an encrypted volume could not be read.
+                let unencrypted = self.view.volumes.iter().filter(|each| !is_encrypted(each));
+                let detached = unencrypted.filter(|each| self.view.user_of(each).is_none());
+                plain(format!("volume attach {} {vm}", name(self.pick(1, detached)?)))
+            }
+            Operation::Detach => {
+                let volume = self.pick(1, self.view.disks_of(object).map(|(_, volume)| volume))?;
+                plain(format!("volume detach {} {vm}", name(volume)))
+            }
+            Operation::Clone => {
+                let copies = self.view.disks_of(object).filter_map(|(disk, volume)| {
+                    let content = self.model.volumes.get(&uid(volume))?.content;
+                    Some((disk.to_owned(), Volume { content, is_independent: false }))
+                });
+                Some((format!("clone {vm} {new}"), creates(copies.collect())))
+            }
+            _ => None,
+        }
+    }
+
+    /// Only what the preview names may go, and never a protected VM or an independent volume.
+    pub(super) fn delete_vm(&self, site: &Site) -> Option<Command> {
+        let vms: Vec<&Value> = self.view.vms.iter().collect();
+        let vm = self.pick_mostly(0, &vms, |vm| !self.is_usable(vm))?;
+        let preview = site.call("DELETE", &format!("vms/{}?dry_run=true", name(vm)));
+        let named = preview["goes"].as_array().into_iter().flatten();
+        let named = named.map(|object| text(&object["uid"]).to_owned()).chain([uid(vm)]);
+        let is_independent =
+            |uid: &String| self.model.volumes.get(uid).is_some_and(|volume| volume.is_independent);
+        let allowed = named.filter(|uid| !is_protected(vm) && !is_independent(uid));
+        Some((format!("delete {} --yes", name(vm)), removes(allowed)))
+    }
+
+    pub(super) fn snapshot_command(&self, operation: Operation) -> Option<Command> {
+        let object = self.pick(0, &self.view.snapshots)?;
+        let (vm, snapshot) = name(object).split_once('.')?;
+        match operation {
+            Operation::DeleteSnapshot => {
+                Some((format!("snapshot delete {vm} {snapshot} --yes"), removes([uid(object)])))
+            }
+            Operation::RestoreSnapshot => {
+                let writes = self.model.snapshots.get(&uid(object)).cloned().unwrap_or_default();
+                let line = format!("snapshot restore {vm} {snapshot} --yes");
+                Some((line, Effects { writes, ..Effects::default() }))
+            }
+            _ => None,
+        }
+    }
+}
