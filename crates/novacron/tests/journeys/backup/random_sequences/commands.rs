@@ -58,22 +58,14 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
             ))
         }
         Operation::DeleteVm => chooser.delete_vm(site),
-        operation => chooser
-            .vm_command(operation)
-            .or_else(|| chooser.volume_command(operation))
-            .or_else(|| chooser.snapshot_command(operation))
-            .or_else(|| chooser.repository_command(operation))
-            .or_else(|| chooser.backup_command(operation, step.fault)),
+        Operation::CreateVm | Operation::CreateVmWithVolume => chooser.create_vm(step.operation),
+        Operation::LaunchTemplate => chooser.launch_template(site)?,
+        operation => chooser.command(operation, step.fault),
     };
     let Some((line, effects)) = command else { return Ok(Effects::default()) };
 
-    let succeeded = site.run_with(step.fault, &line)?;
-    let is_undisturbed = matches!(step.fault, Fault::None | Fault::SaveState | Fault::ClockAhead);
-    if is_undisturbed && (Predictor { model, view }).succeeds(&line) == Some(!succeeded) {
-        let expected = if succeeded { "be refused" } else { "succeed" };
-        return Err(format!("`{line}` should {expected}"));
-    }
-    Ok(Effects { is_certain: succeeded, ..effects })
+    let is_certain = chooser.run_as_predicted(site, step.fault, &line)?;
+    Ok(Effects { is_certain, ..effects })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is an alternative to commands that may be absent")]
@@ -94,6 +86,27 @@ fn empty_volume(disk: &str, is_independent: bool) -> Effects {
 }
 
 impl<'a> Chooser<'a> {
+    fn command(&self, operation: Operation, fault: Fault) -> Option<Command> {
+        self.vm_command(operation)
+            .or_else(|| self.volume_command(operation))
+            .or_else(|| self.snapshot_command(operation))
+            .or_else(|| self.repository_command(operation))
+            .or_else(|| self.backup_command(operation, fault))
+    }
+
+    /// Returns whether the command has succeeded, and fails if the model expects the opposite.
+    fn run_as_predicted(&self, site: &mut Site, fault: Fault, line: &str) -> Result<bool, String> {
+        let succeeded = site.run_with(fault, line)?;
+
+        let is_undisturbed = matches!(fault, Fault::None | Fault::SaveState | Fault::ClockAhead);
+        let predictor = Predictor { model: self.model, view: self.view };
+        if is_undisturbed && predictor.succeeds(line) == Some(!succeeded) {
+            let expected = if succeeded { "be refused" } else { "succeed" };
+            return Err(format!("`{line}` should {expected}"));
+        }
+        Ok(succeeded)
+    }
+
     fn pick(&self, choice: usize, among: impl IntoIterator<Item = &'a Value>) -> Option<&'a Value> {
         let all: Vec<&Value> = among.into_iter().collect();
         all.get(self.choices[choice].checked_rem(all.len())?).copied()

@@ -19,7 +19,12 @@ impl Predictor<'_> {
             ["volume", rest @ ..] => self.volume_command(rest),
             ["snapshot", rest @ ..] => self.snapshot_command(rest),
             ["backup", rest @ ..] => self.backup_command(rest),
-            ["create", new, ..] => self.is_free_vm_name(new),
+            ["template", "create", .., vm] => self.healthy_vm(vm).and(Some(true)),
+            ["create", new, .., "--volume", volume] => {
+                let volume = with_name(&self.view.volumes, volume)?;
+                self.is_free_vm_name(new).filter(|_| self.is_healthy(volume))
+            }
+            ["create", new, ..] | ["template", "launch", _, new, ..] => self.is_free_vm_name(new),
             ["clone" | "rename", vm, new] if vm != new => {
                 self.stopped_vm(vm).and(self.is_free_vm_name(new))
             }
@@ -45,15 +50,24 @@ impl Predictor<'_> {
             None if self.is_healthy(volume) => None,
             None => return None,
         };
+        let is_stopped = vm.is_none_or(|vm| state(vm) == "stopped");
+        let is_free = |new: &str| with_name(&self.view.volumes, new).is_none();
         match words[0] {
             // The second pool's directory belongs to the first node.
             "move" if node_of(volume) == SECOND_NODE => Some(false),
-            "resize" | "move" | "rotate-key" => Some(true),
-            "clone" => Some(with_name(&self.view.volumes, words[2]).is_none()),
+            "resize" | "move" | "rotate-key" | "set" => Some(true),
+            "clone" => Some(is_free(words[2]) && (is_stopped || words.contains(&"--snapshot"))),
+            "rename" => Some(words[1] == words[2] || (is_free(words[2]) && is_stopped)),
             "delete" => Some(vm.is_none()),
-            "archive" => {
-                Some(vm.is_none_or(|vm| state(vm) == "stopped" && !self.has_snapshots(vm)))
+            "archive" => Some(is_stopped && !vm.is_some_and(|vm| self.has_snapshots(vm))),
+            "attach" => {
+                let mut disks = self.view.disks_of(self.healthy_vm(words[2])?);
+                disks
+                    .all(|(disk, own)| disk != words[1] && node_of(own) == node_of(volume))
+                    .then_some(true)
             }
+            "detach" if self.is_in_snapshot(volume) => Some(false),
+            "detach" => (!is_protected(vm?)).then_some(true),
             _ => None,
         }
     }
@@ -71,7 +85,19 @@ impl Predictor<'_> {
     fn backup_command(&self, words: &[&str]) -> Option<bool> {
         match words {
             ["create", vm, ..] => self.healthy_vm(vm).and(Some(true)),
-            ["scan" | "pin" | "unpin", ..] => Some(true),
+            ["scan" | "prune" | "pin" | "unpin", ..] | ["policy", "create", ..] => Some(true),
+            ["policy", "set", ..] => Some(self.view.policy.is_some()),
+            ["policy", "run", ..] => {
+                let are_healthy =
+                    self.view.vms.iter().all(|vm| self.healthy_vm(name(vm)).is_some());
+                (are_healthy && !self.view.vms.is_empty()).then_some(self.view.policy.is_some())
+            }
+            ["delete", backup, ..] => {
+                let is_unread =
+                    self.view.volumes.iter().all(|each| each["status"]["restoring"].is_null());
+                let is_pinned = with_name(&self.view.backups, backup)?["spec"]["pinned"] == true;
+                is_unread.then_some(!is_pinned)
+            }
             ["restore", .., "--disk", _, "--as", new] => {
                 Some(with_name(&self.view.volumes, new).is_none())
             }
@@ -98,6 +124,12 @@ impl Predictor<'_> {
             return Some(false);
         }
         self.view.volumes.iter().all(|volume| !name(volume).starts_with(new)).then_some(true)
+    }
+
+    fn is_in_snapshot(&self, volume: &Value) -> bool {
+        let data = self.view.snapshots.iter().map(|snapshot| &snapshot["status"]["data"]);
+        let mut covered = data.filter_map(|data| data["volumes"].as_array()).flatten();
+        covered.any(|each| each == name(volume))
     }
 
     fn has_snapshots(&self, vm: &Value) -> bool {

@@ -1,13 +1,16 @@
 //! The random steps. They name no objects, so any of them can be left out of a sequence.
 
+use novacron_control::conflict;
 use novacron_raft_sim::Rng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     CreateVm,
+    CreateVmWithVolume,
     CreateVolume,
     Write,
     Resize,
+    SetLimits,
     Encrypt,
     RotateKey,
     RenameVm,
@@ -15,6 +18,7 @@ pub enum Operation {
     DeleteVm,
     DeleteVolume,
     Attach,
+    AddDisk,
     Detach,
     Protect,
     Start,
@@ -24,6 +28,9 @@ pub enum Operation {
     RestoreSnapshot,
     DeleteSnapshot,
     Clone,
+    CloneVolume,
+    CloneSnapshot,
+    LaunchTemplate,
     BackUp,
     DeleteBackup,
     Pin,
@@ -120,9 +127,11 @@ pub struct Step {
 
 const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::CreateVm, 7),
+    (Operation::CreateVmWithVolume, 1),
     (Operation::CreateVolume, 3),
     (Operation::Write, 14),
     (Operation::Resize, 4),
+    (Operation::SetLimits, 1),
     (Operation::Encrypt, 3),
     (Operation::RotateKey, 4),
     (Operation::RenameVm, 5),
@@ -130,6 +139,7 @@ const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::DeleteVm, 4),
     (Operation::DeleteVolume, 2),
     (Operation::Attach, 3),
+    (Operation::AddDisk, 1),
     (Operation::Detach, 2),
     (Operation::Protect, 2),
     (Operation::Start, 5),
@@ -139,6 +149,9 @@ const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::RestoreSnapshot, 2),
     (Operation::DeleteSnapshot, 2),
     (Operation::Clone, 2),
+    (Operation::CloneVolume, 1),
+    (Operation::CloneSnapshot, 2),
+    (Operation::LaunchTemplate, 1),
     (Operation::BackUp, 7),
     (Operation::DeleteBackup, 2),
     (Operation::Pin, 2),
@@ -197,4 +210,47 @@ fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
         _ => return Fault::None,
     };
     if rng.below(one_in) == 0 { rng.pick(faults) } else { Fault::None }
+}
+
+/// The step that requests an operation of the conflict table.
+fn step_for(operation: conflict::Operation) -> Option<Operation> {
+    use conflict::Operation as Row;
+    Some(match operation {
+        Row::Start => Operation::Start,
+        Row::ChangePower => Operation::Stop,
+        Row::UpdateVm => Operation::Protect,
+        Row::Rename => Operation::RenameVm,
+        Row::MigrateLive | Row::MigrateOffline | Row::MigrateDisks => Operation::Migrate,
+        Row::CloneVm => Operation::Clone,
+        Row::CreateTemplate => Operation::LaunchTemplate,
+        Row::RestoreBackup => Operation::RestoreInPlace,
+        Row::AttachToNewVm => Operation::CreateVmWithVolume,
+        Row::DeleteVm => Operation::DeleteVm,
+        Row::AddDisk => Operation::AddDisk,
+        Row::Snapshot => Operation::Snapshot,
+        Row::RestoreSnapshot => Operation::RestoreSnapshot,
+        Row::CloneSnapshot => Operation::CloneSnapshot,
+        Row::BackUp => Operation::BackUp,
+        Row::Attach => Operation::Attach,
+        Row::Detach => Operation::Detach,
+        Row::SetLimits => Operation::SetLimits,
+        Row::Resize => Operation::Resize,
+        Row::RenameVolume => Operation::RenameVolume,
+        Row::DeleteVolume => Operation::DeleteVolume,
+        Row::CloneVolume => Operation::CloneVolume,
+        Row::Move => Operation::Move,
+        Row::Archive => Operation::Archive,
+        Row::Recall => Operation::Recall,
+        Row::RotateKey => Operation::RotateKey,
+        // DRBD needs the nested hosts of the `replication` journeys.
+        Row::MoveReplica => return None,
+    })
+}
+
+#[test]
+fn the_operations_of_the_conflict_table_are_steps() {
+    let steps: Vec<Step> = (0..60).flat_map(|seed| generate(seed, 100)).collect();
+    for wanted in conflict::Operation::ALL.iter().copied().filter_map(step_for) {
+        assert!(steps.iter().any(|step| step.operation == wanted), "{wanted:?} never occurs");
+    }
 }

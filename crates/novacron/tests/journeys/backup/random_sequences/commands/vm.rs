@@ -5,19 +5,51 @@ use serde_json::Value;
 use super::{Chooser, Command, creates, empty_volume, plain, removes};
 use crate::backup::random_sequences::model::{Effects, Volume};
 use crate::backup::random_sequences::site::{DISK_SIZE, FIRST_NODE, SECOND_NODE, Site};
-use crate::backup::random_sequences::step::Operation;
+use crate::backup::random_sequences::step::{Fault, Operation};
 use crate::backup::random_sequences::view::{
-    is_encrypted, is_protected, name, node_of, state, text, uid,
+    is_encrypted, is_protected, name, node_of, state, text, uid, with_uid,
 };
 
 impl Chooser<'_> {
+    pub(super) fn create_vm(&self, operation: Operation) -> Option<Command> {
+        let options = format!("--disk {DISK_SIZE} --cpus 1 --memory 64MiB --no-ssh-key");
+        let mut line = format!("create {} {options}", self.new_vm_name());
+        if operation == Operation::CreateVmWithVolume {
+            line = format!("{line} --volume {}", self.detached_volume()?);
+        }
+        Some((line, empty_volume("root", false)))
+    }
+
+    /// The snapshots of an encrypted volume could not be read, so those stay detached.
+    fn detached_volume(&self) -> Option<&str> {
+        let unencrypted = self.view.volumes.iter().filter(|each| !is_encrypted(each));
+        self.pick(1, unencrypted.filter(|each| self.view.user_of(each).is_none())).map(name)
+    }
+
+    /// What the disks of a copy of this VM must hold.
+    fn copies_of_disks(&self, vm: &Value) -> Effects {
+        let copies = self.view.disks_of(vm).filter_map(|(disk, volume)| {
+            let content = self.model.volumes.get(&uid(volume))?.content;
+            Some((disk.to_owned(), Volume { content, is_independent: false }))
+        });
+        creates(copies.collect())
+    }
+
+    /// Creates a template, and returns the command that makes a VM from it.
+    pub(super) fn launch_template(&self, site: &mut Site) -> Result<Option<Command>, String> {
+        let usable = self.view.vms.iter().filter(|vm| self.is_usable(vm));
+        let Some(vm) = self.pick(0, usable) else { return Ok(None) };
+
+        let template = format!("t{}", self.serial);
+        let create = format!("template create {template} --from {}", name(vm));
+        let exists = self.run_as_predicted(site, Fault::None, &create)?;
+
+        let launch = format!("template launch {template} {} --no-start", self.new_vm_name());
+        Ok(exists.then(|| (launch, self.copies_of_disks(vm))))
+    }
+
     pub(super) fn vm_command(&self, operation: Operation) -> Option<Command> {
         let new = self.new_vm_name();
-        if operation == Operation::CreateVm {
-            let size = format!("--disk {DISK_SIZE} --cpus 1 --memory 64MiB");
-            let line = format!("create {new} {size} --no-ssh-key");
-            return Some((line, empty_volume("root", false)));
-        }
         let vms: Vec<&Value> = self.view.vms.iter().collect();
         let object = self.pick_mostly(0, &vms, |vm| match operation {
             Operation::Start => state(vm) == "stopped",
@@ -39,23 +71,17 @@ impl Chooser<'_> {
             }
             // A guest without a system never releases a disk.
             Operation::Detach if state(object) == "running" => None,
-            Operation::Attach => {
-                // The snapshots of an encrypted volume could not be read.
-                let unencrypted = self.view.volumes.iter().filter(|each| !is_encrypted(each));
-                let detached = unencrypted.filter(|each| self.view.user_of(each).is_none());
-                plain(format!("volume attach {} {vm}", name(self.pick(1, detached)?)))
+            Operation::Attach => plain(format!("volume attach {} {vm}", self.detached_volume()?)),
+            Operation::AddDisk => {
+                let disk = format!("d{}", self.serial);
+                let line = format!("set {vm} --add-disk {DISK_SIZE} --disk-name {disk}");
+                Some((line, empty_volume(&disk, false)))
             }
             Operation::Detach => {
                 let volume = self.pick(1, self.view.disks_of(object).map(|(_, volume)| volume))?;
                 plain(format!("volume detach {} {vm}", name(volume)))
             }
-            Operation::Clone => {
-                let copies = self.view.disks_of(object).filter_map(|(disk, volume)| {
-                    let content = self.model.volumes.get(&uid(volume))?.content;
-                    Some((disk.to_owned(), Volume { content, is_independent: false }))
-                });
-                Some((format!("clone {vm} {new}"), creates(copies.collect())))
-            }
+            Operation::Clone => Some((format!("clone {vm} {new}"), self.copies_of_disks(object))),
             _ => None,
         }
     }
@@ -79,6 +105,16 @@ impl Chooser<'_> {
         match operation {
             Operation::DeleteSnapshot => {
                 Some((format!("snapshot delete {vm} {snapshot} --yes"), removes([uid(object)])))
+            }
+            Operation::CloneSnapshot => {
+                let (volume, content) = self.model.snapshots.get(&uid(object))?.last_key_value()?;
+                let content = content.grown_to(self.model.volumes.get(volume)?.content.mib);
+                let copy = Volume { content, is_independent: true };
+
+                let source = name(with_uid(&self.view.volumes, volume)?);
+                let new = self.new_volume_name();
+                let line = format!("volume clone {source} {new} --snapshot {snapshot}");
+                Some((line, creates([(String::new(), copy)].into())))
             }
             Operation::RestoreSnapshot => {
                 let writes = self.model.snapshots.get(&uid(object)).cloned().unwrap_or_default();

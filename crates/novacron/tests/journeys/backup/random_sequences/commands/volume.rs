@@ -51,10 +51,14 @@ impl Chooser<'_> {
         match operation {
             Operation::RenameVolume => plain(format!("volume rename {volume} {new}")),
             Operation::Move => plain(format!("volume move {volume} --pool {other_pool}")),
-            Operation::Encrypt => {
+            Operation::SetLimits => {
+                plain(format!("volume set {volume} --iops {}", 50_000 + self.serial))
+            }
+            Operation::CloneVolume | Operation::Encrypt => {
                 let copy =
                     Volume { is_independent: true, ..*self.model.volumes.get(&uid(object))? };
-                let line = format!("volume clone {volume} {new} --encrypted");
+                let flag = if operation == Operation::Encrypt { " --encrypted" } else { "" };
+                let line = format!("volume clone {volume} {new}{flag}");
                 Some((line, creates([(String::new(), copy)].into())))
             }
             Operation::RotateKey => {
