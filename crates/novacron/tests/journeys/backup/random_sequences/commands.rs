@@ -81,8 +81,8 @@ fn removes(ids: impl IntoIterator<Item = String>) -> Effects {
     Effects { removes: ids.into_iter().collect(), ..Effects::default() }
 }
 
-fn empty_volume(disk: &str, is_independent: bool) -> Effects {
-    creates([(disk.to_owned(), Volume { content: Content::EMPTY, is_independent })].into())
+fn new_volume(disk: &str, content: Content) -> Effects {
+    creates([(disk.to_owned(), Volume { content, is_independent: disk.is_empty() })].into())
 }
 
 impl<'a> Chooser<'a> {

@@ -18,6 +18,8 @@ pub struct Content {
 
 impl Content {
     pub const EMPTY: Self = Self { mib: 1, parts: [0; SIZE_MAX_MIB * PARTS_PER_MIB] };
+    /// That of the image that some volumes are created from.
+    pub const IMAGE: Self = Self { mib: 1, parts: [17, 18, 0, 0, 0, 0, 0, 0] };
 
     pub fn parse(disk: &[u8]) -> Result<Self, String> {
         let mut content = Self::EMPTY.grown_to(disk.len() / MIB);
@@ -25,12 +27,22 @@ impl Content {
             return Err(format!("its size is {} bytes", disk.len()));
         }
 
-        let mut expected = vec![0; disk.len()];
         for part in 0..content.mib * PARTS_PER_MIB {
-            let byte = disk[range_of(part).start];
-            expected[content.fill(part, byte)].copy_from_slice(&vec![byte; PART_LENGTH]);
+            content.fill(part, disk[range_of(part).start]);
         }
-        if disk == expected { Ok(content) } else { Err("nobody wrote these bytes".to_owned()) }
+        if disk == content.bytes() {
+            Ok(content)
+        } else {
+            Err("nobody wrote these bytes".to_owned())
+        }
+    }
+
+    pub fn bytes(&self) -> Vec<u8> {
+        let mut disk = vec![0; self.mib * MIB];
+        for part in 0..self.mib * PARTS_PER_MIB {
+            disk[range_of(part)].copy_from_slice(&vec![self.parts[part]; PART_LENGTH]);
+        }
+        disk
     }
 
     /// Fills the part that `choice` selects, and returns its place on the disk.

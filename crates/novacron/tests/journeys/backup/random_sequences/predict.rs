@@ -4,7 +4,9 @@ use serde_json::Value;
 
 use super::model::Model;
 use super::site::SECOND_NODE;
-use super::view::{View, is_protected, name, node_of, state, stored_id, uid, with_name, with_uid};
+use super::view::{
+    View, format_of, is_protected, name, node_of, state, stored_id, text, uid, with_name, with_uid,
+};
 
 pub struct Predictor<'a> {
     pub model: &'a Model,
@@ -19,15 +21,14 @@ impl Predictor<'_> {
             ["volume", rest @ ..] => self.volume_command(rest),
             ["snapshot", rest @ ..] => self.snapshot_command(rest),
             ["backup", rest @ ..] => self.backup_command(rest),
-            ["template", "create", .., vm] => self.healthy_vm(vm).and(Some(true)),
+            ["template", "create", .., vm] => self.can_be_copied(vm),
             ["create", new, .., "--volume", volume] => {
                 let volume = with_name(&self.view.volumes, volume)?;
                 self.is_free_vm_name(new).filter(|_| self.is_healthy(volume))
             }
             ["create", new, ..] | ["template", "launch", _, new, ..] => self.is_free_vm_name(new),
-            ["clone" | "rename", vm, new] if vm != new => {
-                self.stopped_vm(vm).and(self.is_free_vm_name(new))
-            }
+            ["clone", vm, new] => Some(self.can_be_copied(vm)? && self.is_free_vm_name(new)?),
+            ["rename", vm, new] if vm != new => self.healthy_vm(vm).and(self.is_free_vm_name(new)),
             ["delete", vm, ..] => Some(!is_protected(self.stopped_vm(vm)?)),
             ["set" | "start" | "stop" | "migrate", vm, ..] => self.healthy_vm(vm).and(Some(true)),
             _ => None,
@@ -56,6 +57,7 @@ impl Predictor<'_> {
             // The second pool's directory belongs to the first node.
             "move" if node_of(volume) == SECOND_NODE => Some(false),
             "resize" | "move" | "rotate-key" | "set" => Some(true),
+            "clone" if words.contains(&"--encrypted") && format_of(volume) == "raw" => Some(false),
             "clone" => Some(is_free(words[2]) && (is_stopped || words.contains(&"--snapshot"))),
             "rename" => Some(words[1] == words[2] || (is_free(words[2]) && is_stopped)),
             "delete" => Some(vm.is_none()),
@@ -75,11 +77,32 @@ impl Predictor<'_> {
     fn snapshot_command(&self, words: &[&str]) -> Option<bool> {
         let vm = self.healthy_vm(words[1])?;
         if words[0] != "restore" {
-            return Some(true);
+            return Some(words[0] == "delete" || !self.has_raw_disk(vm));
         }
 
         let snapshot = with_name(&self.view.snapshots, &format!("{}.{}", words[1], words[2]))?;
-        self.model.snapshots.contains_key(&uid(snapshot)).then(|| state(vm) == "stopped")
+        let covered = self.model.snapshots.get(&uid(snapshot))?;
+        if snapshot["spec"]["memory"] != true {
+            return Some(state(vm) == "stopped");
+        }
+
+        // The memory needs the same disks, and stays on its node.
+        let memory = with_uid(&self.view.volumes, text(&snapshot["spec"]["memory_volume"]))?;
+        let mut volumes = self.view.disks_of(vm).map(|(_, volume)| volume);
+        Some(
+            volumes
+                .all(|each| covered.contains_key(&uid(each)) && node_of(each) == node_of(memory)),
+        )
+    }
+
+    /// A running VM is copied from a snapshot, which a raw disk cannot hold.
+    fn can_be_copied(&self, vm: &str) -> Option<bool> {
+        let vm = self.healthy_vm(vm)?;
+        Some(state(vm) == "stopped" || !self.has_raw_disk(vm))
+    }
+
+    fn has_raw_disk(&self, vm: &Value) -> bool {
+        self.view.disks_of(vm).any(|(_, volume)| format_of(volume) == "raw")
     }
 
     fn backup_command(&self, words: &[&str]) -> Option<bool> {

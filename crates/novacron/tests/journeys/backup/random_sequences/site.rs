@@ -59,6 +59,9 @@ impl Site {
         let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
         daemon.run(&["pool", "create", "cold", "--path", &path("cold")]);
         daemon.run(&["repository", "create", "vault", "--path", &path("vault")]);
+        fs::write(path("base.raw"), Content::IMAGE.bytes()).unwrap();
+        daemon.run(&["image", "import", &path("base.raw"), "--name", "base"]);
+
         // The first backup creates the key.
         daemon.run(&["create", "first", "--disk", DISK_SIZE, "--memory", "64MiB", "--no-ssh-key"]);
         daemon.run(&["backup", "create", "first", "--name", "first"]);
@@ -232,7 +235,7 @@ impl Site {
             self.path(FIRST_NODE).join("pools")
         };
 
-        let wanted = format!("{}.qcow2", view::uid(volume));
+        let wanted = format!("{}.{}", view::uid(volume), view::format_of(volume));
         let file = files_in(&pool).into_keys().find(|path| path.ends_with(&wanted));
         file.ok_or_else(|| "it has no file".to_owned())
     }
@@ -242,7 +245,10 @@ impl Site {
         let file = self.volume_file(volume).unwrap();
         let write = format!("write -q -P {byte} {} {}", part.start, part.len());
         self.script.push(format!("# qemu-io -c '{write}' on volume {}", view::name(volume)));
-        run_on_host("qemu-io", &["-f", "qcow2", "-c", &write, file.to_str().unwrap()]);
+        run_on_host(
+            "qemu-io",
+            &["-f", view::format_of(volume), "-c", &write, file.to_str().unwrap()],
+        );
     }
 
     pub fn read_volume(&self, volume: &Value) -> Result<Content, String> {
@@ -265,7 +271,7 @@ impl Site {
     pub fn read_file(&self, volume: &Value, snapshot: Option<&str>) -> Result<Content, String> {
         let raw = self.path("raw");
         let mut convert = Command::new("qemu-img");
-        convert.args(["convert", "--force-share", "-f", "qcow2", "-O", "raw"]);
+        convert.args(["convert", "--force-share", "-f", view::format_of(volume), "-O", "raw"]);
         if let Some(tag) = snapshot {
             convert.args(["-l", &format!("snapshot.name={tag}")]);
         }

@@ -81,6 +81,10 @@ pub fn node_of(volume: &Value) -> &str {
     text(&volume["status"]["location"]["node"])
 }
 
+pub fn format_of(volume: &Value) -> &str {
+    text(&volume["spec"]["format"])
+}
+
 pub fn is_encrypted(volume: &Value) -> bool {
     volume["spec"]["encrypted"] == true
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Chooser, Command, creates, empty_volume, plain, removes};
+use super::{Chooser, Command, Content, creates, new_volume, plain, removes};
 use crate::backup::random_sequences::model::{Effects, Volume};
 use crate::backup::random_sequences::site::{DISK_SIZE, FIRST_NODE, SECOND_NODE, Site};
 use crate::backup::random_sequences::step::{Fault, Operation};
@@ -17,7 +17,10 @@ impl Chooser<'_> {
         if operation == Operation::CreateVmWithVolume {
             line = format!("{line} --volume {}", self.detached_volume()?);
         }
-        Some((line, empty_volume("root", false)))
+        if self.choices[2].is_multiple_of(3) && operation == Operation::CreateVm {
+            return Some((line + " --image base", new_volume("root", Content::IMAGE)));
+        }
+        Some((line, new_volume("root", Content::EMPTY)))
     }
 
     /// The snapshots of an encrypted volume could not be read, so those stay detached.
@@ -60,6 +63,11 @@ impl Chooser<'_> {
         match operation {
             Operation::RenameVm => plain(format!("rename {vm} {new}")),
             Operation::Protect => plain(format!("set {vm} --protected {}", !is_protected(object))),
+            Operation::Snapshot
+                if state(object) == "running" && self.choices[1].is_multiple_of(2) =>
+            {
+                plain(format!("snapshot create {vm} s{} --memory", self.serial))
+            }
             Operation::Snapshot => plain(format!("snapshot create {vm} s{}", self.serial)),
             Operation::BackUp => plain(format!("backup create {vm} --name b{}", self.serial)),
             Operation::Start => plain(format!("start {vm}")),
@@ -75,7 +83,7 @@ impl Chooser<'_> {
             Operation::AddDisk => {
                 let disk = format!("d{}", self.serial);
                 let line = format!("set {vm} --add-disk {DISK_SIZE} --disk-name {disk}");
-                Some((line, empty_volume(&disk, false)))
+                Some((line, new_volume(&disk, Content::EMPTY)))
             }
             Operation::Detach => {
                 let volume = self.pick(1, self.view.disks_of(object).map(|(_, volume)| volume))?;
@@ -118,7 +126,10 @@ impl Chooser<'_> {
             }
             Operation::RestoreSnapshot => {
                 let writes = self.model.snapshots.get(&uid(object)).cloned().unwrap_or_default();
-                let line = format!("snapshot restore {vm} {snapshot} --yes");
+
+                // Without memory, the guest is asked to shut down, which it never does.
+                let stop = if object["spec"]["memory"] == true { " --stop" } else { "" };
+                let line = format!("snapshot restore {vm} {snapshot} --yes{stop}");
                 Some((line, Effects { writes, ..Effects::default() }))
             }
             _ => None,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Chooser, Command, creates, empty_volume, plain, removes};
+use super::{Chooser, Command, Content, creates, new_volume, plain, removes};
 use crate::backup::random_sequences::model::{Effects, Volume};
 use crate::backup::random_sequences::site::{DISK_SIZE, Site};
 use crate::backup::random_sequences::step::Operation;
@@ -32,11 +32,16 @@ impl Chooser<'_> {
     pub(super) fn volume_command(&self, operation: Operation) -> Option<Command> {
         let new = self.new_volume_name();
         if operation == Operation::CreateVolume {
-            return Some((
-                format!("volume create {new} --size {DISK_SIZE}"),
-                empty_volume("", true),
-            ));
+            let (options, content) = match self.choices[2] % 6 {
+                0 => (" --format raw", Content::EMPTY),
+                1 => (" --format raw --image base", Content::IMAGE),
+                2 => (" --image base", Content::IMAGE),
+                _ => ("", Content::EMPTY),
+            };
+            let line = format!("volume create {new} --size {DISK_SIZE}{options}");
+            return Some((line, new_volume("", content)));
         }
+
         let is_candidate = |volume: &&Value| match operation {
             Operation::Recall => state(volume) == "archived",
             Operation::RotateKey => is_encrypted(volume) && self.has_data(volume),
