@@ -36,6 +36,7 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
     let command = match step.operation {
         Operation::Write => return Ok(chooser.write(site).unwrap_or_default()),
         Operation::Failover => return chooser.fail_over(site),
+        Operation::Recover => return chooser.recover(site),
         Operation::RestoreState => {
             let restores_state = site.restore_state(model.saved_state_has_outdated_keys())?;
             return Ok(Effects { restores_state, ..Effects::default() });
@@ -51,7 +52,7 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
         }
         Operation::RecreatePolicy => {
             site.run("backup policy delete nightly --yes")?;
-            let options = "--paused --scrub false --boot-test false";
+            let options = "--repository vault --paused --scrub false --boot-test false";
             plain(format!(
                 "backup policy create nightly {options} --keep-last {}",
                 1 + choices[0] % 3

@@ -108,7 +108,9 @@ impl Predictor<'_> {
     fn backup_command(&self, words: &[&str]) -> Option<bool> {
         match words {
             ["create", vm, ..] => self.healthy_vm(vm).and(Some(true)),
-            ["scan" | "prune" | "pin" | "unpin", ..] | ["policy", "create", ..] => Some(true),
+            ["scan" | "sync" | "prune" | "pin" | "unpin", ..] | ["policy", "create", ..] => {
+                Some(true)
+            }
             ["policy", "set", ..] => Some(self.view.policy.is_some()),
             ["policy", "run", ..] => {
                 let are_healthy =

@@ -2,6 +2,7 @@
 
 mod faults;
 mod keys;
+mod recovery;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -67,6 +68,7 @@ impl Site {
         daemon.run(&["backup", "create", "first", "--name", "first"]);
         daemon.run(&["backup", "delete", "first", "--yes"]);
         daemon.run(&["delete", "first", "--yes"]);
+        daemon.run(&["repository", "create", "offsite", "--path", &path("offsite")]);
         let key = daemon.run(&["backup", "key", "export"]).trim().parse().unwrap();
 
         let second_node = has_second_node.then(|| join_second_node(dir.path(), &daemon));
@@ -113,11 +115,15 @@ impl Site {
     }
 
     pub fn view(&self) -> View {
+        // The copies in the replica are checked by the recovery on a new cluster.
+        let mut backups = self.list("backups?limit=500");
+        backups.retain(|backup| backup["spec"]["repository"] == "vault");
+
         View {
             vms: self.list("vms"),
             volumes: self.list("volumes"),
             snapshots: self.list("snapshots"),
-            backups: self.list("backups?limit=500"),
+            backups,
             policy: self.list("backup-policies").pop(),
         }
     }
@@ -209,7 +215,7 @@ impl Site {
             self.daemon.stop();
             self.start_from_state(&file);
         }
-        self.run("backup scan").map(|_| true)
+        self.run("backup scan --repository vault").map(|_| true)
     }
 
     fn start_from_state(&mut self, file: &Path) {

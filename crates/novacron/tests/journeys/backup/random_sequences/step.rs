@@ -42,6 +42,8 @@ pub enum Operation {
     Recall,
     Prune,
     Scan,
+    Sync,
+    Recover,
     Failover,
     SetPolicy,
     RecreatePolicy,
@@ -163,6 +165,8 @@ const WEIGHTS: &[(Operation, usize)] = &[
     (Operation::Recall, 3),
     (Operation::Prune, 3),
     (Operation::Scan, 1),
+    (Operation::Sync, 2),
+    (Operation::Recover, 1),
     (Operation::Failover, 2),
     (Operation::SetPolicy, 1),
     (Operation::RecreatePolicy, 2),
@@ -199,7 +203,9 @@ fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
         _ if focus == Focus::Guests => return Fault::None,
         Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool, Fault::StartWithoutPool]),
         Op::BackUp | Op::RunPolicy if focus == Focus::Clocks => (6, &[Fault::ClockAhead]),
-        Op::Prune | Op::Scan => (2, &[kill, Fault::UnmountRepository, Fault::HideBackups]),
+        Op::Prune | Op::Scan | Op::Sync => {
+            (2, &[kill, Fault::UnmountRepository, Fault::HideBackups])
+        }
         Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, Fault::SaveState]),
         Op::Archive | Op::Recall => (4, &[kill, Fault::SaveState, Fault::UnmountRepository]),
         Op::RotateKey => (4, &[kill]),

@@ -9,11 +9,14 @@ use crate::backup::random_sequences::step::{Fault, Operation};
 use crate::backup::random_sequences::view::{name, state, stored_id, text, with_uid};
 use crate::support::daemon::eventually;
 
+const SYNC: &str = "backup sync --from vault --to offsite";
+
 impl<'a> Chooser<'a> {
     pub(super) fn repository_command(&self, operation: Operation) -> Option<Command> {
         match operation {
-            Operation::Prune => plain("backup prune --grace 0".to_owned()),
-            Operation::Scan => plain("backup scan".to_owned()),
+            Operation::Prune => plain("backup prune --grace 0 --repository vault".to_owned()),
+            Operation::Scan => plain("backup scan --repository vault".to_owned()),
+            Operation::Sync => plain(SYNC.to_owned()),
             Operation::SetPolicy => {
                 plain(format!("backup policy set nightly --keep-last {}", 1 + self.choices[0] % 3))
             }
@@ -71,6 +74,28 @@ impl<'a> Chooser<'a> {
     fn copies_of(&self, id: &str) -> Effects {
         let disks = self.model.backups[id].disks.iter();
         creates(disks.map(|(disk, (_, volume))| (disk.clone(), *volume)).collect())
+    }
+
+    /// A new cluster with only the replica and the key must list every backup, and restore one.
+    pub(super) fn recover(&self, site: &mut Site) -> Result<Effects, String> {
+        let Some(chosen) = self.pick_backup() else { return Ok(Effects::default()) };
+        self.run_as_predicted(site, Fault::None, SYNC)?;
+        site.script.push(format!("# recover backup {} on a new cluster", name(chosen)));
+
+        let cluster = site.new_cluster();
+        let names = cluster.backup_names();
+        if let Some(lost) = self.model.backups.keys().find(|id| !names.contains_key(*id)) {
+            return Err(format!("a new cluster does not list backup {lost}"));
+        }
+
+        let id = stored_id(chosen);
+        for (disk, (_, expected)) in &self.model.backups[id].disks {
+            let found = cluster.restore_disk(&names[id], disk)?;
+            if found != expected.content {
+                return Err(format!("a new cluster restores {found:?}, not {expected:?}"));
+            }
+        }
+        Ok(Effects::default())
     }
 
     /// A DR plan must take the backup that was really made last.

@@ -69,7 +69,9 @@ impl Chooser<'_> {
                 plain(format!("snapshot create {vm} s{} --memory", self.serial))
             }
             Operation::Snapshot => plain(format!("snapshot create {vm} s{}", self.serial)),
-            Operation::BackUp => plain(format!("backup create {vm} --name b{}", self.serial)),
+            Operation::BackUp => {
+                plain(format!("backup create {vm} --name b{} --repository vault", self.serial))
+            }
             Operation::Start => plain(format!("start {vm}")),
             Operation::Stop => plain(format!("stop {vm} --force --timeout 0s --yes")),
             Operation::Migrate => {

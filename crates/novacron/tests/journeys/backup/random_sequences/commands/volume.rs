@@ -77,7 +77,7 @@ impl Chooser<'_> {
                     Effects { writes: [(uid(object), grown)].into(), ..Effects::default() };
                 Some((format!("volume resize {volume} {}MiB", grown.mib), effects))
             }
-            Operation::Archive => plain(format!("volume archive {volume}")),
+            Operation::Archive => plain(format!("volume archive {volume} --repository vault")),
             Operation::Recall => plain(format!("volume recall {volume}")),
             Operation::DeleteVolume => {
                 Some((format!("volume delete {volume} --yes"), removes([uid(object)])))
