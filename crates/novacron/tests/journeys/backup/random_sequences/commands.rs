@@ -65,7 +65,10 @@ pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Resul
     };
     let Some((line, effects)) = command else { return Ok(Effects::default()) };
 
-    let is_certain = chooser.run_as_predicted(site, step.fault, &line)?;
+    let is_certain = match chooser.overlapping_line(step.fault, &line) {
+        Some(other) => site.run_together(&line, &other, step.choices[2])?,
+        None => chooser.run_as_predicted(site, step.fault, &line)?,
+    };
     Ok(Effects { is_certain, ..effects })
 }
 
@@ -93,6 +96,17 @@ impl<'a> Chooser<'a> {
             .or_else(|| self.snapshot_command(operation))
             .or_else(|| self.repository_command(operation))
             .or_else(|| self.backup_command(operation, fault))
+    }
+
+    /// The command that a fault runs beside `line`, for the same VM.
+    fn overlapping_line(&self, fault: Fault, line: &str) -> Option<String> {
+        let Fault::Overlap(operation) = fault else { return None };
+        let vm = line.split(' ').find_map(|word| self.view.vm_concerned(word))?;
+
+        let volumes = self.view.disks_of(vm).map(|(_, volume)| volume.clone()).collect();
+        let view = View { vms: vec![vm.clone()], volumes, ..View::default() };
+        let chooser = Chooser { view: &view, serial: self.serial + 1, ..*self };
+        chooser.command(operation, Fault::None).map(|(line, _)| line)
     }
 
     /// Returns whether the command has succeeded, and fails if the model expects the opposite.

@@ -23,6 +23,7 @@ use super::content::Content;
 use super::step::Fault;
 use super::view::{self, View};
 use crate::cluster::membership::{server, token};
+use crate::node::disk_full::SmallDisk;
 use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
 
 pub const DISK_SIZE: &str = "1MiB";
@@ -30,11 +31,14 @@ pub const DISK_SIZE: &str = "1MiB";
 pub const FIRST_NODE: &str = "a";
 pub const SECOND_NODE: &str = "b";
 
+/// The second pool's directory, on a file system of its own.
+const COLD_POOL: &str = "small/cold";
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub struct Site {
     daemon: Daemon,
     second_node: Option<Daemon>,
+    small_disk: SmallDisk,
     dir: TempDir,
     runtime: Runtime,
     key: Key,
@@ -51,6 +55,10 @@ pub struct Site {
 impl Site {
     pub fn start(has_second_node: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
+        // Saved memory needs more room than the disks.
+        let mib = if has_second_node { 2048 } else { 96 };
+        let small_disk = SmallDisk::mount(&dir.path().join("small"), mib);
+
         let mut daemon = if has_second_node {
             server(dir.path(), FIRST_NODE, &[])
         } else {
@@ -58,7 +66,7 @@ impl Site {
         };
         daemon.up();
         let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-        daemon.run(&["pool", "create", "cold", "--path", &path("cold")]);
+        daemon.run(&["pool", "create", "cold", "--path", &path(COLD_POOL)]);
         daemon.run(&["repository", "create", "vault", "--path", &path("vault")]);
         fs::write(path("base.raw"), Content::IMAGE.bytes()).unwrap();
         daemon.run(&["image", "import", &path("base.raw"), "--name", "base"]);
@@ -76,6 +84,7 @@ impl Site {
         Self {
             daemon,
             second_node,
+            small_disk,
             dir,
             runtime,
             key,
@@ -149,8 +158,12 @@ impl Site {
                 && status["search_result"]["error"].is_null()
                 && self.read_archive(volume).is_ok()
         };
-        let recall = || self.list("volumes").into_iter().find(is_recalled);
-        while let Some(work) = self.running_tasks().pop().or_else(recall) {
+        let is_retried = |volume: &Value| {
+            volume["status"]["restoring"]["mode"] == "in_place" && view::state(volume) == "ready"
+        };
+        let restore =
+            || self.list("volumes").into_iter().find(|each| is_recalled(each) || is_retried(each));
+        while let Some(work) = self.running_tasks().pop().or_else(restore) {
             if Instant::now() > deadline {
                 return Err(format!("this does not end: {work}\n{}", self.daemon.log()));
             }
@@ -234,7 +247,7 @@ impl Site {
 
     fn volume_file(&self, volume: &Value) -> Result<PathBuf, String> {
         let pool = if volume["spec"]["pool"] == "cold" {
-            self.path("cold")
+            self.path(COLD_POOL)
         } else if view::node_of(volume) == SECOND_NODE {
             self.path(SECOND_NODE).join("pools")
         } else {
@@ -298,7 +311,7 @@ impl Site {
     pub fn pool_files(&self) -> Files {
         let mut files = files_in(&self.path(FIRST_NODE).join("pools"));
         files.extend(files_in(&self.path(SECOND_NODE).join("pools")));
-        files.extend(files_in(&self.path("cold")));
+        files.extend(files_in(&self.path(COLD_POOL)));
         files
     }
 

@@ -70,6 +70,10 @@ pub enum Fault {
     HideBackups,
     /// The clock is a year ahead, and is corrected afterwards.
     ClockAhead,
+    /// The second pool has this many KiB left.
+    FullPool(u64),
+    /// This is requested for the same VM at the same time.
+    Overlap(Operation),
 }
 
 /// The operations that are more frequent in a sequence. Some losses need several of them in a row.
@@ -79,7 +83,7 @@ pub enum Focus {
     Absence,
     OldState,
     Clocks,
-    /// Guests run on two nodes, whose daemons are never restarted.
+    /// Guests run on two nodes, and outlive their daemons.
     Guests,
     Keys,
 }
@@ -198,24 +202,60 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
 /// Faults are most frequent in the operations that copy or delete data.
 fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
     use Operation as Op;
-    let kill = Fault::Kill(rng.below(150));
+    let has_guests = focus == Focus::Guests;
+    if rng.below(if has_guests { 4 } else { 10 }) == 0
+        && let Some(other) = overlapping(rng, operation, focus)
+    {
+        return Fault::Overlap(other);
+    }
+
+    let kill = Fault::Kill(rng.below(if has_guests { 400 } else { 150 }));
+    let full = Fault::FullPool(rng.pick(&[0, 64, 320]));
+    let save = Fault::SaveState;
     let (one_in, faults): (u64, &[Fault]) = match operation {
-        _ if focus == Focus::Guests => return Fault::None,
-        Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool, Fault::StartWithoutPool]),
+        Op::Migrate | Op::Move | Op::Snapshot | Op::BackUp | Op::Clone if has_guests => {
+            (8, &[kill])
+        }
+        _ if has_guests => return Fault::None,
+        Op::Move => (3, &[kill, save, full, Fault::UnmountPool, Fault::StartWithoutPool]),
         Op::BackUp | Op::RunPolicy if focus == Focus::Clocks => (6, &[Fault::ClockAhead]),
         Op::Prune | Op::Scan | Op::Sync => {
             (2, &[kill, Fault::UnmountRepository, Fault::HideBackups])
         }
-        Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, Fault::SaveState]),
-        Op::Archive | Op::Recall => (4, &[kill, Fault::SaveState, Fault::UnmountRepository]),
+        Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, save, full]),
+        Op::Archive | Op::Recall => (4, &[kill, save, full, Fault::UnmountRepository]),
         Op::RotateKey => (4, &[kill]),
-        Op::BackUp | Op::DeleteBackup => (10, &[kill, Fault::UnmountRepository]),
-        Op::Clone | Op::DeleteVm | Op::Snapshot | Op::RestoreSnapshot | Op::RunPolicy => {
-            (12, &[kill])
-        }
+        Op::BackUp => (8, &[kill, save, full, Fault::UnmountRepository]),
+        Op::DeleteBackup => (10, &[kill, Fault::UnmountRepository]),
+        Op::Clone | Op::Snapshot | Op::RestoreSnapshot | Op::Resize => (6, &[kill, save, full]),
+        Op::DeleteVm | Op::RunPolicy => (12, &[kill]),
         _ => return Fault::None,
     };
     if rng.below(one_in) == 0 { rng.pick(faults) } else { Fault::None }
+}
+
+/// A second operation whose result does not depend on which of the two comes first.
+fn overlapping(rng: &mut Rng, first: Operation, focus: Focus) -> Option<Operation> {
+    use Operation as Op;
+    let mut others = vec![Op::Move, Op::Archive, Op::Prune, Op::Migrate, Op::Start, Op::Stop];
+    match first {
+        // A copy could have either content.
+        Op::Resize | Op::RestoreSnapshot | Op::RestoreInPlace => {}
+        Op::Move
+        | Op::Migrate
+        | Op::Archive
+        | Op::Recall
+        | Op::BackUp
+        | Op::Snapshot
+        | Op::DeleteSnapshot
+        | Op::Clone
+        | Op::CloneVolume
+        | Op::CloneSnapshot => others.extend([Op::Snapshot, Op::BackUp]),
+        _ => return None,
+    }
+
+    others.retain(|other| focus.factor(*other) > 0);
+    Some(rng.pick(&others))
 }
 
 /// The step that requests an operation of the conflict table.

@@ -48,6 +48,13 @@ impl View {
         self.vms.iter().chain(&self.volumes).chain(&self.snapshots).map(uid).collect()
     }
 
+    /// The VM with this name, or that of the volume or backup with this name.
+    pub fn vm_concerned(&self, name: &str) -> Option<&Value> {
+        self.vm_named(name)
+            .or_else(|| Some(self.user_of(with_name(&self.volumes, name)?)?.0))
+            .or_else(|| self.vm_named(text(&with_name(&self.backups, name)?["spec"]["vm"])))
+    }
+
     pub fn vm_named(&self, wanted: &str) -> Option<&Value> {
         with_name(&self.vms, wanted)
     }
