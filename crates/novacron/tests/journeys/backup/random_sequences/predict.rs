@@ -108,8 +108,13 @@ impl Predictor<'_> {
     fn backup_command(&self, words: &[&str]) -> Option<bool> {
         match words {
             ["create", vm, ..] => self.healthy_vm(vm).and(Some(true)),
-            ["scan" | "sync" | "prune" | "pin" | "unpin", ..] | ["policy", "create", ..] => {
-                Some(true)
+            ["scan" | "sync" | "pin" | "unpin", ..] | ["policy", "create", ..] => Some(true),
+            // An old state may list a backup or an archive that is gone, which stops a prune.
+            ["prune", ..] => {
+                let is_known = |backup| self.model.backups.contains_key(stored_id(backup));
+                let has_data = |volume| self.model.volumes.contains_key(&uid(volume));
+                (self.view.backups.iter().all(is_known) && self.view.volumes.iter().all(has_data))
+                    .then_some(true)
             }
             ["policy", "set", ..] => Some(self.view.policy.is_some()),
             ["policy", "run", ..] => {
