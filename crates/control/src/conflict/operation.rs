@@ -11,7 +11,7 @@ super::described_enum! {
         DeleteVm => "Delete a VM",
         MigrateLive => "Migrate a running VM",
         MigrateOffline => "Migrate a stopped VM",
-        MigrateDisks => "Migrate a VM with local or SAN volumes, in addition",
+        MigrateDisks => "Migrate local or SAN volumes with their VM",
         CloneVm => "Clone a VM",
         CreateTemplate => "Create a template from a VM",
         AddDisk => "Add a disk to a VM, or attach a backup to it",

@@ -49,8 +49,7 @@ impl Operation {
         match self {
             Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
                 WRITING,
-                COPYING,
-                &[Search, Archive, Backup, SnapshotCreation, SnapshotRestore, KeyRotation],
+                &[Search, Archive, VolumeCopy, SnapshotCreation, SnapshotRestore, KeyRotation],
             ]),
             Self::ChangePower | Self::CreateTemplate | Self::AddDisk => refused_during(&[VM_BUSY]),
             Self::UpdateVm => refused_during(&[&[VmDeletion, HypervisorOutage, Migration]]),
@@ -64,11 +63,11 @@ impl Operation {
             // Only the node that has such a volume can copy it.
             Self::MigrateDisks => refused_during(&[COPYING]),
 
-            // A migration deletes the files that a copy reads. A snapshot restore could come between
-            // the copies of two disks.
+            // A migration deletes the files that a copy reads.
             Self::CloneVm => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[&[Backup]])
             }
+            // A snapshot restore could come between the copies of two disks.
             Self::CloneVolume => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,
@@ -85,8 +84,11 @@ impl Operation {
                 SNAPSHOT_WORK,
                 &[Backup, KeyRotation],
             ]),
-            Self::RestoreSnapshot => refused_during(&[VM_BUSY, WRITING, COPYING])
-                .waits_for(&[SNAPSHOT_WORK, &[Search, Archive, Backup, KeyRotation]]),
+            // The node restores first, so a backup or snapshot of today's data would get the old data.
+            Self::RestoreSnapshot => {
+                refused_during(&[VM_BUSY, WRITING, COPYING, &[Backup, SnapshotCreation]])
+                    .waits_for(&[&[Search, Archive, KeyRotation]])
+            }
 
             // A backup leaves out the view of another backup.
             Self::BackUp => refused_during(&[VM_BUSY, WRITING, &[Backup, Search, Archive]])
@@ -142,10 +144,11 @@ impl Operation {
                 VolumeDeletion,
                 BackupRestore,
                 FailingRestore,
+                Archive,
                 BackupView,
                 KeyRotation,
             ]])
-            .waits_for(&[&[Migration, VolumeMove, Search, Archive, Backup, VolumeCopy]]),
+            .waits_for(&[&[Migration, VolumeMove, Search, Backup, VolumeCopy]]),
             Self::MoveReplica => refused_during(&[&[Import, Migration, Search]]),
         }
     }
