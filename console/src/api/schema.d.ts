@@ -3708,6 +3708,26 @@ export interface paths {
         patch: operations["patch_vm"];
         trace?: never;
     };
+    "/v1/projects/{project}/vms/{name}/actions": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows which actions the caller can take on a VM now. */
+        get: operations["get_vm_actions"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/vms/{name}/add-disk": {
         parameters: {
             query?: never;
@@ -4296,6 +4316,26 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_volume"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/actions": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows which actions the caller can take on a volume now. */
+        get: operations["get_volume_actions"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/volumes/{name}/archive": {
@@ -5919,6 +5959,22 @@ export interface components {
              * @default null
              */
             warning: string | null;
+        };
+        /** @description Whether an action can be taken now. */
+        AvailableAction: {
+            /** @description The caller's permissions and the object's state allow it. A request can still be refused for its arguments, or for lack of capacity. */
+            allowed: boolean;
+            /** @description Why it is not allowed. */
+            error?: components["schemas"]["Error"] | null;
+            /** @description The action's name, such as `start`, `snapshot` or `resize`. */
+            name: string;
+            /** @description The work in progress that it may have to wait for, such as `VM "web" is being backed up`. */
+            waiting_for: string[];
+        };
+        /** @description The actions of a VM or volume. */
+        AvailableActions: {
+            /** @description Each action, whether it is allowed or not. */
+            items: components["schemas"]["AvailableAction"][];
         };
         /** @description Marks a member that has not rejoined after a recovery. No VM starts while any member is awaited. */
         Awaited: {
@@ -29242,6 +29298,37 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    get_vm_actions: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Each action, with the reason if it is not allowed. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AvailableActions"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     add_disk_vm: {
         parameters: {
             query?: never;
@@ -30559,6 +30646,37 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    get_volume_actions: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Each action, with the reason if it is not allowed. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AvailableActions"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     archive_volume: {

@@ -1,6 +1,7 @@
 //! The operations of the API, by topic. Each module defines its operations next to their handlers;
 //! [`crate::operation`] explains how.
 
+mod actions;
 mod backup_files;
 mod bulk_imports;
 mod cluster;
@@ -37,6 +38,7 @@ use crate::operation::Operation;
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
         kinds::operations,
+        actions::operations,
         cluster::operations,
         ha::operations,
         consoles::operations,

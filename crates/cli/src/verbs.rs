@@ -1,5 +1,6 @@
 //! The verbs that all resource kinds share: create, list, show, set, edit, delete.
 
+pub mod actions;
 pub mod batch;
 pub mod delete;
 pub mod edit;

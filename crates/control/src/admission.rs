@@ -132,7 +132,7 @@ impl ProjectRef {
 impl<'a> Request<'a> {
     /// A request made by a controller, which uses the same admission as users. Controllers have no
     /// secrets to encrypt.
-    pub(crate) fn for_controller(
+    pub fn for_controller(
         actor: &'a str,
         state: &'a Snapshot,
         now: Time,

@@ -6,6 +6,7 @@
 //! commits the preconditions that they return, so two requests that arrive together get the same
 //! answers as if they had come one after the other.
 
+pub mod actions;
 mod activity;
 mod operation;
 mod subject;

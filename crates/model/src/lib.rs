@@ -6,6 +6,7 @@
 //! fields may be added with a default, never renamed or given a new meaning.
 
 pub mod autoscaling;
+pub mod available_action;
 pub mod backup;
 pub mod calendar;
 pub mod cluster;

@@ -13,7 +13,10 @@ const WIDTH: usize = 100;
 
 /// Each heading, without the word "commands", and the names of its commands in display order.
 const GROUPS: &[(&str, &str)] = &[
-    ("VM", "vm launch create clone list search show set edit rename revert delete export import"),
+    (
+        "VM",
+        "vm launch create clone list search show actions set edit rename revert delete export import",
+    ),
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
     ("Guest access", "console screen send-keys exec ssh file"),
     ("Auto-scaling", "template scaling-group"),

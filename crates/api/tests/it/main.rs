@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
+mod actions;
 mod alerts;
 mod auth;
 mod backups;

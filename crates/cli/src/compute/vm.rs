@@ -5,7 +5,7 @@ use clap::Subcommand;
 use crate::failure::Result;
 use crate::monitoring::metrics::{self, TopArgs};
 use crate::session::Session;
-use crate::verbs::{DeleteArgs, delete, edit};
+use crate::verbs::{DeleteArgs, actions, delete, edit};
 
 mod add_disk;
 mod boot_wait;
@@ -57,6 +57,12 @@ pub enum VmCommand {
     /// Show one VM
     #[command(visible_alias = "info")]
     Show {
+        /// Name of the VM
+        #[arg(value_name = "VM")]
+        name: String,
+    },
+    /// Show which actions you can take on a VM now, and why not the others
+    Actions {
         /// Name of the VM
         #[arg(value_name = "VM")]
         name: String,
@@ -158,6 +164,9 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::List(args) => search::list(session, &args).await,
         VmCommand::Search(args) => search::search(session, &args).await,
         VmCommand::Show { name } => session.show(&NOUN, &name).await,
+        VmCommand::Actions { name } => {
+            actions::print(session, &NOUN.path(&session.project, &name)).await
+        }
         VmCommand::Explain { name } => explain::explain(session, &name).await,
         VmCommand::Top(args) => metrics::vms(session, &args).await,
         VmCommand::Figures { name } => metrics::print_last_hour(session, &NOUN, &name).await,

@@ -104,6 +104,12 @@ pub enum VolumeCommand {
     },
     /// Export a volume as a disk image file
     Export(ExportArgs),
+    /// Show which actions you can take on a volume now, and why not the others
+    Actions {
+        /// Name of the volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
+    },
     /// Show a volume's past and predicted I/O
     Heat(super::tiering::volume::HeatArgs),
     /// Move the data of a detached volume, or one of a stopped VM, to a backup repository
@@ -315,6 +321,9 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         }
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        VolumeCommand::Actions { name } => {
+            crate::verbs::actions::print(session, &NOUN.path(&session.project, &name)).await
+        }
         VolumeCommand::Heat(args) => super::tiering::volume::heat(session, args).await,
         VolumeCommand::Archive(args) => super::tiering::volume::archive(session, args).await,
         VolumeCommand::Recall(args) => super::tiering::volume::recall(session, args).await,

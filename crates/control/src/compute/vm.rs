@@ -63,6 +63,7 @@ pub use clone::clone;
 pub(crate) use create::create_with_secrets;
 pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;
+pub(crate) use migrate::migration_operation;
 pub use power::{pause, reset, restart, resume, start, stop};
 pub(crate) use power::{set_run_state, stop_order};
 pub use restore::restore;

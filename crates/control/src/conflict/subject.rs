@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use novacron_model::compute::driver::Driver;
+use novacron_model::storage::volume::VolumeState;
 use novacron_model::{Kind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -38,6 +40,10 @@ impl<'a> Subject<'a> {
         Ok(Self { state, project: project.uid, vm, volumes: vec![Cow::Borrowed(volume)] })
     }
 
+    pub fn driver(&self) -> Option<Driver> {
+        self.vm.as_ref().map(|vm| vm.spec.driver)
+    }
+
     /// Fails during an activity, with an error that describes it.
     pub fn check_no(&self, activity: Activity) -> Result<()> {
         match activity.detection() {
@@ -50,6 +56,15 @@ impl<'a> Subject<'a> {
 
     pub fn has_any(&self, activities: &[Activity]) -> bool {
         activities.iter().any(|activity| self.check_no(*activity).is_err())
+    }
+
+    /// A copy that has failed keeps its source until somebody deletes it.
+    pub fn has_failed_copy(&self) -> bool {
+        self.volumes.iter().any(|volume| {
+            let uid = volume.meta.uid.to_string();
+            let copies = object::indexed::<Volume>(self.state, index::COPIES, &uid);
+            copies.iter().any(|copy| copy.status.state == VolumeState::Failed)
+        })
     }
 
     /// See [`super::admit_vm`].

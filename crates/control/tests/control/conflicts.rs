@@ -1,17 +1,21 @@
 //! Every pair of operations on a VM and its volume, one after the other and at the same time.
 
+mod manual;
 mod requests;
 
 use std::fmt::Write;
 
 use expect_test::expect_file;
+use novacron_control::Request;
 use novacron_control::backup::policy;
 use novacron_control::cluster::maintenance;
+use novacron_control::conflict::actions;
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::storage::archive::PROGRESS;
 use novacron_model::storage::volume_search::REQUESTED_AT;
-use novacron_model::{Backup, BackupPolicy, Bytes, Node, Pool, Snapshot, Vm, Volume};
+use novacron_model::{Backup, BackupPolicy, Bytes, Node, Pool, Snapshot, Task, Vm, Volume};
 use serde_json::json;
+use uuid::Uuid;
 
 use self::requests::{Admit, ON_VM, ON_VOLUME, VOLUME};
 use super::backup_fixture::Site;
@@ -30,7 +34,8 @@ fn all_requests() -> Vec<(String, Admit)> {
 fn after(world: &World, name: &str) -> Option<World> {
     let (_, admit) = all_requests().into_iter().find(|(each, _)| each == name).unwrap();
     let mut next = world.fork();
-    next.submit(|request| admit(request, "first")).ok()?;
+    let new_name = format!("new-{}", next.list::<Task>().len());
+    next.submit(|request| admit(request, &new_name)).ok()?;
     Some(next)
 }
 
@@ -141,6 +146,37 @@ fn each_pair_has_its_recorded_answer() {
     expect_file!["conflicts/answers.txt"].assert_eq(&text);
 }
 
+/// The actions of the VM and the volume that are not allowed, named as in [`all_requests`].
+fn refused_actions(world: &World) -> Vec<String> {
+    let state = world.snapshot();
+    let project = world.project();
+    let fresh_uid = &mut Uuid::nil;
+    let request = &mut Request::for_controller("test", &state, world.now, &project, fresh_uid);
+
+    let on_vm = actions::for_vm(request, &world.get("web"), &|_| Ok(())).unwrap();
+    let mut on_volume = actions::for_volume(request, &world.get(VOLUME), &|_| Ok(())).unwrap();
+    on_volume.items.iter_mut().for_each(|action| action.name.insert_str(0, "volume-"));
+
+    let all = on_vm.items.into_iter().chain(on_volume.items);
+    all.filter(|action| !action.allowed).map(|action| action.name).collect()
+}
+
+#[test]
+fn an_action_is_shown_as_refused_only_if_its_request_is() {
+    for (title, idle) in idle_worlds() {
+        for (first, busy) in busy_worlds(&idle) {
+            for second in refused_actions(&busy) {
+                let is_repeated_deletion = first == second && first.ends_with("delete");
+                let is_refused = after(&busy, &second).is_none();
+                assert!(is_refused || is_repeated_deletion, "{title}: {second} during {first}");
+            }
+        }
+    }
+
+    let moving = after(&stopped_vm(false), "volume-move").unwrap();
+    assert!(refused_actions(&moving).contains(&"snapshot".to_owned()));
+}
+
 #[test]
 fn a_drain_does_not_stop_a_vm_that_can_migrate_later() {
     let running = after_finished(&stopped_vm(false), "start");
@@ -152,6 +188,13 @@ fn a_drain_does_not_stop_a_vm_that_can_migrate_later() {
 
         world.run_planners();
         assert_eq!(world.get::<Vm>("web").spec.run, Run::Running, "{work}");
+
+        if let Some(copy) = world.list::<Volume>().iter().find(|each| each.name() != VOLUME) {
+            let data = json!({"error": novacron_model::Error::unavailable("the pool is full")});
+            world.report(&world.key::<Volume>(copy.name()), "data", &data);
+            world.run_planners();
+            assert_eq!(world.get::<Vm>("web").spec.run, Run::Stopped, "a failed clone never ends");
+        }
     }
 }
 

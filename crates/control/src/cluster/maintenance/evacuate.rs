@@ -50,7 +50,7 @@ pub(super) fn plan(
 
         // A VM that can migrate later must not be stopped.
         if let Some(stop_order) = desired.stop.as_ref().filter(|_| is_up(vm))
-            && !Subject::vm(state, vm)?.has_any(DELAYS_MIGRATION)
+            && !can_migrate_later(state, vm)?
         {
             return requests::stop(state, vm, stop_order, away, now).map(Plan::commit);
         }
@@ -59,6 +59,11 @@ pub(super) fn plan(
         return Ok(Plan::default());
     }
     Ok(Plan::wake(Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))))
+}
+
+fn can_migrate_later(state: &Snapshot, vm: &Object<Vm>) -> Result<bool> {
+    let subject = Subject::vm(state, vm)?;
+    Ok(subject.has_any(DELAYS_MIGRATION) && !subject.has_failed_copy())
 }
 
 /// The VMs of a node in the order in which they leave it.
