@@ -291,6 +291,14 @@ test('a stopped VM is cloned directly, and a running one through a temporary sna
   }
 })
 
+test('a menu gives the reason why the server would refuse an action', async () => {
+  await page.goto(`${server.base}/p/default/volumes`)
+  await page.getByRole('button', { name: 'More for web-root' }).click()
+  await page.getByRole('menuitem', { name: 'Delete', disabled: true }).press('Enter')
+  await page.getByText(/"web-root" is attached to VM "web"/).waitFor()
+  assert.equal(await page.getByRole('dialog').count(), 0)
+})
+
 test('volumes and images show what uses them', async () => {
   await server.cli('snapshot', 'create', 'web', 'before')
   const cell = async (row, title) => {

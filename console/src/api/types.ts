@@ -160,6 +160,7 @@ export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
 export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
 export type TieringPolicy = Obj<Sent<S['TieringPolicySpec']>, Sent<S['TieringPolicyStatus']>>
 export type TieringReport = Sent<S['TieringReport']>
+export type AvailableActions = Sent<S['AvailableActions']>
 export type VolumeHeat = Sent<S['VolumeHeat']>
 export type ScalingGroup = Obj<Sent<S['ScalingGroupSpec']>, Sent<S['ScalingGroupStatus']>>
 export type ScalingSimulation = S['ScalingSimulation']

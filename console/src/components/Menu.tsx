@@ -1,5 +1,7 @@
 // A button with a menu, in the browser's top layer so that no scrolling box clips it.
 import { useId, useLayoutEffect, useRef, useState, type ReactNode } from 'react'
+import { useActionErrors, type ActionTarget } from '../api/useActionErrors'
+import { notifyError } from './notices'
 
 export interface MenuItem {
   label: string
@@ -9,6 +11,8 @@ export interface MenuItem {
   danger?: boolean
   /** Makes the item a checkbox and sets its state. */
   checked?: boolean
+  /** The server's name for this action on the menu's `target`. */
+  action?: string
 }
 
 interface Props {
@@ -18,9 +22,11 @@ interface Props {
   className?: string
   /** Stays open, so that several entries can be ticked. */
   sticky?: boolean
+  /** While the menu is open, the server is asked which actions on it would be refused. */
+  target?: ActionTarget
 }
 
-export function Menu({ label, button, items, className = 'btn', sticky }: Props) {
+export function Menu({ label, button, items, className = 'btn', sticky, target }: Props) {
   const id = useId()
   const trigger = useRef<HTMLButtonElement>(null)
   const list = useRef<HTMLDivElement>(null)
@@ -45,12 +51,13 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
     event.stopPropagation()
     all[step % all.length]?.focus()
   }
-  const select = (item: MenuItem) => {
+  const select = (item: MenuItem, refusal: string | undefined) => {
     if (!sticky) {
       list.current?.hidePopover()
       trigger.current?.focus()
     }
-    item.onSelect()
+    if (refusal) notifyError('This is not possible now', new Error(refusal))
+    else item.onSelect()
   }
   return (
     <>
@@ -77,14 +84,41 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
         onKeyDown={onKeyDown}
         className="panel fixed m-0 max-h-[70dvh] min-w-44 overflow-y-auto bg-raised p-1 shadow-lg"
       >
-        {open &&
-          items.map((item) => <Entry key={item.label} item={item} onSelect={() => select(item)} />)}
+        {open && <Entries items={items} target={target} onSelect={select} />}
       </div>
     </>
   )
 }
 
-function Entry({ item, onSelect }: { item: MenuItem; onSelect: () => void }) {
+interface EntriesProps {
+  items: MenuItem[]
+  target: ActionTarget | undefined
+  onSelect: (item: MenuItem, refusal: string | undefined) => void
+}
+
+function Entries({ items, target, onSelect }: EntriesProps) {
+  const errors = useActionErrors(target)
+  return items.map((item) => {
+    const refusal = item.action && errors.get(item.action)
+    return (
+      <Entry
+        key={item.label}
+        item={item}
+        refusal={refusal}
+        onSelect={() => onSelect(item, refusal)}
+      />
+    )
+  })
+}
+
+interface EntryProps {
+  item: MenuItem
+  /** A refused item keeps the focus and its clicks, so that everyone can get at the reason. */
+  refusal: string | undefined
+  onSelect: () => void
+}
+
+function Entry({ item, refusal, onSelect }: EntryProps) {
   const choice = item.checked !== undefined
   return (
     <button
@@ -92,7 +126,9 @@ function Entry({ item, onSelect }: { item: MenuItem; onSelect: () => void }) {
       role={choice ? 'menuitemcheckbox' : 'menuitem'}
       aria-checked={choice ? item.checked : undefined}
       disabled={item.disabled}
-      className={`flex h-8 w-full items-center gap-2 rounded px-2 text-left whitespace-nowrap hover:bg-hover focus:bg-hover disabled:opacity-50 ${item.danger ? 'text-bad' : ''}`}
+      aria-disabled={refusal ? true : undefined}
+      title={refusal}
+      className={`flex h-8 w-full items-center gap-2 rounded px-2 text-left whitespace-nowrap hover:bg-hover focus:bg-hover disabled:opacity-50 aria-disabled:opacity-50 ${item.danger ? 'text-bad' : ''}`}
       onClick={onSelect}
     >
       <span className="inline-flex w-4 justify-center" aria-hidden="true">

@@ -2,6 +2,7 @@
 import { Ellipsis } from 'lucide-react'
 import { useState, type ReactNode } from 'react'
 import type { ObjectRef } from '../api/types'
+import type { ActionTarget } from '../api/useActionErrors'
 import { DeleteDialog } from './DeleteDialog'
 import { Menu, type MenuItem } from './Menu'
 import { RenameDialog } from './RenameDialog'
@@ -14,9 +15,10 @@ interface Props {
   name: string
   /** `false` stands for an action that this row does not have. */
   actions: (RowAction | false)[]
+  target?: ActionTarget
 }
 
-export function RowMenu({ name, actions }: Props) {
+export function RowMenu({ name, actions, target }: Props) {
   const [opened, setOpened] = useState<string>()
   const offered = actions.filter((action) => action !== false)
   if (offered.length === 0) return null
@@ -33,6 +35,7 @@ export function RowMenu({ name, actions }: Props) {
         className="btn btn-quiet btn-icon h-7 w-7 align-middle"
         button={<Ellipsis size={16} aria-hidden="true" />}
         items={items}
+        target={target}
       />
       {open && 'dialog' in open && open.dialog(() => setOpened(undefined))}
     </>
@@ -42,6 +45,7 @@ export function RowMenu({ name, actions }: Props) {
 /** `called` replaces the object's name in the dialog. */
 export const deleteAction = (target: ObjectRef, verb = 'Delete', called?: string): RowAction => ({
   label: verb,
+  action: 'delete',
   danger: true,
   dialog: (close) => (
     <DeleteDialog targets={[target]} verb={verb} called={called} onClose={close} />
@@ -50,5 +54,6 @@ export const deleteAction = (target: ObjectRef, verb = 'Delete', called?: string
 
 export const renameAction = (target: ObjectRef): RowAction => ({
   label: 'Rename',
+  action: 'rename',
   dialog: (close) => <RenameDialog target={target} onClose={close} />,
 })

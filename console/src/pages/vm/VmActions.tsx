@@ -74,6 +74,7 @@ function PowerButton({ vm }: { vm: Vm }) {
         label={`Power actions for ${vm.meta.name}`}
         className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
         button={<ChevronDown size={14} aria-hidden="true" />}
+        target={{ kind: 'vm', object: vm }}
         items={powerItems(vm, setConfirming)}
       />
       {confirming && (

@@ -52,31 +52,37 @@ export function VmMenu({ vm, className, rest, onDeleted, onRenamed }: Props) {
         label={`More for ${vm.meta.name}`}
         className={className}
         button={<Ellipsis size={16} aria-hidden="true" />}
+        target={{ kind: 'vm', object: vm }}
         items={[
           ...(rest ? [] : powerItems(vm, setOverlay)),
           ...needing('snapshots', {
             label: 'Take a snapshot …',
+            action: 'snapshot',
             icon: <Camera size={size} />,
             onSelect: () => setOverlay('snapshot'),
           }),
           ...needing('clone', {
             label: 'Clone …',
+            action: 'clone',
             icon: <Copy size={size} />,
             onSelect: () => setOverlay('clone'),
           }),
           ...needing('migration', {
             label: 'Migrate …',
+            action: 'migrate',
             icon: <MoveRight size={size} />,
             onSelect: () => setOverlay('migrate'),
           }),
           {
             label: 'Rename …',
+            action: 'rename',
             icon: <TextCursorInput size={size} />,
             onSelect: () => setOverlay('rename'),
           },
           { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOverlay('label') },
           {
             label: vm.spec.protected ? 'Unprotect' : 'Protect',
+            action: 'update',
             icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />,
             onSelect: () => void protect(vm, !vm.spec.protected),
           },
@@ -87,6 +93,7 @@ export function VmMenu({ vm, className, rest, onDeleted, onRenamed }: Props) {
           }),
           {
             label: 'Delete …',
+            action: 'delete',
             icon: <Trash2 size={size} />,
             onSelect: () => setOverlay('delete'),
             danger: true,

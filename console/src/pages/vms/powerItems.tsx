@@ -16,34 +16,51 @@ export function powerItems(vm: Vm, ask: (verb: ForceAction) => void): MenuItem[]
   const needing = (capability: Capability, item: MenuItem): MenuItem[] =>
     supports(vm, capability) ? [item] : []
   return [
-    { label: 'Start', icon: <Play size={ICON} />, onSelect: run('start'), disabled: !verbs.start },
-    { label: 'Stop', icon: <Square size={ICON} />, onSelect: run('stop'), disabled: !verbs.stop },
+    {
+      label: 'Start',
+      action: 'start',
+      icon: <Play size={ICON} />,
+      onSelect: run('start'),
+      disabled: !verbs.start,
+    },
+    {
+      label: 'Stop',
+      action: 'stop',
+      icon: <Square size={ICON} />,
+      onSelect: run('stop'),
+      disabled: !verbs.stop,
+    },
     {
       label: 'Restart',
+      action: 'restart',
       icon: <RotateCcw size={ICON} />,
       onSelect: run('restart'),
       disabled: !verbs.restart,
     },
     ...needing('pause', {
       label: 'Pause',
+      action: 'pause',
       icon: <Pause size={ICON} />,
       onSelect: run('pause'),
       disabled: !verbs.pause,
     }),
     ...needing('pause', {
       label: 'Resume',
+      action: 'resume',
       icon: <Play size={ICON} />,
       onSelect: run('resume'),
       disabled: !verbs.resume,
     }),
     ...needing('reset', {
       label: 'Reset …',
+      action: 'reset',
       icon: <Zap size={ICON} />,
       onSelect: () => ask('reset'),
       disabled: !verbs.restart,
     }),
     {
       label: 'Force off …',
+      action: 'stop',
       icon: <Power size={ICON} />,
       onSelect: () => ask('cut'),
       disabled: !verbs.stop,

@@ -161,10 +161,11 @@ function AttachedTo({ volume }: { volume: Volume }) {
 
 function Actions({ volume }: { volume: Volume }) {
   const { name } = volume.meta
-  const { attachment, state, moving } = volume.status
+  const { attachment, state } = volume.status
   const hasSystemRole = useSystemRole()
   const detachFrom = (vm: string): RowAction => ({
     label: `Detach from ${vm}`,
+    action: 'detach',
     onSelect: () =>
       void detach(projectOf(volume), vm, name).catch((error: unknown) =>
         notifyError(`Cannot detach ${name} from ${vm}`, error),
@@ -172,29 +173,33 @@ function Actions({ volume }: { volume: Volume }) {
   })
   const attach: RowAction = {
     label: 'Attach',
+    action: 'attach',
     disabled: !['ready', 'archived'].includes(state),
     dialog: (close) => <AttachDialog volume={volume} onClose={close} />,
   }
   return (
     <RowMenu
       name={name}
+      target={{ kind: 'volume', object: volume }}
       actions={[
         attachment ? detachFrom(attachment.vm) : attach,
         {
           label: 'Resize or limit',
+          action: 'update',
           dialog: (close) => <ChangeDialog volume={volume} onClose={close} />,
         },
         { label: 'Clone', dialog: (close) => <CloneDialog volume={volume} onClose={close} /> },
         {
           label: 'Move to another pool',
-          disabled: state !== 'ready' || Boolean(moving),
+          action: 'move',
+          disabled: state !== 'ready',
           dialog: (close) => <MoveDialog volume={volume} onClose={close} />,
         },
         ...replicaActions(volume, hasSystemRole),
         volume.spec.encrypted
           ? {
               label: 'Rotate the key',
-              disabled: state !== 'ready',
+              action: 'rotate-key',
               dialog: (close) => <RotateKeyDialog volume={volume} onClose={close} />,
             }
           : {
