@@ -22,7 +22,7 @@ use crate::tenancy::quota;
 /// How often a found volume checks for the pool, repository or key that it needs.
 const RETRY_DELAY: Seconds = Seconds(5);
 
-/// Requests a search for every volume that may have data, and stops the imports that write to any.
+/// Requests a search for every volume that may have data.
 pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     for volume in object::list::<Volume>(state, None) {
         let status = &volume.status;
@@ -35,8 +35,7 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
         object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
         delete_section(txn, state, &volume_key, RESULT);
     }
-    super::san::forget_boot_ids(txn, state)?;
-    crate::compute::import::bulk::abandon_all(txn, state, now)
+    super::san::forget_boot_ids(txn, state)
 }
 
 /// What the search waits for.

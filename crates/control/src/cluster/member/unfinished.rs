@@ -11,7 +11,9 @@ use novacron_store::{Key, Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, rewrite};
 use crate::backup::policy;
+use crate::compute::import::bulk;
 use crate::compute::vm::ORDERS;
+use crate::conflict::Activity;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index;
 use crate::storage::{archive, volume_search};
@@ -19,12 +21,12 @@ use crate::tenancy::quota;
 
 /// Needs cluster version 5 on every member that will read the state.
 pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
-    volume_search::request_all(txn, state, now)?;
-    crate::cluster::host_operation::abandon(txn, state, now)?;
-    for vm in object::list::<Vm>(state, None) {
-        cancel_rollback(txn, state, &vm, now)?;
+    for activity in Activity::ALL {
+        stop(txn, state, *activity, now)?;
     }
-    forget_pending_snapshots(txn, state, now)?;
+
+    // The rest belongs to no VM or volume.
+    crate::cluster::host_operation::abandon(txn, state, now)?;
     for running in object::list::<BackupPolicy>(state, None) {
         if running.status.run.is_some() {
             txn.deletes.push(Key::from(key::section(&key_of(state, &running)?, policy::RUN)));
@@ -36,12 +38,43 @@ pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()>
             object::remove(txn, state, Some(ProjectRef::of(state, &backup)?.uid), &backup);
         }
     }
-    for volume in object::list::<Volume>(state, None) {
-        if volume.meta.deleting.is_some() {
-            archive::abandon(state, txn, &volume)?;
-        }
-    }
     Ok(())
+}
+
+/// Every activity of the conflict table is stopped here, or has a reason why it may go on.
+#[expect(clippy::match_same_arms, reason = "each arm has its own reason")]
+fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Result<()> {
+    match activity {
+        Activity::Import => bulk::abandon_all(txn, state, now),
+        Activity::SnapshotCreation => forget_pending_snapshots(txn, state, now),
+        Activity::SnapshotRestore => {
+            object::iter::<Vm>(state, None).try_for_each(|vm| cancel_rollback(txn, state, &vm, now))
+        }
+        // A later deletion with `force` may have chosen to keep the archive.
+        Activity::VolumeDeletion => object::iter::<Volume>(state, None)
+            .filter(|volume| volume.meta.deleting.is_some())
+            .try_for_each(|volume| archive::abandon(state, txn, &volume)),
+        Activity::Search => volume_search::request_all(txn, state, now),
+
+        // A node does nothing else with a volume until it has found it. What it finds replaces these.
+        Activity::VolumeMove
+        | Activity::Archive
+        | Activity::BackupRestore
+        | Activity::FailingRestore => Ok(()),
+        // The new era of the VM's placement aborts it, with every cluster version.
+        Activity::Migration => Ok(()),
+        // These keep a result that exists already.
+        Activity::Backup | Activity::VolumeCopy | Activity::TemplateCopy => Ok(()),
+        // It writes only while the stored key opens the disk.
+        Activity::KeyRotation => Ok(()),
+        // Nobody can have cancelled these.
+        Activity::VmDeletion | Activity::SnapshotDeletion => Ok(()),
+        // These are states; there is nothing to stop.
+        Activity::HypervisorOutage
+        | Activity::Guest
+        | Activity::Attachment
+        | Activity::BackupView => Ok(()),
+    }
 }
 
 /// Taking such a snapshot now would replace the one on the disks with today's content. A clone
