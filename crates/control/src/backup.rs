@@ -44,6 +44,7 @@ use crate::compute::vm;
 use crate::conflict::{self, Operation};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
+use crate::reference::recorded::{self, RecordedTargets};
 use crate::storage::storage_placement::{self, LOCATION};
 use crate::task::{Verdict, goal};
 use crate::{reference, task};
@@ -83,6 +84,8 @@ impl Resource for Backup {
         request.put_new(&mut txn, &backup, rows)?;
         let backup_key = store_key::object::<Self>(scope, backup.name());
         object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
+        let targets = RecordedTargets::of_vm(state, project.uid, &vm)?;
+        targets.write(&mut txn, &backup_key, recorded::SECTION)?;
         assign(&mut txn, state, &backup_key, &node, running_rows(&project, &vm))?;
         let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
         Ok(Admitted::task(txn, task))

@@ -7,6 +7,7 @@
 mod binding;
 mod deletion;
 mod migration;
+pub(crate) mod recorded;
 
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageState};

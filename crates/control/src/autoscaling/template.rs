@@ -1,7 +1,8 @@
 //! Admission of templates, and their versions.
 //!
-//! A version's number is the generation that wrote it. Each version has two sections: `versions/N`
-//! with a summary, and `definitions/N` with the whole spec, which the API never returns.
+//! A version's number is the generation that wrote it. Each version has three sections: `versions/N`
+//! with a summary, `definitions/N` with the whole spec, and `targets/N` with the UIDs behind its
+//! names. The API returns only the first.
 
 mod launch;
 mod source;
@@ -26,6 +27,7 @@ use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, d
 use crate::compute::vm;
 use crate::index::{self, Row, row};
 use crate::reference;
+use crate::reference::recorded::RecordedTargets;
 use crate::storage::storage_placement;
 
 pub use launch::launch;
@@ -129,18 +131,22 @@ impl Resource for Template {
 
 const PASSWORD: &str = "spec.vm.cloud_init.password";
 
-/// The definition of a version.
+/// The definition of a version, with today's names.
 pub(super) fn definition(
     state: &Snapshot,
     project: Uuid,
     template: &TemplateRef,
 ) -> Result<TemplateSpec> {
     let template_key = key::object::<Template>(Some(project), template.name.as_str());
-    let section = format!("definitions/{}", template.version);
-    object::section(state, &template_key, &section)?.ok_or_else(|| {
-        Error::invalid("spec.template_version", format!("{template} does not exist"))
-            .hint(format!("`novacron template show {}` lists the versions", template.name))
-    })
+    let [_, section, targets] = sections(template.version);
+    let mut spec: TemplateSpec =
+        object::section(state, &template_key, &section)?.ok_or_else(|| {
+            Error::invalid("spec.template_version", format!("{template} does not exist"))
+                .hint(format!("`novacron template show {}` lists the versions", template.name))
+        })?;
+
+    RecordedTargets::read(state, project, &template_key, &targets)?.update_spec(&mut spec.vm)?;
+    Ok(spec)
 }
 
 /// The index rows that keep what a version names from being deleted or renamed.
@@ -177,8 +183,10 @@ fn add_version(
     }
     spec.vm.run = Run::Running;
     let mut rows = network_rows(request.state, &project, spec)?;
-    if let Some((image, _)) = copy {
-        rows.push(row(index::IMAGE, &image));
+    let mut recorded = RecordedTargets::of_spec(request.state, project.uid, &spec.vm)?;
+    if let Some((image, _)) = &copy {
+        rows.push(row(index::IMAGE, &image.uid));
+        recorded.targets.push(image.clone());
     } else {
         check(request, spec)?;
         if let Some(image) = image_of(request.state, &project, spec)? {
@@ -189,14 +197,15 @@ fn add_version(
     let template_key = key::object::<Template>(Some(project.uid), &name);
     let (cpus, memory, image) = (spec.vm.cpus, spec.vm.memory, spec.vm.image.clone());
     let summary = TemplateVersion { version, created: request.now, cpus, memory, image };
-    let [summary_section, definition_section] = sections(version);
+    let [summary_section, definition_section, targets_section] = sections(version);
     object::put_section(txn, request.state, &template_key, &summary_section, &summary, vec![])?;
     object::put_section(txn, request.state, &template_key, &definition_section, &*spec, vec![])?;
+    recorded.write(txn, &template_key, &targets_section)?;
     Ok((rows, copy.map(|(_, task)| task)))
 }
 
-fn sections(version: u64) -> [String; 2] {
-    [format!("versions/{version}"), format!("definitions/{version}")]
+fn sections(version: u64) -> [String; 3] {
+    [format!("versions/{version}"), format!("definitions/{version}"), format!("targets/{version}")]
 }
 
 /// Rejects settings that must be unique to one VM, then admits a member without committing it.
@@ -296,9 +305,14 @@ fn delete_copies(
     new: &TemplateSpec,
     pruned: &[u64],
 ) -> Result<()> {
-    let kept = old.status.versions.iter().filter(|summary| !pruned.contains(&summary.version));
-    let kept: Vec<_> = kept.filter_map(|it| it.image.as_ref()).chain(&new.vm.image).collect();
-    for image in unused_images(request.state, &request.project_ref()?, old) {
+    let project = request.project_ref()?;
+    let mut kept = Vec::from_iter(new.vm.image.clone());
+    for summary in old.status.versions.iter().filter(|summary| !pruned.contains(&summary.version)) {
+        let version = TemplateRef { name: old.name().parse()?, version: summary.version };
+        kept.extend(definition(request.state, project.uid, &version)?.vm.image);
+    }
+
+    for image in unused_images(request.state, &project, old) {
         if !kept.iter().any(|name| name.as_str() == image.name()) {
             delete_copy(request, txn, old, &image)?;
         }

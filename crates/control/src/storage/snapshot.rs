@@ -16,6 +16,7 @@ use crate::cluster::member::version;
 use crate::conflict::{self, Operation};
 use crate::index::{self, row};
 use crate::plan::Plan;
+use crate::reference::recorded::{self, RecordedTargets};
 use crate::storage::{storage_placement, volume_copy};
 use crate::task;
 
@@ -110,6 +111,11 @@ pub(crate) fn take(
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
     let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
+
+    let snapshot_key = key::object::<Snapshot>(Some(project.uid), snapshot.name());
+    let targets = RecordedTargets::of_vm(request.state, project.uid, vm)?;
+    targets.write(txn, &snapshot_key, recorded::SECTION)?;
+
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     conflict::record_snapshot(txn, request.state, &vm_key, snapshot.meta.uid)?;
     Ok(snapshot)

@@ -54,6 +54,7 @@ mod scaling_policies;
 mod schedules;
 mod scheduling_rounds;
 mod storage_migration;
+mod stored_specs;
 mod tasks;
 mod templates;
 mod tiering;

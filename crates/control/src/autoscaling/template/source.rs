@@ -9,7 +9,7 @@ use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageSpec, VmCopy};
 use novacron_model::storage::pool;
 use novacron_model::storage::snapshot::SnapshotSpec;
-use novacron_model::{Error, Image, Name, Object, Result, Template, Vm, Volume, key};
+use novacron_model::{Error, Image, Name, Object, ObjectRef, Result, Template, Vm, Volume, key};
 use novacron_store::{Txn, object};
 use uuid::Uuid;
 
@@ -26,10 +26,12 @@ const IMAGE_LABEL: &str = "template";
 pub(super) fn is_copy_for(image: &Object<Image>, template: &Object<Template>) -> bool {
     matches!(image.spec.source, ImageSource::Vm(_))
         && image.meta.labels.get(IMAGE_LABEL).is_some_and(|name| name == template.name())
+        // A user who has renamed it wants to keep it.
+        && image.name().starts_with("template-")
         && image.meta.created >= template.meta.created
 }
 
-/// Replaces the definition in `spec` with that of `spec.from`. Returns the uids of the image and of
+/// Replaces the definition in `spec` with that of `spec.from`. Returns the image and the UID of
 /// its task, if disks are copied.
 pub(super) fn copy_vm(
     request: &mut Request<'_>,
@@ -37,7 +39,7 @@ pub(super) fn copy_vm(
     template: &str,
     version: u64,
     spec: &mut TemplateSpec,
-) -> Result<Option<(Uuid, Uuid)>> {
+) -> Result<Option<(ObjectRef, Uuid)>> {
     let Some(from) = &mut spec.from else { return Ok(None) };
     let project = Some(request.project_ref()?.uid);
     let source: Object<Vm> =
@@ -60,6 +62,9 @@ pub(super) fn copy_vm(
     for (position, disk) in spec.vm.disks.iter_mut().enumerate() {
         let Some(name) = disk.volume.take() else { continue };
         let volume = object::expect::<Volume>(request.state, project, name.as_str())?;
+        if copies_disks && vm::is_stopped(&source) {
+            txn.merge(conflict::admit_volume(request.state, Operation::CloneVolume, &volume)?);
+        }
         (disk.size, disk.pool) = (Some(volume.spec.size), Some(volume.spec.pool));
         let is_from_vm_image = volume.spec.image == spec.vm.image
             && (position == 0 || volume.spec.image_disk.is_some());
@@ -70,7 +75,7 @@ pub(super) fn copy_vm(
     }
     let (image, task) = copy_disks(request, txn, &source, template, version)?;
     spec.vm.image = Some(Name::new(image.name())?.into());
-    Ok(Some((image.meta.uid, task)))
+    Ok(Some((image.reference(), task)))
 }
 
 /// Adds the image, and the snapshot that it is read from unless the VM is stopped.

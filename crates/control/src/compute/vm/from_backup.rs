@@ -11,7 +11,7 @@ use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
 use novacron_model::{
-    Backup, DeviceClass, Error, Group, Image, Name, Network, Node, Object, Result, Task, Vm,
+    Backup, DeviceClass, Error, Group, Image, Kind, Name, Network, Node, Object, Result, Task, Vm,
     Volume, key, network,
 };
 use novacron_store::{Snapshot, Txn, object};
@@ -22,7 +22,9 @@ use super::{check, copy_identity, disks, ha, hardware, ports, schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
 use crate::backup::restore::{RESTORED_FROM, RestoreSource};
+use crate::events::display_ref;
 use crate::network::port::address_row;
+use crate::reference::recorded::{self, RecordedTargets};
 use crate::{reference, task};
 
 /// The upper bound of the numeric suffix for a volume whose name is taken.
@@ -59,6 +61,7 @@ pub(crate) fn create_from_backup(
         cloud_init.hostname.take_if(|_| *name != backup.spec.vm);
         check::cloud_init(request, cloud_init, None)?;
     }
+    log.extend(update_references(state, &project, &backup_key, &mut spec, source.body)?);
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
     let mut rows = Vec::new();
@@ -135,6 +138,26 @@ fn check_spec(
     schedule::check(spec)?;
     ha::check(state, project, spec, &disks.created)?;
     check::node_selector(spec)
+}
+
+/// Follows renames. Returns a log line for each object that has the name of a deleted one: after an
+/// accident, that is how the VM gets its network back.
+fn update_references(
+    state: &Snapshot,
+    project: &ProjectRef,
+    backup_key: &str,
+    spec: &mut VmSpec,
+    body: &BackupRestoreRequest,
+) -> Result<Vec<String>> {
+    let mut saved = RecordedTargets::read(state, project.uid, backup_key, recorded::SECTION)?;
+
+    // A mapping names a network as the backup does.
+    let is_mapped = |name: &str| body.networks.iter().any(|mapping| mapping.from.as_str() == name);
+    saved.targets.retain(|target| target.kind != Network::KIND || !is_mapped(&target.name));
+    saved.update_spec(spec)?;
+
+    let replaced = saved.replacements.iter().map(display_ref);
+    Ok(replaced.map(|name| format!("{name} was replaced after the backup")).collect())
 }
 
 fn resolve_boot_image(

@@ -20,6 +20,8 @@ use crate::admission::{
 };
 use crate::conflict::{self, Activity, Operation, Subject};
 use crate::events::CONTROL;
+use crate::events::display_ref;
+use crate::reference::recorded::{self, RecordedTargets};
 use crate::storage::snapshot::memory;
 use crate::storage::volume_copy;
 
@@ -38,14 +40,11 @@ pub fn restore(
     let project = request.project_ref()?;
     let snapshot = find_snapshot(request, vm, body)?;
     let mut data = snapshot.status.data.clone().unwrap_or_default();
-    if let Some(hardware) = &mut data.hardware {
-        keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
-    }
-
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
     let mut new = vm.clone();
     if body.hardware || with_memory {
-        let hardware = data.hardware.as_ref().ok_or_else(|| lacks(&snapshot, "hardware"))?;
+        let hardware = data.hardware.as_mut().ok_or_else(|| lacks(&snapshot, "hardware"))?;
+        update_references(request, &snapshot, vm, hardware)?;
         new.spec.cdroms.clone_from(&hardware.cdroms);
         new.spec.revert_to(hardware);
     }
@@ -143,6 +142,37 @@ fn replace_orders(
     let orders_key = key::section(vm_key, ORDERS);
     txn.puts.retain(|put| put.key.as_str() != orders_key);
     object::put_section(txn, state, vm_key, ORDERS, orders, Vec::new())
+}
+
+/// Gives the snapshot's hardware today's names and network rules. Refuses an object that has only
+/// the name of a deleted one, unless the VM uses it already.
+fn update_references(
+    request: &Request<'_>,
+    snapshot: &Object<Snapshot>,
+    vm: &Object<Vm>,
+    hardware: &mut Hardware,
+) -> Result<()> {
+    let project = request.project_ref()?.uid;
+    let snapshot_key = key::object::<Snapshot>(Some(project), snapshot.name());
+    let mut saved =
+        RecordedTargets::read(request.state, project, &snapshot_key, recorded::SECTION)?;
+    saved.update_devices(&mut hardware.nics, &mut hardware.cdroms)?;
+    keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
+
+    // Today's rules may have taken the place of a replaced security group.
+    let mut restored = vm.spec.clone();
+    restored.cdroms.clone_from(&hardware.cdroms);
+    restored.revert_to(hardware);
+    let needed = RecordedTargets::of_spec(request.state, project, &restored)?.targets;
+    saved.replacements.retain(|other| needed.contains(other));
+
+    let in_use = RecordedTargets::of_vm(request.state, project, vm)?.targets;
+    let Some(other) = saved.replacements.iter().find(|other| !in_use.contains(other)) else {
+        return Ok(());
+    };
+    let message =
+        format!("{} was replaced after snapshot \"{}\"", display_ref(other), snapshot.name());
+    Err(Error::conflict(message).hint("add the new one to the VM first, or restore only the disks"))
 }
 
 /// Gives the snapshot's NICs today's rules, so that a restore opens nothing that was closed since.
