@@ -3,11 +3,14 @@
 use novacron_model::compute::vm::VmState;
 use novacron_model::network::floating_ip::BINDING;
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Backup, Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key};
+use novacron_model::{
+    Backup, BackupPolicy, Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key,
+};
 use novacron_store::object;
 
 use super::busy;
 use super::changes::Changes;
+use crate::backup::policy;
 use crate::compute::vm::{ORDERS, PLACEMENT, is_stopped};
 use crate::conflict::{self, Operation};
 use crate::index;
@@ -30,6 +33,14 @@ pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -
         if backup.as_str().starts_with(&key::prefix::<Backup>(Some(changes.project))) {
             changes.replace(backup.as_str(), "spec.vm", old, new)?;
         }
+    }
+    for running in object::iter::<BackupPolicy>(changes.state, Some(changes.project)) {
+        changes.replace(
+            &key::section(&changes.key(&running), policy::RUN),
+            "vms.name",
+            old,
+            new,
+        )?;
     }
     for floating in object::list::<FloatingIp>(changes.state, Some(changes.project)) {
         let floating_key = changes.key(&floating);

@@ -207,6 +207,20 @@ fn a_policy_waits_for_another_backup_of_the_same_vm() {
 }
 
 #[test]
+fn a_vm_that_is_renamed_before_its_turn_is_backed_up() {
+    let mut site = site(&["db", "web"], &json!({"parallel": 1}));
+    let found = site.world.get::<BackupPolicy>("nightly");
+    site.world.submit(|request| policy::run_now(request, &found)).unwrap();
+    site.finish_jobs();
+
+    let rename = novacron_control::rename::rename;
+    let kind = novacron_model::KindId::Vm;
+    site.world.submit(|request| rename(request, kind, "web", &"shop".parse()?)).unwrap();
+    run_until(&mut site, "2027-01-15T08:01:00Z");
+    assert!(site.work.contains(&"back up shop".to_owned()), "{:?}", site.work);
+}
+
+#[test]
 fn invalid_settings_name_their_field() {
     let mut site = site(&[], &json!({}));
     for (change, field) in [
