@@ -51,13 +51,17 @@ pub(crate) fn is_block(state: &Snapshot, pool: &Name) -> Result<bool> {
     Ok(found.is_some_and(|pool| pool.spec.kind.is_block()))
 }
 
-/// Returns the pool if some nodes may lack it. Every node can create a local directory.
-pub(crate) fn restricted(state: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
-    if is_block(state, pool)? {
-        object::get(state, None, pool.as_str())
-    } else {
-        shared(state, pool)
+/// Returns the pool if some nodes may lack it. Every node can create a local directory, unless it
+/// reports otherwise.
+pub(crate) fn restricted(state: &Snapshot, name: &Name) -> Result<Option<Object<Pool>>> {
+    let Some(pool) = object::get::<Pool>(state, None, name.as_str())? else { return Ok(None) };
+
+    let reports = &pool.status.nodes;
+    let failed = reports.iter().filter(|report| report.usage.error.is_some()).count();
+    if pool.spec.kind.is_block() || (1..reports.len()).contains(&failed) {
+        return Ok(Some(pool));
     }
+    shared(state, name)
 }
 
 /// The ready node with the fewest VMs, volumes and images; ties go to the first by name. With a

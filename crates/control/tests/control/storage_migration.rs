@@ -219,3 +219,22 @@ fn drain_migrates_disks_as_its_dry_run_predicts() {
     assert_eq!(vm.status.state, VmState::Running);
     assert!(world.list::<Task>().iter().all(|task| task.status.outcome.is_some()));
 }
+
+#[test]
+fn a_new_vm_avoids_the_nodes_on_which_its_local_pool_has_failed() {
+    for (failed, working) in [("n1", "n2"), ("n2", "n1")] {
+        let mut world = world();
+        let error = Some("it is not mounted".to_owned());
+        let usage = PoolUsage { error, ..PoolUsage::default() };
+        let report = PoolNode { node: Name::new(failed).unwrap(), usage };
+        world.report(&world.key::<Pool>("fast"), &format!("nodes/{failed}"), &report);
+
+        let disks = json!([{"name": "root", "size": 1 << 30, "pool": "fast"}]);
+        world.create::<Vm>("web", json!({"disks": disks})).unwrap();
+        world.run();
+        assert_eq!(
+            world.get::<Vm>("web").status.placement.unwrap().node.unwrap().as_str(),
+            working
+        );
+    }
+}
