@@ -121,6 +121,11 @@ impl<'a> ArchivedVolume<'a> {
         object::put_section(txn, self.state, &self.key, ARCHIVE, &archive, rows)
     }
 
+    fn watches_a_vm(&self) -> bool {
+        let record = self.state.get(&key::section(&self.key, ARCHIVE));
+        record.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::WAITS_ON))
+    }
+
     /// Whether the volume was attached to another VM, or its VM is to run.
     fn is_wanted(&self, archive: &VolumeArchive) -> Result<bool> {
         let wants = |owner: Object<Vm>| {
@@ -394,6 +399,12 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
             }
         }
         (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => subject.forget(&mut txn),
+        // Otherwise a VM that has given the volume up could never be renamed.
+        (ArchivePhase::Archived, _)
+            if subject.watches_a_vm() != volume.status.attachment.is_some() =>
+        {
+            subject.put(&mut txn, archive, ArchivePhase::Archived)?;
+        }
         _ => return Ok(None),
     }
     Ok(Some(txn))

@@ -2,6 +2,7 @@
 
 use novacron_control::backup::secrets;
 use novacron_control::compute::vm;
+use novacron_control::rename::rename;
 use novacron_control::storage::archive;
 use novacron_model::backup::job::LISTED;
 use novacron_model::storage::archive::RecallRequest;
@@ -224,4 +225,20 @@ fn volumes_in_use_or_with_snapshots_are_not_archived() {
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
     assert!(error_text(start(&mut world)).contains("has snapshots"));
+}
+
+#[test]
+fn a_vm_is_renamed_after_its_archived_volume_was_detached() {
+    let mut world = Site::new(&["web"]).world;
+    world.set::<novacron_model::Vm>("web", &json!({"protected": false})).unwrap();
+    let task = start(&mut world).unwrap();
+    report(&mut world, task, "stored", None);
+    report(&mut world, task, "released", None);
+
+    let body = serde_json::from_value(json!({"volume": VOLUME})).unwrap();
+    world.vm_action("web", |request, web| vm::detach(request, web, &body)).unwrap();
+    world.run_event_driven();
+
+    let kind = novacron_model::KindId::Vm;
+    world.submit(|request| rename(request, kind, "web", &Name::new("shop")?)).unwrap();
 }
