@@ -174,7 +174,9 @@ impl Namespace {
                 if index.is_usable(&chunk) {
                     references.used[positions.start] = true;
                 } else {
-                    references.missing |= positions.is_empty();
+                    let mut copies = index.copies(&chunk).iter();
+                    references.missing |=
+                        copies.all(|copy| index.pack_of(copy).state == PackState::Damaged);
                     references.used[positions].fill(true);
                 }
             }

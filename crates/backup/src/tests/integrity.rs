@@ -84,6 +84,34 @@ async fn two_copies_with_damage_in_different_places_repair_each_other() {
 }
 
 #[tokio::test]
+async fn a_prune_keeps_an_unreadable_pack_that_may_replace_a_damaged_one() {
+    let (storage, namespace) = empty().await;
+    let (_, replica) = empty().await;
+    let data = disk(&[1, 2, 3]);
+    back_up(&namespace, "one", &data).await;
+    namespace.sync_to(&replica, None, &Transfer::default()).await.unwrap();
+
+    let damaged = storage.paths("/packs/").remove(0);
+    storage.flip_bit(&damaged, 800);
+    namespace.repair_from(&replica, &ids(&["one"]), &Transfer::default()).await.unwrap();
+
+    // The tables of the new packs cannot be read for a while.
+    let mut repaired = storage.paths("/packs/");
+    repaired.retain(|path| *path != damaged);
+    let flip_tables = || {
+        for path in &repaired {
+            let length = storage.objects()[path].0.len();
+            storage.flip_bit(path, 8 * (length - 20));
+        }
+    };
+    flip_tables();
+    prune_twice(&namespace, false).await;
+
+    flip_tables();
+    assert!(holds(&namespace, "one", &data).await.unwrap());
+}
+
+#[tokio::test]
 async fn a_damaged_chunk_reads_as_zeros_only_on_request() {
     let (storage, namespace) = empty().await;
     let mut data = disk(&[1, 2, 3]);
