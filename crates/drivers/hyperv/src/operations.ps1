@@ -172,10 +172,19 @@ function Add-RequestedVM {
     [string] $vm.Id
 }
 
+# Fails for a file that cannot be read, because it may need a disk that is about to be deleted.
+function Get-ParentPath([string] $Path) {
+    if ($Path -notmatch '\.a?vhdx?$') { return }
+    try { (Get-VHD -Path $Path).ParentPath } catch {
+        $isMissing = (Test-Path -LiteralPath ([IO.Path]::GetPathRoot($Path))) -and -not (Test-Path -LiteralPath $Path)
+        if (-not $isMissing) { Stop-Operation conflict "cannot tell which disks `"$Path`" needs: $_" }
+    }
+}
+
 # The disk files of a VM, with the parents of differencing disks.
 function Get-DiskChain($VM) {
     foreach ($drive in $VM.HardDrives) {
-        for ($path = $drive.Path; $path; $path = (Find-VHD $path).ParentPath) { $path }
+        for ($path = $drive.Path; $path; $path = Get-ParentPath $path) { $path }
     }
 }
 
