@@ -38,10 +38,13 @@ impl Process {
         Ok(Some(Self { pid, start_ticks, pidfd: pidfd? }))
     }
 
-    /// Whether the command line contains `word`.
-    pub fn mentions(&self, word: &str) -> bool {
-        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
-        line.windows(word.len()).any(|window| window == word.as_bytes())
+    /// Whether the command line contains `word`. That of a process that has exited is empty.
+    pub fn mentions(&self, word: &str) -> io::Result<bool> {
+        match fs::read(format!("/proc/{}/cmdline", self.pid)) {
+            Ok(line) => Ok(line.windows(word.len()).any(|window| window == word.as_bytes())),
+            Err(_) if start_ticks(self.pid)?.is_none() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Waits for the process to exit. If this daemon is the parent, returns words that follow its

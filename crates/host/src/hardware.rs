@@ -6,6 +6,7 @@ mod numa;
 
 use std::fs;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use novacron_model::CpuSet;
@@ -70,9 +71,15 @@ pub fn since_boot() -> Duration {
     Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
+/// The first successful read is kept, because a later failure would look like a reboot.
 pub fn boot_id() -> String {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    id.trim().to_owned()
+    static BOOT_ID: OnceLock<String> = OnceLock::new();
+
+    let known = BOOT_ID.get().or_else(|| {
+        let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        Some(BOOT_ID.get_or_init(|| text.trim().to_owned()))
+    });
+    known.cloned().unwrap_or_default()
 }
 
 /// How guest instructions are executed.

@@ -99,7 +99,7 @@ impl ContainerDriver {
             watchers: Mutex::default(),
         };
         this.capabilities.optional = novacron_driver::optional_capabilities(&this);
-        for dir in this.dirs() {
+        for dir in this.dirs().unwrap_or_default() {
             // An interrupted start leaves them. If the engine is down, the next start removes them.
             if idmap::unmount_all(this.engine.socket(), &dir).await.is_err() {
                 break;
@@ -112,10 +112,9 @@ impl ContainerDriver {
         ContainerDir { uid, path: self.root.join(uid.to_string()) }
     }
 
-    fn dirs(&self) -> Vec<ContainerDir> {
-        let entries = std::fs::read_dir(&self.root).into_iter().flatten().flatten();
-        let uids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<Uuid>().ok());
-        uids.map(|uid| self.dir(uid)).collect()
+    fn dirs(&self) -> Result<Vec<ContainerDir>> {
+        let names = novacron_base::file::entry_names(&self.root).map_err(io_error(&self.root))?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).map(|uid| self.dir(uid)).collect())
     }
 
     /// The container's run, if it started since the host booted and has not been destroyed.
@@ -226,7 +225,7 @@ impl Hypervisor for ContainerDriver {
 
     async fn guests(&self) -> Result<Vec<Handle>> {
         let mut handles = Vec::new();
-        for dir in self.dirs() {
+        for dir in self.dirs()? {
             handles.extend(self.current_run(dir.uid)?.map(|run| run.handle));
         }
         Ok(handles)
@@ -254,7 +253,7 @@ impl Hypervisor for ContainerDriver {
         }
         self.end_run(&dir).await?;
         self.engine.remove(&dir).await?;
-        self.images.prune(&*self.engine, &self.dirs()).await;
+        self.images.prune(&*self.engine, &self.dirs()?).await;
         tokio::fs::remove_dir_all(&dir.path).await.map_err(io_error(&dir.path))
     }
 

@@ -555,9 +555,12 @@ impl Shared {
         let (Some(pid), Some(epoch)) = (run.read_pid()?, run.read_epoch()?) else {
             return Ok(None);
         };
+        let Some(process) = self.process(uid, pid)? else { return Ok(None) };
+
         // The pid may have been reused by another process.
-        let process = self.process(uid, pid)?.filter(|it| it.mentions(&uid.to_string()));
-        Ok(process.map(|process| {
+        let failed = |error| io_failed("inspect the process of", run.path(), &error);
+        let is_guest = process.mentions(&uid.to_string()).map_err(failed)?;
+        Ok(is_guest.then(|| {
             let handle = handle_of(uid, epoch, &process);
             self.adopt_orphan(&mut guests, handle, process)
         }))

@@ -13,7 +13,9 @@ impl Guest {
         let class = self.call("qom-get", json!({"path": "/machine", "property": "type"})).await?;
         let name = class.as_str().and_then(|class| class.strip_suffix("-machine"));
         let name = name.ok_or_else(|| Error::internal(format!("unknown machine class {class}")))?;
-        let pvpanic_pci = self.process.mentions(r#""driver":"pvpanic-pci""#);
+        let pvpanic_pci = self.process.mentions(r#""driver":"pvpanic-pci""#).map_err(|error| {
+            Error::unavailable(format!("cannot read QEMU's command line: {error}"))
+        })?;
         let nic_mtus = self.nic_mtus().await?;
         Ok(Platform { machine_type: name.to_owned(), pvpanic_pci, nic_mtus })
     }

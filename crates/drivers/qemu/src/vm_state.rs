@@ -76,7 +76,7 @@ impl VmStateDir {
                 .hint("install it there (sudo apt install ovmf), or use firmware bios"));
         };
         let variables = self.path.join(name);
-        if !variables.exists() {
+        if !exists(&variables)? {
             self.create()?;
             initial_variables(template, loader)
                 .and_then(|content| AtomicFile::new(&variables).write(content))
@@ -91,7 +91,7 @@ impl VmStateDir {
     pub fn inherit(&self, from: &Self) -> Result<()> {
         for name in [VARIABLES, VARIABLES_SECURE] {
             let (source, target) = (from.path.join(name), self.path.join(name));
-            if source.exists() && !target.exists() {
+            if exists(&source)? && !exists(&target)? {
                 self.create()?;
                 copy(&source, &target)
                     .map_err(|error| io_failed("copy UEFI variables to", &self.path, &error))?;
@@ -140,6 +140,10 @@ fn initial_variables(template: &str, loader: Option<&str>) -> std::io::Result<Ve
 /// Copies a file atomically and durably.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     AtomicFile::new(to).write(fs::read(from)?)
+}
+
+fn exists(path: &Path) -> Result<bool> {
+    path.try_exists().map_err(|error| io_failed("read", path, &error))
 }
 
 #[cfg(test)]

@@ -66,9 +66,9 @@ impl Run {
 }
 
 impl Guest {
-    pub fn load(uid: Uuid, dir: RunDir, events: broadcast::Sender<GuestEvent>) -> Self {
-        let run = dir.load().map(Run::new);
-        Self { uid, dir, run, exit_reason: None, events }
+    pub fn load(uid: Uuid, dir: RunDir, events: broadcast::Sender<GuestEvent>) -> Result<Self> {
+        let run = dir.load()?.map(Run::new);
+        Ok(Self { uid, dir, run, exit_reason: None, events })
     }
 
     pub fn handle(&self) -> Option<&Handle> {

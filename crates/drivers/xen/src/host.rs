@@ -42,9 +42,10 @@ impl Host {
             dir: data_dir.join("xen"),
             guests: Mutex::default(),
         };
-        for entry in std::fs::read_dir(&host.dir).into_iter().flatten().flatten() {
-            if let Ok(uid) = entry.file_name().to_string_lossy().parse() {
-                host.add(uid);
+        let names = novacron_base::file::entry_names(&host.dir);
+        for name in names.map_err(|error| crate::io_error("read", &host.dir, &error))? {
+            if let Ok(uid) = name.parse() {
+                host.add(uid)?;
             }
         }
         Ok(host)
@@ -55,9 +56,14 @@ impl Host {
     }
 
     /// Returns the guest with this uid, and adds it if needed.
-    pub fn add(&self, uid: Uuid) -> SharedGuest {
-        let load = || Guest::load(uid, self.run_dir(uid), self.events.clone());
-        Arc::clone(self.table().entry(uid).or_insert_with(|| Arc::new(load().into())))
+    pub fn add(&self, uid: Uuid) -> Result<SharedGuest> {
+        let mut guests = self.table();
+        if let Some(guest) = guests.get(&uid) {
+            return Ok(Arc::clone(guest));
+        }
+
+        let guest = Guest::load(uid, self.run_dir(uid), self.events.clone())?;
+        Ok(Arc::clone(guests.entry(uid).or_insert(Arc::new(guest.into()))))
     }
 
     pub fn remove(&self, uid: Uuid) {

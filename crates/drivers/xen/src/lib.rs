@@ -100,7 +100,7 @@ impl Hypervisor for XenHypervisor {
     }
 
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
-        let mut guest = self.host.add(machine.uid).lock_owned().await;
+        let mut guest = self.host.add(machine.uid)?.lock_owned().await;
         guest.refresh().await?;
         if let Some(handle) = guest.handle() {
             return same_epoch(handle, machine).map(|()| handle.clone());

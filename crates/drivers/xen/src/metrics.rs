@@ -47,7 +47,8 @@ impl Metrics for XenHypervisor {
 impl XenHypervisor {
     async fn measure(&self, handle: &Handle, domains: &[Domain]) -> Option<GuestDetails> {
         // The stored record needs no lock, which a reboot holds for seconds.
-        let record = self.host.run_dir(handle.uid).load().filter(|it| it.handle == *handle)?;
+        let record =
+            self.host.run_dir(handle.uid).load().ok()?.filter(|it| it.handle == *handle)?;
         let domain = domains.iter().find(|domain| domain.uuid == handle.uid)?;
         let numbered = record.config.nics.iter().enumerate();
         let nics: Vec<NicDetails> =

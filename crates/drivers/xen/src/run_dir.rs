@@ -49,10 +49,18 @@ impl RunDir {
         self.0.join("xl.log")
     }
 
-    pub fn load(&self) -> Option<Record> {
+    pub fn load(&self) -> Result<Option<Record>> {
         let path = self.0.join(RECORD);
-        let parsed = serde_json::from_slice::<Record>(&fs::read(&path).ok()?);
-        parsed.inspect_err(|error| tracing::warn!(?path, %error, "cannot read a Xen guest")).ok()
+        let read = or_default(fs::read(&path).map(Some));
+        let Some(bytes) = read.map_err(|error| io_error("read", &path, &error))? else {
+            return Ok(None);
+        };
+
+        // Only a host crash leaves a partial record, and no domain survives that.
+        let parsed = serde_json::from_slice::<Record>(&bytes);
+        Ok(parsed
+            .inspect_err(|error| tracing::warn!(?path, %error, "cannot read a Xen guest"))
+            .ok())
     }
 
     /// Replaces the record atomically. It is not synced, because no domain survives a host crash.

@@ -117,8 +117,11 @@ pub(crate) fn problem(dir: &ContainerDir) -> Option<String> {
 
 fn process(dir: &ContainerDir, name: &str) -> Result<Option<Process>> {
     let Some(record) = dir.read::<Record>(name)? else { return Ok(None) };
-    let is_ours = |it: &Process| it.start_ticks == record.start_ticks && it.mentions(PROGRAM);
-    Ok(signal::open(record.pid)?.filter(is_ours))
+    let Some(process) = signal::open(record.pid)? else { return Ok(None) };
+
+    let is_ours = process.start_ticks == record.start_ticks
+        && process.mentions(PROGRAM).map_err(crate::dir::io_error(&dir.path))?;
+    Ok(is_ours.then_some(process))
 }
 
 /// Idempotent. After a failure, calling it with the lists swapped restores the earlier forwards.
