@@ -25,7 +25,7 @@ impl KeyFile {
     pub fn open(data: &Path) -> Result<Self> {
         let path = data.join(NAME);
         let shown = path.display();
-        if !path.exists() {
+        if !path.try_exists().with_context(|| format!("cannot read {shown}"))? {
             if data.join("store").exists() {
                 return Err(Error::internal(format!(
                     "{shown} is missing, but the existing store needs it to decrypt secrets; \

@@ -66,8 +66,8 @@ impl Membership {
         write(&restore_marker(data), &())
     }
 
-    pub fn is_marked_restored(data: &Path) -> bool {
-        restore_marker(data).exists()
+    pub fn is_marked_restored(data: &Path) -> Result<bool> {
+        restore_marker(data).try_exists().context("cannot look for the restore marker")
     }
 
     /// Removes the restore marker.

@@ -54,7 +54,7 @@ impl Member {
 
     /// Takes over a restored state, making this node its only member.
     pub async fn adopt_restored_state(&self, data: &Path) -> Result<()> {
-        if !Membership::is_marked_restored(data) {
+        if !Membership::is_marked_restored(data)? {
             return Ok(());
         }
         self.commit_with_retry(|state| {

@@ -49,8 +49,11 @@ struct Run {
 }
 
 impl Run {
-    fn read(dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(dir.join(RECORD)).ok()?).ok()
+    fn read(dir: &Path) -> std::io::Result<Option<Self>> {
+        match fs::read(dir.join(RECORD)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(serde_json::from_slice(&bytes?).ok()),
+        }
     }
 
     fn write(&self, dir: &Path) -> std::io::Result<()> {
@@ -83,7 +86,9 @@ impl HostCommands {
     /// Waits until no update command is running.
     pub async fn wait_for_update(&self) {
         let run = Run::read(&self.dir.join(HostAction::Update.setting()));
-        if let Some(Ok(Some(process))) = run.map(|run| run.live_process()) {
+        if let Ok(Some(run)) = run
+            && let Ok(Some(process)) = run.live_process()
+        {
             process.ended().await;
         }
     }
@@ -94,7 +99,7 @@ impl HostCommands {
         let setting = action.setting();
         let dir = self.dir.join(setting);
         let failed = |error: std::io::Error| Error::unavailable(format!("{setting}: {error}"));
-        let run = match Run::read(&dir) {
+        let run = match Run::read(&dir).map_err(failed)? {
             Some(run) if run.task == task => run,
             earlier if may_start => {
                 let process = earlier.map(|run| run.live_process()).transpose().map_err(failed)?;

@@ -191,7 +191,7 @@ async fn sync_replica(
     let data = node.data.path();
     let listens = force_listen || member.has_others()?;
     // Old members of a restored state may still connect, with their own cluster's higher terms.
-    if listens && !Membership::is_marked_restored(data) {
+    if listens && !Membership::is_marked_restored(data)? {
         member.listen().await?;
     }
     while !store.catch_up().await {

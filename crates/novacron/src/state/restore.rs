@@ -157,7 +157,7 @@ pub fn finish(path: &Path) -> Result<Option<PathBuf>> {
     if staging.exists() {
         fs::remove_dir_all(staging)?;
     }
-    if !committed.exists() {
+    if !committed.try_exists()? {
         return Ok(None);
     }
     let result = apply_renames(path, &committed);
@@ -168,17 +168,17 @@ fn apply_renames(path: &Path, committed: &Path) -> io::Result<Option<PathBuf>> {
     let (new, old) = (committed.join("new"), committed.join("old"));
     for name in NAMES {
         let (source, target) = (new.join(name), path.join(name));
-        if !source.exists() {
+        if !source.try_exists()? {
             continue;
         }
-        if target.exists() {
+        if target.try_exists()? {
             fs::rename(&target, old.join(name))?;
         }
         fs::rename(source, target)?;
     }
     file::sync(path)?;
     let mut replaced = None;
-    if old.exists() && fs::read_dir(&old)?.next().is_some() {
+    if old.try_exists()? && fs::read_dir(&old)?.next().is_some() {
         let aside = replaced_dir(path);
         fs::rename(&old, &aside)?;
         replaced = Some(aside);
