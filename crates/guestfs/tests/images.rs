@@ -359,9 +359,16 @@ fn every_file_of_an_aged_file_system_equals_that_of_a_real_mount() {
         fs::write(site.0.path().join("age.py"), include_str!("age.py")).unwrap();
         site.run(&format!(
             r#"unshare --mount sh -ec '{mount}; trap "umount mnt; wait" EXIT
-            mkdir mnt/srv; (cd mnt/srv; python3 ../../age.py {seed}); cp -r mnt/srv tree'"#
+            mkdir mnt/srv; (cd mnt/srv; python3 ../../age.py {seed}); cp -r mnt/srv tree
+            sync -f mnt; cp disk mounted'"#
         ));
         site.assert_archive_is_tree("data/srv", format);
+
+        // As in the backup of a running guest, the journal has changes that are not in place yet.
+        if mount == kernel {
+            site.run("mv mounted disk");
+            site.assert_archive_is_tree("data/srv", &format!("{format}, while mounted"));
+        }
     }
 }
 
@@ -411,4 +418,37 @@ fn an_xfs_directory_is_not_read_again_for_each_of_its_files() {
     READS.set(0);
     root.download().unwrap();
     assert!(READS.get() < 2 * 4000, "{} reads", READS.get());
+}
+
+/// Not every kernel can mount FAT, so mtools writes the files, into the gaps that others have left.
+#[test]
+fn every_file_of_an_aged_fat_file_system_is_read() {
+    let site = Site::new("truncate -s 40M disk; mformat -F -i disk; mkdir -p tree/srv");
+    site.run(
+        r#"mmd -i disk ::srv; cd tree/srv
+        for round in 1 2 3 4; do
+            for n in $(seq 10 49); do tail -c $((n * n * round * 13)) ../../big >"file $round$n"; done
+            mcopy -i ../../disk "file $round"* ::srv
+            mdel -i ../../disk "::srv/file *$round"; rm ./*$round
+        done
+        echo 1 >MÄRZ.TXT; echo 2 >MÖRZ.TXT; mcopy -i ../../disk ./*.TXT ::srv"#,
+    );
+    site.assert_archive_is_tree("data/srv", "FAT");
+}
+
+#[test]
+fn an_ntfs_name_never_gives_the_content_of_another_file() {
+    let site = Site::new(
+        "truncate -s 8M disk; mkntfs -F -Q disk; echo another file >new; ntfscp disk new old",
+    );
+    assert_eq!(site.read("data/old").unwrap(), b"another file\n");
+
+    // The record gets the sequence number of its next file, and the directory is not updated.
+    let path = site.0.path().join("disk");
+    let mut disk = fs::read(&path).unwrap();
+    let content = disk.windows(12).position(|bytes| bytes == b"another file").unwrap();
+    disk[content / 1024 * 1024 + 16] += 1;
+    fs::write(path, disk).unwrap();
+
+    assert!(site.read("data/old").unwrap_err().message.contains("created or deleted"));
 }

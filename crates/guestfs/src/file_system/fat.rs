@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
-use fatfs::{Dir, DirEntry, FsOptions};
+use fatfs::{Dir, DirEntry, FsOptions, OemCpConverter};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use novacron_model::backup::files::FileKind;
@@ -14,7 +14,27 @@ use crate::disk::Region;
 pub(super) struct Fat(fatfs::FileSystem<ReadOnly>);
 
 pub(super) fn open(region: Region) -> Result<Fat> {
-    fatfs::FileSystem::new(ReadOnly(region), FsOptions::new()).map(Fat).map_err(unreadable)
+    let options = FsOptions::new().oem_cp_converter(&CodePage437);
+    fatfs::FileSystem::new(ReadOnly(region), options).map(Fat).map_err(unreadable)
+}
+
+/// The code page of short names is not recorded. This one is Linux's default, and keeps different
+/// names apart.
+#[derive(Debug)]
+struct CodePage437;
+
+impl OemCpConverter for CodePage437 {
+    fn decode(&self, byte: u8) -> char {
+        const UPPER_HALF: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
+                                  └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}";
+        let upper = byte.checked_sub(128).and_then(|index| UPPER_HALF.chars().nth(index.into()));
+        upper.unwrap_or(byte.into())
+    }
+
+    /// Nothing is written.
+    fn encode(&self, _: char) -> Option<u8> {
+        None
+    }
 }
 
 impl Fat {

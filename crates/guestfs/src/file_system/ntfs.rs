@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 
 use novacron_model::backup::files::FileKind;
 use novacron_model::{Result, Time};
-use ntfs::{NtfsAttributeFlags, NtfsAttributeType, NtfsFile};
+use ntfs::{NtfsAttributeFlags, NtfsAttributeType, NtfsFile, NtfsFileFlags};
 
 use self::attribute::Attribute;
 use super::{FileSystem, Metadata, Path, copy_from, not_found, unreadable};
@@ -35,22 +35,33 @@ pub(super) fn open(mut region: Region) -> Result<Ntfs> {
 }
 
 impl Ntfs {
-    /// Ignores case, unless a directory has this very name. Programs such as WSL create names that
-    /// differ only in case.
     fn file(&self, path: &Path) -> Result<NtfsFile<'_>> {
+        self.find(path)?.ok_or_else(not_found)
+    }
+
+    /// Ignores case, unless a directory has this very name. Programs such as WSL create names that
+    /// differ only in case. Returns `None` if the name's record is free or belongs to another file,
+    /// which a crash can leave behind.
+    fn find(&self, path: &Path) -> Result<Option<NtfsFile<'_>>> {
         let disk = &mut self.region.clone();
         let mut file = self.volume.root_directory(disk).map_err(unreadable)?;
         for (depth, name) in path.iter().enumerate() {
             let name = str::from_utf8(name).ok().filter(|_| file.is_directory());
             let name = name.ok_or_else(not_found)?;
             let entries = self.entries(&file, depth)?;
-            let record = entries.get(name).or_else(|| {
+            let reference = entries.get(name).or_else(|| {
                 let wanted = name.to_uppercase();
                 entries.iter().find(|(name, _)| name.to_uppercase() == wanted).map(|entry| entry.1)
             });
-            file = self.volume.file(disk, *record.ok_or_else(not_found)?).map_err(unreadable)?;
+            let reference = reference.ok_or_else(not_found)?;
+
+            file = self.volume.file(disk, reference.record).map_err(unreadable)?;
+            let is_same_file = [0, file.sequence_number().into()].contains(&reference.sequence);
+            if !is_same_file || !file.flags().contains(NtfsFileFlags::IN_USE) {
+                return Ok(None);
+            }
         }
-        Ok(file)
+        Ok(Some(file))
     }
 
     fn entries(&self, directory: &NtfsFile<'_>, depth: usize) -> Result<Ref<'_, index::Entries>> {
@@ -79,14 +90,19 @@ impl Ntfs {
 
 impl FileSystem for Ntfs {
     fn metadata(&mut self, path: &Path) -> Result<Metadata> {
-        let file = self.file(path)?;
+        let refused =
+            |reason| Metadata { refusal: Some(reason), ..Metadata::new(FileKind::File, 0) };
+        let Some(file) = self.find(path)? else {
+            return Ok(refused("was being created or deleted"));
+        };
+
         let tag = self.reparse_tag(&file)?;
         let mut metadata = match self.data(&file)? {
             _ if tag.is_some_and(|tag| tag & NAME_SURROGATE != 0 || tag == APP_EXEC_LINK) => {
                 Metadata::new(FileKind::Other, 0)
             }
             _ if file.is_directory() => Metadata::new(FileKind::Directory, 0),
-            None => Metadata::new(FileKind::Other, 0),
+            None => refused("has no data stream"),
             Some(data) => {
                 let refusal = match data.flags {
                     flags if flags.contains(NtfsAttributeFlags::ENCRYPTED) => Some("is encrypted"),

@@ -59,6 +59,11 @@ pub(super) fn logical_volumes(physical_volumes: &[PhysicalVolume]) -> Vec<Volume
     for members in groups.values() {
         let group = &members[0].group;
         for logical in group.lvs() {
+            // A hidden part, such as the origin behind a write cache, may have outdated content.
+            if !logical.raw_metadata().status.iter().any(|flag| flag == "VISIBLE") {
+                continue;
+            }
+
             let region = members.iter().find_map(|member| member.whole_volume(logical.name()));
             let region = region.or_else(|| join_segments(logical, members)).ok_or_else(|| {
                 unsupported("the logical volume is thin, striped or on several disks")

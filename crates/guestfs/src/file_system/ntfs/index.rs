@@ -11,11 +11,17 @@ use crate::disk::{Disk, Region};
 use crate::file_system::unreadable;
 
 /// The file record of each name.
-pub(super) type Entries = BTreeMap<String, u64>;
+pub(super) type Entries = BTreeMap<String, FileReference>;
+
+#[derive(Clone, Copy)]
+pub(super) struct FileReference {
+    pub record: u64,
+    /// A record gets a new sequence number when its file is deleted. Zero matches any.
+    pub sequence: u64,
+}
 
 /// Lower records hold the file system's own metadata.
 const FIRST_USER_RECORD: u64 = 16;
-const RECORD_BITS: u64 = (1 << 48) - 1;
 const SECTOR: usize = 512;
 const BLOCK_MAX: usize = 64 << 10;
 
@@ -98,12 +104,13 @@ fn read_node(bytes: &[u8], header: usize, entries: &mut Entries) -> Option<Vec<u
         if flags & IS_LAST != 0 {
             return Some(children);
         }
-        let record = number::<8>(entry, 0)? & RECORD_BITS;
+        let record = number::<6>(entry, 0)?;
+        let sequence = number::<2>(entry, 6)?;
         let [length, namespace] = *entry.get(NAME_LENGTH..)?.first_chunk()?;
         let units = entry.get(NAME..)?.as_chunks().0.get(..usize::from(length))?;
         if record >= FIRST_USER_RECORD && namespace != DOS_NAMESPACE {
             let units: Vec<_> = units.iter().copied().map(u16::from_le_bytes).collect();
-            entries.insert(String::from_utf16_lossy(&units), record);
+            entries.insert(String::from_utf16_lossy(&units), FileReference { record, sequence });
         }
     }
 }
