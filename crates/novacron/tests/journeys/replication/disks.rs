@@ -41,7 +41,10 @@ fn cut_link_after_a_failed_resync(host: &mut Host) -> Result<()> {
         drbdsetup attach $minor /dev/mapper/$data /dev/mapper/${data}_md flexible
         timeout 60 sh -c 'until grep -q ds:Diskless/ /proc/drbd; do sleep 0.5; done'";
     on_copy(host, attach)?;
+
+    // Either host may have opened DRBD's connections, so the replies are dropped too.
     host.drop_packets(REPLICATION_PACKETS)?;
+    host.drop_packets(&REPLICATION_PACKETS.replace("dport", "sport"))?;
     host.run(&wait_for("PingAck did not arrive"))?;
     host.heal()?;
     host.run(&wait_for("Can only connect to data with current UUID")).map(drop)
