@@ -118,6 +118,9 @@ impl Predictor<'_> {
             }
             ["policy", "set", ..] => Some(self.view.policy.is_some()),
             ["policy", "run", ..] => {
+                // A run ends with a prune.
+                self.backup_command(&["prune"])?;
+
                 let are_healthy =
                     self.view.vms.iter().all(|vm| self.healthy_vm(name(vm)).is_some());
                 (are_healthy && !self.view.vms.is_empty()).then_some(self.view.policy.is_some())
