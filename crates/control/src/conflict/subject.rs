@@ -58,7 +58,7 @@ impl<'a> Subject<'a> {
         activities.iter().any(|activity| self.check_no(*activity).is_err())
     }
 
-    /// A copy that has failed keeps its source until somebody deletes it.
+    /// Whether a clone of one of the volumes has failed. It blocks its source until it is deleted.
     pub fn has_failed_copy(&self) -> bool {
         self.volumes.iter().any(|volume| {
             let uid = volume.meta.uid.to_string();

@@ -67,7 +67,7 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         Activity::Backup | Activity::VolumeCopy | Activity::TemplateCopy => Ok(()),
         // It writes only while the stored key opens the disk.
         Activity::KeyRotation => Ok(()),
-        // Nobody can have cancelled these.
+        // A deletion cannot be cancelled, so it is safe to finish.
         Activity::VmDeletion | Activity::SnapshotDeletion => Ok(()),
         // These are states; there is nothing to stop.
         Activity::HypervisorOutage
