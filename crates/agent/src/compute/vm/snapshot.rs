@@ -1,10 +1,12 @@
 //! Creates and deletes snapshots of a VM's disks, and reports their size and consistency.
 
+use std::collections::BTreeMap;
+
 use novacron_driver::{Handle, while_frozen};
 use novacron_model::compute::vm::{Disk, Exit, ExitCause, Hardware, Runtime};
 use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData};
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Name, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::version::SNAPSHOT_MEMORY;
 use novacron_store::{Key, object};
 use uuid::Uuid;
@@ -80,8 +82,28 @@ pub(super) fn covered_disks(vm: &Object<Vm>, snapshot: &Object<VmSnapshot>) -> V
     disks
 }
 
-/// Finds out whether the requested restore would be refused, while the guest still runs.
+/// The disks of a stopped VM that cannot be opened, each with the reason.
+fn unusable_disks(context: EffectContext<'_>) -> BTreeMap<Name, String> {
+    let EffectContext { node, state, key, vm, handle, .. } = context;
+    if handle.is_some() {
+        return BTreeMap::new();
+    }
+
+    let unready = machine::unready(node, state, key, vm).into_iter();
+    unready.filter_map(|disk| Some((disk.disk, disk.state.unusable_reason()?.to_owned()))).collect()
+}
+
+fn check_disks_usable(context: EffectContext<'_>) -> Result<()> {
+    match unusable_disks(context).into_values().next() {
+        Some(reason) => Err(Error::conflict(reason)),
+        None => Ok(()),
+    }
+}
+
+/// Finds out whether the requested restore would be refused, before anything changes.
 pub(super) async fn check_restore(context: EffectContext<'_>) -> Result<()> {
+    check_disks_usable(context)?;
+
     let EffectContext { node, state, key, vm, .. } = context;
     let orders = &vm.status.orders;
     let name = orders.restore_from.as_deref().unwrap_or_default();
@@ -99,11 +121,20 @@ pub(super) async fn check_restore(context: EffectContext<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Skips unusable disks, because they cannot be detached while a snapshot covers them.
 async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
-    SnapshotDisks::of(context, &disks(context)).await?.delete(tag).await
+    let mut disks = disks(context);
+    for (name, reason) in unusable_disks(context) {
+        context.node.progress.write(tag, format!("skipped disk \"{name}\": {reason}"));
+        disks.retain(|disk| disk.name != name);
+    }
+
+    SnapshotDisks::of(context, &disks).await?.delete(tag).await
 }
 
 async fn take(context: EffectContext<'_>, tag: Uuid, memory_volume: Option<Uuid>) -> Result<Taken> {
+    check_disks_usable(context)?;
+
     let covered = SnapshotDisks::of(context, &disks(context)).await?;
     let mut memory = None;
     let consistent = if let Some(volume) = memory_volume {

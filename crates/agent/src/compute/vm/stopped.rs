@@ -28,20 +28,23 @@ pub fn decide(view: &View<'_>) -> Decision {
     runtime.refused.clear();
     // The next guest starts under the lease, if it needs one.
     runtime.leased = view.lease.needed;
-    let ready = *view.disks() == Disks::Ready;
+
+    // Snapshot work waits only for disks that are going to be ready, or it would never end.
+    let is_settled = view.unready.iter().all(|disk| disk.state.unusable_reason().is_some());
     let orders = &view.vm.status.orders;
-    if ready && orders.restore > runtime.done.restore {
+    if is_settled && orders.restore > runtime.done.restore {
         return restore(view, runtime);
     }
     // Take pending snapshots before the guest writes again.
-    if ready && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
+    if is_settled && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
         return Decision { runtime, then: Step::Do(Effect::Snapshot(work.clone())) };
     }
+
     // There is no guest to reset, and the next start has the same effect.
     runtime.done.reset = orders.reset;
     let decision = stay_or_start(view, runtime);
     match (&decision.then, view.snapshots.first()) {
-        (Step::Wait(_), Some(work)) if ready => {
+        (Step::Wait(_), Some(work)) if is_settled => {
             Decision { then: Step::Do(Effect::Snapshot(work.clone())), ..decision }
         }
         _ => decision,
@@ -50,6 +53,11 @@ pub fn decide(view: &View<'_>) -> Decision {
 
 /// Memory is loaded under the conditions of a start. A VM that was stopped since gets only its disks.
 fn restore(view: &View<'_>, runtime: Runtime) -> Decision {
+    // The check refuses the restore, and names the disk.
+    if !view.unready.is_empty() {
+        return Decision { runtime, then: Step::Do(Effect::CheckRestore) };
+    }
+
     let orders = &view.vm.status.orders;
     let snapshot = orders.restore_from.clone().unwrap_or_default();
     let saved = orders.restore_guest.as_deref().filter(|_| view.vm.spec.run != Run::Stopped);

@@ -561,6 +561,22 @@ fn snapshots_are_taken_of_running_and_stopped_vms() {
 }
 
 #[test]
+fn snapshot_work_does_not_wait_for_a_disk_that_has_failed() {
+    let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: true };
+    let mut fixture = Fixture { snapshots: vec![work.clone()], ..new() };
+    fixture.vm.spec.run = Run::Stopped;
+
+    fixture.unready = unready(Disks::Waiting("not there yet".into()));
+    assert_eq!(fixture.step(), Step::Wait(None));
+
+    fixture.unready = unready(Disks::Failed("gone".into()));
+    assert_eq!(fixture.step(), Step::Do(Effect::Snapshot(work)));
+
+    fixture.vm.status.orders.restore = 1;
+    assert_eq!(fixture.step(), Step::Do(Effect::CheckRestore));
+}
+
+#[test]
 fn failing_snapshot_deletion_blocks_nothing() {
     let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: true };
     let taken = SnapshotWork { delete: false, ..work.clone() };

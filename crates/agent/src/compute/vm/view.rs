@@ -118,6 +118,16 @@ pub enum Disks {
     Failed(String),
 }
 
+impl Disks {
+    /// Why the disk cannot be opened, if waiting will not change that.
+    pub fn unusable_reason(&self) -> Option<&str> {
+        match self {
+            Self::Archived(reason) | Self::Failed(reason) => Some(reason),
+            Self::Ready | Self::Waiting(_) => None,
+        }
+    }
+}
+
 /// A NIC of the live guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nic {
