@@ -4,6 +4,7 @@ use novacron_control::backup::dr_plan;
 use novacron_control::{DeleteOptions, task};
 use novacron_model::backup::dr_plan::{DrMode, DrPlanState, DrPlanStatus, DrRequest};
 use novacron_model::{Backup, DrPlan, Network, Result, Vm};
+use novacron_store::{Put, Txn};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -104,6 +105,28 @@ fn a_deleted_vm_with_a_backup_from_the_future_does_not_hide_its_successor() {
     site.settle();
     back_up_at(&mut site, "web", "successor", 0);
     assert_eq!(chosen_backup(&mut site, "web"), "successor");
+}
+
+#[test]
+fn a_deleted_vm_does_not_stand_in_for_its_renamed_successor() {
+    let mut site = site();
+    lose_vms(&mut site, &["web"]);
+    site.world.create::<Vm>("web", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
+    site.settle();
+    back_up_at(&mut site, "web", "successor", 0);
+    back_up_at(&mut site, "web", "renamed", 0);
+
+    // A standby sees a rename only as another name in the later backups.
+    let state = site.world.snapshot();
+    let record = state.get(&site.world.key::<Backup>("renamed")).unwrap();
+    let mut document: serde_json::Value = serde_json::from_str(record.value.get()).unwrap();
+    document["spec"]["vm"] = "store".into();
+    let put = Put::json(record.key.clone(), &document).unwrap();
+    let puts = vec![Put { index: record.index.to_vec(), ..put }];
+    site.world.commit(&Txn { puts, ..Txn::new() }).unwrap();
+
+    site.run_until::<DrPlan>("shop", "2027-01-15T08:30:00Z");
+    assert!(status(&site).reason.unwrap().contains("\"web\" has no backup"));
 }
 
 #[test]

@@ -27,17 +27,25 @@ pub(super) fn newest_backups(
             by_uid.entry(data.vm_uid).or_default().push(backup);
         }
     }
-    // A VM that was renamed must not stand in for the one that has its name now.
+
+    // A name means the VM that was last backed up under it. Future times sort first.
     let now = controller.now;
-    let mut newest = Vec::new();
-    for backups in by_uid.values() {
-        let times = backups.iter().copied().filter_map(usable_since);
-        let last_credible = times.filter(|time| !is_future(*time, now)).max();
-        newest.extend(newest_usable(backups, now).map(|backup| (last_credible, backup)));
+    let mut usable = Vec::new();
+    for (uid, backups) in &by_uid {
+        usable
+            .extend(backups.iter().filter_map(|backup| Some((usable_since(backup)?, uid, backup))));
     }
-    // Of several VMs with one name, the one that was backed up last is inserted last.
-    newest.sort_by_key(|(last_credible, backup)| (*last_credible, usable_since(backup)));
-    newest.into_iter().map(|(_, backup)| (backup.spec.vm.clone(), backup.clone())).collect()
+    usable.sort_by_key(|(taken, ..)| (!is_future(*taken, now), *taken));
+    let owners: BTreeMap<&Name, &Uuid> =
+        usable.into_iter().map(|(_, uid, backup)| (&backup.spec.vm, uid)).collect();
+
+    // If that VM has been renamed since, neither it nor an earlier VM stands in for the name.
+    let mut newest = BTreeMap::new();
+    for (name, uid) in owners {
+        let backup = newest_usable(&by_uid[uid], now).filter(|backup| backup.spec.vm == *name);
+        newest.extend(backup.map(|backup| (name.clone(), backup.clone())));
+    }
+    newest
 }
 
 pub(super) fn update(
