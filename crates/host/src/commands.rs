@@ -83,14 +83,23 @@ impl HostCommands {
         command.as_deref().filter(|command| !command.trim().is_empty())
     }
 
-    /// Waits until no update command is running.
+    /// Waits until no update command is running. Does not return while that cannot be found out.
     pub async fn wait_for_update(&self) {
-        let run = Run::read(&self.dir.join(HostAction::Update.setting()));
-        if let Ok(Some(run)) = run
-            && let Ok(Some(process)) = run.live_process()
-        {
-            process.ended().await;
+        loop {
+            match self.running_update() {
+                Ok(Some(process)) => {
+                    process.ended().await;
+                    return;
+                }
+                Ok(None) => return,
+                Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+            }
         }
+    }
+
+    fn running_update(&self) -> std::io::Result<Option<Process>> {
+        let run = Run::read(&self.dir.join(HostAction::Update.setting()))?;
+        run.map_or(Ok(None), |run| run.live_process())
     }
 
     /// Starts the action's command for a task, unless it has been started, and waits for its end.
@@ -171,6 +180,17 @@ mod tests {
             power_off: None,
             timeout: Seconds(60),
         }
+    }
+
+    #[tokio::test]
+    async fn an_update_with_an_unreadable_record_may_still_be_running() {
+        let dir = tempfile::tempdir().unwrap();
+        let commands = commands(dir.path(), "true");
+        let wait = || tokio::time::timeout(Duration::ZERO, commands.wait_for_update());
+        assert!(wait().await.is_ok());
+
+        fs::create_dir_all(dir.path().join(HostAction::Update.setting()).join(RECORD)).unwrap();
+        assert!(wait().await.is_err());
     }
 
     #[tokio::test]

@@ -101,7 +101,7 @@ async fn run_command(
         // There may be no quorum left to confirm the request.
         sleep(POWER_OFF_DELAY).await;
         if timeout(UPDATE_GRACE, commands.wait_for_update()).await.is_err() {
-            tracing::warn!("powering off although the update command is still running");
+            tracing::warn!("powering off although the update command may still be running");
         }
         if stop_guests::active_hold(node, &node.store.snapshot()).is_none() {
             return Ok(());
