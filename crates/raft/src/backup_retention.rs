@@ -131,17 +131,25 @@ impl BackupDir {
         file::sync(&kept)
     }
 
-    /// The intact backups of all histories.
-    pub fn list(&self) -> Vec<(PathBuf, Head)> {
-        let dirs = [self.dir.clone(), self.dir.join(KEPT)];
+    /// The backups of all histories, and an error for each file or directory that cannot be read.
+    pub fn list(&self) -> Vec<Result<(PathBuf, Head), BackupError>> {
         let mut backups = Vec::new();
-        for entry in dirs.iter().flat_map(fs::read_dir).flatten().flatten() {
-            if entry.file_name().to_string_lossy().ends_with(SUFFIX)
-                && let Ok(backup) = Backup::read(&entry.path())
-            {
-                backups.push((entry.path(), backup.head));
+        for dir in [self.dir.clone(), self.dir.join(KEPT)] {
+            match backup_files(&dir) {
+                Ok(paths) => backups.extend(
+                    paths
+                        .into_iter()
+                        .map(|path| Backup::read(&path).map(|backup| (path, backup.head))),
+                ),
+                Err(source) if source.kind() == io::ErrorKind::NotFound => {}
+                Err(source) => {
+                    backups.push(Err(BackupError::Io { file: dir.display().to_string(), source }));
+                }
             }
         }
+
+        // Other programs use the same suffix.
+        backups.retain(|backup| !matches!(backup, Err(BackupError::Foreign { .. })));
         backups
     }
 
@@ -171,6 +179,15 @@ impl BackupDir {
         }
         Ok(())
     }
+}
+
+fn backup_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        paths.push(entry?.path());
+    }
+    paths.retain(|path| path.to_string_lossy().ends_with(SUFFIX));
+    Ok(paths)
 }
 
 /// `state-20260131T120000Z.backup`.
@@ -273,10 +290,24 @@ mod tests {
             backups.add_interim(position, write).unwrap();
         }
 
-        let mut days: Vec<i64> =
-            backups.list().iter().map(|(_, head)| head.created.0 / HOUR_MS / 24).collect();
+        let mut days: Vec<i64> = backups
+            .list()
+            .iter()
+            .flatten()
+            .map(|(_, head)| head.created.0 / HOUR_MS / 24)
+            .collect();
         days.sort_unstable();
         assert_eq!(days, [1, 1, 3, 3]);
+    }
+
+    #[test]
+    fn an_unreadable_backup_is_listed_as_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(INTERIM)).unwrap();
+        fs::write(dir.path().join("database.backup"), "the file of another program").unwrap();
+
+        let listed = BackupDir::new(dir.path().to_owned(), 1).list();
+        assert!(matches!(&listed[..], [Err(BackupError::Io { .. })]));
     }
 
     #[test]

@@ -56,8 +56,16 @@ pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
 fn print_newer_backups(restored: &Backup, file: &Path, data: &Path, config: &Config) {
     let mut dirs = vec![data.join("backups"), file.with_file_name(".")];
     dirs.extend(config.backup.dir.as_ref().map(|dir| dir.join(&restored.head.node)));
-    let mut newer: Vec<_> =
-        dirs.into_iter().flat_map(|dir| BackupDir::new(dir, 0).list()).collect();
+    let dirs: BTreeSet<PathBuf> =
+        dirs.into_iter().map(|dir| dir.canonicalize().unwrap_or(dir)).collect();
+
+    let mut newer = Vec::new();
+    for listed in dirs.into_iter().flat_map(|dir| BackupDir::new(dir, 0).list()) {
+        match listed {
+            Ok(backup) => newer.push(backup),
+            Err(error) => println!("a newer backup may exist: {error}"),
+        }
+    }
     newer.retain(|(_, head)| head.created > restored.head.created);
     newer.sort_by_key(|(_, head)| Reverse(head.created));
 
