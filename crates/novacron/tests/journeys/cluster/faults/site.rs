@@ -208,10 +208,13 @@ impl Site {
         });
     }
 
+    /// Asks two voters, because one that was cut off still shows the state from before the fault.
     fn all_are(&self, kind: &str, state: &str) -> bool {
-        let output = self.hosts.api("a").cli(&["-o", "json", kind, "list"]);
-        let objects: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        objects.len() == HOSTS.len() && objects.iter().all(|object| state_of(object) == state)
+        ["b", "a"].iter().all(|voter| {
+            let output = self.hosts.api(voter).cli(&["-o", "json", kind, "list"]);
+            let objects: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            objects.len() == HOSTS.len() && objects.iter().all(|object| state_of(object) == state)
+        })
     }
 
     fn wait_for_pool(&self) {
