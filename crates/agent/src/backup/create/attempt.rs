@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use novacron_backup::{BackupOutcome, BackupRequest, DiskInput, Manifest, Namespace};
 use novacron_driver::backup::{Backups, Capture, CaptureDisk};
 use novacron_driver::{Handle, while_frozen};
@@ -121,11 +121,13 @@ impl Attempt<'_> {
             streams.push(((export.view, export.bitmap), export.current));
         }
         let upload = async {
-            let mut inputs = Vec::new();
+            // QEMU drops a client that takes over ten seconds to begin its handshake.
+            let mut connections = Vec::new();
             for ((disk, base), (view, current)) in disks.iter().zip(&bases).zip(streams) {
-                let input = disks::connect(&disk.name, *base, view, current).await;
-                inputs.push(input.map_err(|error| self.upload_error(error))?);
+                connections.push(disks::connect(&disk.name, *base, view, current));
             }
+            let inputs =
+                try_join_all(connections).await.map_err(|error| self.upload_error(error))?;
             self.upload(bitmaps.new.attempt, &captured, disks, bases, inputs).await
         };
         run_while(self.node, is_wanted, upload).await.transpose()
