@@ -42,6 +42,8 @@ pub struct AgentConfig {
     pub host: HostFacts,
     /// Absent for a simulated host.
     pub host_commands: Option<Arc<HostCommands>>,
+    /// The directory for the indexes of backup repositories; absent for a simulated host.
+    pub backup_cache_dir: Option<PathBuf>,
     /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
     /// Lease handling; set for a node that may belong to a cluster.

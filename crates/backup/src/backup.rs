@@ -1,25 +1,28 @@
 //! Creating a backup: reading the disks, storing new chunks, and committing the manifest.
 
+mod map_builder;
 mod plan;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{TryStreamExt, stream};
 
+use self::map_builder::{BuiltMap, MapBuilder};
+use self::plan::DiskPlan;
 use crate::chunk::{CHUNK_SIZE, ChunkId, Encoder, is_zero};
+use crate::dedup::Deduplicator;
 use crate::error::optional;
 use crate::fetch::{BATCH, PARALLEL_BATCHES};
-use crate::index::Index;
 use crate::key::Cipher;
-use crate::manifest::{AttachmentInfo, ChunkMap, DiskInfo, Manifest, Statistics, StoredBackup};
-use crate::pack::PackWriter;
-use crate::session::Session;
+use crate::manifest::{AttachmentInfo, DiskInfo, Manifest, Statistics, StoredBackup};
+use crate::map::{DiskMap, MapRow};
+use crate::parallel::in_parallel;
+use crate::writer::{BackupWriter, Inheritance};
 use crate::{BlockSource, Error, Namespace, Result, Transfer};
-use plan::DiskPlan;
 
 pub(crate) const ATTACHMENTS_MAX: usize = 32 << 20;
 
@@ -101,11 +104,12 @@ impl BackupRequest {
         )))
     }
 
-    fn manifest(&self, maps: &[ChunkMap], statistics: Statistics) -> Manifest {
+    fn manifest(&self, maps: &[BuiltMap], statistics: Statistics) -> Manifest {
         let disks = self.disks.iter().zip(maps).map(|(disk, map)| DiskInfo {
             name: disk.name.clone(),
             size: disk.source.size(),
-            chunks: map.len() as u64,
+            chunks: map.chunks,
+            nodes: (!map.is_inline).then_some(map.nodes.len() as u64),
             parent: disk.incremental.as_ref().map(|incremental| incremental.parent.clone()),
         });
         let attachments = self
@@ -149,33 +153,36 @@ impl Namespace {
         if let Some(manifest) = optional(self.manifest(&request.id).await)? {
             return request.existing(manifest);
         }
-        let mut session = Session::start(self).await?;
-        let index = Index::load(self, None).await?;
+
+        let mut writer = BackupWriter::start(self, transfer).await?;
         let mut plans = Vec::new();
         for disk in &request.disks {
-            plans.push(DiskPlan::new(self, &index, &request.source_id, disk).await?);
+            plans.push(DiskPlan::new(self, &request.source_id, disk).await?);
         }
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
-        let chunker =
-            Arc::new(Chunker { cipher: self.cipher.clone(), index, new: Mutex::default() });
-        let mut writer = PackWriter::new(self, &session, transfer);
         let mut statistics = Statistics::default();
         let mut maps = Vec::new();
+        let mut inherited = Vec::new();
         for plan in plans {
-            maps.push(store_disk(plan, &chunker, &mut writer, &mut statistics, transfer).await?);
+            let map = store_disk(&plan, &mut writer, &mut statistics, transfer).await?;
+            inherited.extend(plan.parent.map(|parent| Inheritance {
+                parent: parent.manifest,
+                nodes: map.nodes.clone(),
+                is_inline: map.is_inline || parent.info.nodes.is_none(),
+            }));
+            maps.push(map);
         }
-        writer.flush().await?;
-        let packs =
-            self.packs_to_lock(maps.iter().flatten().map(|(_, id)| id), &chunker.index, &writer);
-        drop(chunker);
+        writer.packs.flush().await?;
 
-        statistics.stored_bytes = writer.stored_bytes;
+        statistics.stored_bytes = writer.packs.stored_bytes;
         statistics.duration_ms = started.elapsed().as_millis() as u64;
         let manifest = request.manifest(&maps, statistics);
-        let object = StoredBackup::encode(&self.cipher, &manifest, maps, &request.attachments)?;
-        let created = session.commit(&request.id, object, packs).await?;
-        session.finish().await;
+        let maps: Vec<DiskMap> = maps.into_iter().map(|map| map.nodes).collect();
+        let object = StoredBackup::encode(&self.cipher, &manifest, &maps, &request.attachments)?;
+
+        let created = writer.commit(&request.id, object, inherited).await?;
+        writer.session.finish().await;
         if created {
             Ok(BackupOutcome { manifest, created })
         } else {
@@ -185,30 +192,32 @@ impl Namespace {
 }
 
 async fn store_disk(
-    plan: DiskPlan,
-    chunker: &Arc<Chunker>,
-    writer: &mut PackWriter,
+    plan: &DiskPlan,
+    writer: &mut BackupWriter,
     statistics: &mut Statistics,
     transfer: &Transfer,
-) -> Result<ChunkMap> {
-    let DiskPlan { source, inherited: mut map, reads } = plan;
-    let chunker = chunker.clone();
-    let mut batches = stream::iter(batch_ranges(reads))
-        .map(move |ranges| read_batch(source.clone(), chunker.clone(), ranges))
-        .buffered(PARALLEL_BATCHES)
-        .boxed();
-    while let Some(batch) = batches.next().await {
-        let batch = batch?;
+) -> Result<BuiltMap> {
+    let chunker = Chunker {
+        source: plan.source.clone(),
+        cipher: writer.namespace.cipher.clone(),
+        dedup: writer.dedup.clone(),
+    };
+    let reads =
+        batch_ranges(plan.reads.clone()).map(move |ranges| chunker.clone().read_batch(ranges));
+    let mut batches = in_parallel(stream::iter(reads), PARALLEL_BATCHES);
+
+    let mut map = MapBuilder::new(writer, plan.source.size(), plan.parent.as_ref());
+    while let Some(batch) = batches.try_next().await? {
         for (id, blob) in &batch.blobs {
-            writer.add(id, blob).await?;
+            writer.packs.add(id, blob).await?;
         }
-        map.extend(batch.map);
+        map.add(writer, batch.rows).await?;
+
         statistics.read_bytes += batch.read_bytes;
         statistics.new_bytes += batch.new_bytes;
         transfer.progress.add_done(batch.read_bytes);
     }
-    map.sort_by_key(|(number, _)| *number);
-    Ok(map)
+    map.finish(writer).await
 }
 
 /// Splits long ranges and groups short ones, so that a batch has at most [`BATCH`] chunks.
@@ -230,62 +239,70 @@ fn batch_ranges(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>>
     })
 }
 
-async fn read_batch(
-    source: Arc<dyn BlockSource>,
-    chunker: Arc<Chunker>,
-    ranges: Vec<Range<u64>>,
-) -> Result<Batch> {
-    let mut pieces = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        let length = (range.end - range.start) as usize;
-        let data = source.read_at(range.start, length).await?;
-        if data.len() != length {
-            return Err(Error::Disk(format!("a read of {length} bytes returned {}", data.len())));
-        }
-        pieces.push((range.start / CHUNK_SIZE, data));
-    }
-    tokio::task::spawn_blocking(move || chunker.split(&pieces)).await?
-}
-
 #[derive(Default)]
 struct Batch {
-    map: ChunkMap,
+    rows: Vec<MapRow>,
+    /// The new chunks, encoded.
     blobs: Vec<(ChunkId, Vec<u8>)>,
     read_bytes: u64,
     new_bytes: u64,
 }
 
-/// Hashes chunks and encodes the new ones, on many threads.
+/// Reads and hashes chunks, and encodes the new ones.
+#[derive(Clone)]
 struct Chunker {
+    source: Arc<dyn BlockSource>,
     cipher: Cipher,
-    index: Index,
-    /// The chunks that this backup stores.
-    new: Mutex<HashSet<ChunkId>>,
+    dedup: Arc<Deduplicator>,
 }
 
 impl Chunker {
-    /// Splits pieces of the disk into chunks. Each piece comes with the number of its first chunk.
-    fn split(&self, pieces: &[(u64, Bytes)]) -> Result<Batch> {
-        let mut encoder = Encoder::new(&self.cipher)?;
+    async fn read_batch(self, ranges: Vec<Range<u64>>) -> Result<Batch> {
         let mut batch = Batch::default();
-        let chunks =
-            pieces.iter().flat_map(|(first, data)| data.chunks(CHUNK_SIZE as usize).zip(*first..));
-        for (chunk, number) in chunks {
-            batch.read_bytes += chunk.len() as u64;
-            if is_zero(chunk) {
-                continue;
+        let mut pieces = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            let length = (range.end - range.start) as usize;
+            let data = self.source.read_at(range.start, length).await?;
+            if data.len() != length {
+                return Err(Error::Disk(format!(
+                    "a read of {length} bytes returned {}",
+                    data.len()
+                )));
             }
-            let id = self.cipher.chunk_id(chunk);
-            batch.map.push((number, id));
-            if !self.index.is_usable(&id)
-                && self.new.lock().unwrap_or_else(PoisonError::into_inner).insert(id)
-            {
-                batch.blobs.push((id, encoder.encode(&id, chunk)?));
-                batch.new_bytes += chunk.len() as u64;
+            batch.read_bytes += length as u64;
+            pieces.push((range.start / CHUNK_SIZE, data));
+        }
+
+        let cipher = self.cipher.clone();
+        let chunks = tokio::task::spawn_blocking(move || hash_chunks(&cipher, &pieces)).await?;
+        batch.rows = chunks.iter().map(|(row, _)| *row).collect();
+        let absent = self.dedup.find_absent(batch.rows.iter().map(|(_, id)| *id).collect()).await?;
+
+        let encode = move || {
+            let mut encoder = Encoder::new(&self.cipher)?;
+            for ((_, id), data) in chunks {
+                if absent.contains(&id) && self.dedup.add(&id)? {
+                    batch.blobs.push((id, encoder.encode(&id, &data)?));
+                    batch.new_bytes += data.len() as u64;
+                }
+            }
+            Ok(batch)
+        };
+        tokio::task::spawn_blocking(encode).await?
+    }
+}
+
+/// The chunks that are not all zeros. Each piece of the disk comes with its first chunk's number.
+fn hash_chunks(cipher: &Cipher, pieces: &[(u64, Bytes)]) -> Vec<(MapRow, Bytes)> {
+    let mut chunks = Vec::new();
+    for (first, data) in pieces {
+        for (chunk, number) in data.chunks(CHUNK_SIZE as usize).zip(*first..) {
+            if !is_zero(chunk) {
+                chunks.push(((number, cipher.chunk_id(chunk)), data.slice_ref(chunk)));
             }
         }
-        Ok(batch)
     }
+    chunks
 }
 
 #[cfg(test)]

@@ -122,6 +122,12 @@ pub(crate) fn push_merged(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
     }
 }
 
+/// Whether any of the sorted, disjoint `ranges` has a byte of `range`.
+pub(crate) fn overlaps(ranges: &[Range<u64>], range: &Range<u64>) -> bool {
+    let next = ranges.partition_point(|other| other.end <= range.start);
+    ranges.get(next).is_some_and(|other| other.start < range.end)
+}
+
 /// The range of a read, if it is inside a disk of `size` bytes.
 pub(crate) fn checked_range(offset: u64, length: u64, size: u64) -> Result<Range<u64>> {
     match offset.checked_add(length) {

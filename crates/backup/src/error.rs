@@ -46,9 +46,9 @@ pub enum Error {
     #[error("the repository has data but lists no backup, so nothing was pruned")]
     EmptyListing,
     /// Holds the id of a backup whose chunks are unknown.
-    #[error("the manifest of backup \"{0}\" is damaged, so nothing was pruned")]
+    #[error("the chunk map or the manifest of backup \"{0}\" is damaged, so nothing was pruned")]
     DamagedManifest(String),
-    /// Returned before any disk is read. Repeat the backup without a parent.
+    /// No backup was created. Repeat the backup without a parent.
     #[error("backup \"{parent}\" cannot be the base of an incremental backup: {reason}")]
     ParentUnusable { parent: String, reason: String },
     #[error("the operation stalled for so long that its lease expired; run it again")]
@@ -59,8 +59,19 @@ pub enum Error {
     /// The disk that is backed up or restored failed.
     #[error("disk I/O failed: {0}")]
     Disk(String),
+    #[error(
+        "the node cannot store the repository's index ({0}); free space, or change the setting \
+         `backup.cache_dir`"
+    )]
+    Cache(String),
     #[error("internal error in the backup engine: {0}")]
     Internal(String),
+}
+
+impl Error {
+    pub(crate) fn cache(error: &std::io::Error) -> Self {
+        Self::Cache(error.to_string())
+    }
 }
 
 impl From<tokio::task::JoinError> for Error {
@@ -75,5 +86,13 @@ pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
         Ok(value) => Ok(Some(value)),
         Err(Error::NotFound(_)) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Turns [`Error::NotFound`] and [`Error::Damaged`] into `None`.
+pub(crate) fn readable<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Damaged(_)) => Ok(None),
+        other => optional(other),
     }
 }

@@ -1,19 +1,20 @@
 //! Reading chunks: adjacent ones in one request, and from another copy if one is damaged.
 
 use std::num::NonZero;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::thread::available_parallelism;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{OnceCell, Semaphore};
 
-use crate::blocking::run_limited;
+use crate::blocking::{lock, run_limited};
 use crate::chunk::{ChunkId, Decoder};
-use crate::index::{Entry, Filter, Index, PackState};
+use crate::error::readable;
+use crate::index::{ChunkCopy, Filter, Index, PackScan, PackState};
 use crate::key::hex;
-use crate::repository::{DAMAGED, PACKS};
-use crate::{Error, Namespace, Result};
+use crate::repository::{DAMAGED, MISSING_CHUNKS, PACKS};
+use crate::{Error, Format, Namespace, Result};
 
 /// The number of chunks that bulk operations process at once.
 pub(crate) const BATCH: usize = 32;
@@ -32,74 +33,99 @@ pub(crate) enum Form {
     Encoded,
 }
 
-/// Reads chunks, in the order of `ids`. A chunk without an intact copy is `None`.
-pub(crate) async fn fetch(
-    namespace: &Namespace,
-    index: &Index,
-    ids: &[ChunkId],
-    form: Form,
-) -> Result<Vec<Option<Bytes>>> {
-    let mut chunks = vec![None; ids.len()];
-    let mut copy = 0;
-    loop {
-        let mut wanted: Vec<(usize, Entry)> = (0..ids.len())
-            .filter(|slot| chunks[*slot].is_none())
-            .filter_map(|slot| Some((slot, *index.copies(&ids[slot]).get(copy)?)))
-            .collect();
-        if wanted.is_empty() {
-            return Ok(chunks);
-        }
-        wanted.sort_unstable_by_key(|(_, entry)| (entry.pack, entry.offset));
-        let mut reads = Vec::new();
-        for run in
-            wanted.chunk_by(|(_, a), (_, b)| a.pack == b.pack && b.offset <= a.offset + a.length)
-        {
-            reads.push(read_run(namespace, index, run.to_vec(), form));
-        }
-        for (slot, data) in try_join_all(reads).await?.into_iter().flatten() {
-            chunks[slot] = Some(data);
-        }
-        copy += 1;
-    }
+/// One attempt to read a chunk.
+#[derive(Clone)]
+struct ChunkRead {
+    /// Its place in the result.
+    slot: usize,
+    id: ChunkId,
+    copy: ChunkCopy,
 }
 
-/// Reads adjacent chunks of one pack, and returns the intact ones.
-async fn read_run(
+/// Fills the empty slots of `chunks`, which are in the order of `ids`. A chunk without an intact copy
+/// stays `None`. Returns whether all slots are filled.
+pub(crate) async fn fetch(
+    namespace: &Namespace,
+    index: &Arc<Index>,
+    ids: &[ChunkId],
+    form: Form,
+    chunks: &mut [Option<Bytes>],
+) -> Result<bool> {
+    let copies = index.locate(ids.to_vec()).await?;
+    for attempt in 0..copies.iter().map(Vec::len).max().unwrap_or(0) {
+        let mut wanted = Vec::new();
+        for (slot, id) in ids.iter().enumerate().filter(|(slot, _)| chunks[*slot].is_none()) {
+            let copy = copies[slot].get(attempt).cloned();
+            wanted.extend(copy.map(|copy| ChunkRead { slot, id: *id, copy }));
+        }
+        wanted.sort_unstable_by(|a, b| a.copy.cmp(&b.copy));
+
+        let mut requests = Vec::new();
+        for reads in wanted.chunk_by(|a, b| {
+            a.copy.pack == b.copy.pack && b.copy.range().start <= a.copy.range().end
+        }) {
+            requests.push(read_adjacent(namespace, index, reads.to_vec(), form));
+        }
+        for (slot, data) in try_join_all(requests).await?.into_iter().flatten() {
+            chunks[slot] = Some(data);
+        }
+    }
+    Ok(!chunks.contains(&None))
+}
+
+/// Reads adjacent chunks of one pack, and returns the intact ones with their slots.
+async fn read_adjacent(
     namespace: &Namespace,
     index: &Index,
-    run: Vec<(usize, Entry)>,
+    reads: Vec<ChunkRead>,
     form: Form,
 ) -> Result<Vec<(usize, Bytes)>> {
-    let (first, last, count) = (run[0].1, run[run.len() - 1].1, run.len());
-    let pack = index.pack_of(&first);
-    let range = u64::from(first.offset)..u64::from(last.offset + last.length);
+    let ChunkCopy { pack, state, offset, .. } = reads[0].copy.clone();
+    let range = offset.into()..reads[reads.len() - 1].copy.range().end;
     let data = match namespace.get_object(PACKS, &pack.name, Some(range)).await {
         Err(Error::NotFound(_)) => return Ok(Vec::new()),
         Err(Error::Damaged(_)) => Bytes::new(),
         other => other?,
     };
+
     let cipher = namespace.cipher.clone();
     // Someone who cannot change a locked pack can still add another with a forged chunk.
     let distrusts_key = namespace.storage().object_lock().is_some();
+    let mut failed = reads.clone();
     let decode = move || -> Result<Vec<(usize, Bytes)>> {
         let mut decoder = Decoder::new(&cipher)?;
-        let chunks = run.into_iter().filter_map(|(slot, entry)| {
-            let start = (entry.offset - first.offset) as usize;
-            let blob = data.get(start..start + entry.length as usize)?;
+        let chunks = reads.into_iter().filter_map(|ChunkRead { slot, id, copy }| {
+            let start = (copy.offset - offset) as usize;
+            let blob = data.get(start..start + copy.length as usize)?;
             let chunk = match form {
-                Form::Plain if distrusts_key => decoder.decode_and_verify(&entry.id, blob),
-                Form::Plain => decoder.decode(&entry.id, blob),
-                Form::Encoded => decoder.is_intact(&entry.id, blob).then(|| data.slice_ref(blob)),
+                Form::Plain if distrusts_key => decoder.decode_and_verify(&id, blob),
+                Form::Plain => decoder.decode(&id, blob),
+                Form::Encoded => decoder.is_intact(&id, blob).then(|| data.slice_ref(blob)),
             };
             Some((slot, chunk?))
         });
         Ok(chunks.collect())
     };
     let chunks = run_limited(DECODERS.clone(), decode).await??;
-    if chunks.len() < count && pack.state != PackState::Damaged {
+
+    failed.retain(|read| chunks.iter().all(|(slot, _)| *slot != read.slot));
+    if !failed.is_empty()
+        && state != PackState::Damaged
+        && (!index.is_hint || is_in_table(namespace, &failed).await?)
+    {
         flag_damaged(namespace, &pack.name).await;
     }
     Ok(chunks)
+}
+
+/// Whether the pack's own table has any of these chunks at that place. Otherwise the hint was wrong,
+/// and the pack may be intact.
+async fn is_in_table(namespace: &Namespace, reads: &[ChunkRead]) -> Result<bool> {
+    let rows = readable(reads[0].copy.pack.read_table(namespace).await)?.unwrap_or_default();
+    Ok(reads.iter().any(|ChunkRead { id, copy, .. }| {
+        rows.iter()
+            .any(|row| row.id == *id && row.offset == copy.offset && row.length == copy.length)
+    }))
 }
 
 /// Keeps later backups from using the pack. Readers may lack write access, so this cannot fail.
@@ -109,32 +135,67 @@ pub(crate) async fn flag_damaged(namespace: &Namespace, pack: &str) {
     }
 }
 
-/// Reads chunks while prune may move them to other packs.
+/// Makes later backups look up the chunks that they inherit. In format 1 they always do.
+pub(crate) async fn flag_missing_chunks(namespace: &Namespace) {
+    if namespace.format() >= Format::V2 {
+        flag_damaged(namespace, MISSING_CHUNKS).await;
+    }
+}
+
+/// Reads chunks while prune may move them to other packs. Clones share the index.
+#[derive(Clone)]
 pub(crate) struct ChunkReader {
     namespace: Namespace,
-    filter: Filter,
-    index: Mutex<Arc<Index>>,
+    filter: Option<Filter>,
+    indexes: Arc<ReaderIndexes>,
+}
+
+struct ReaderIndexes {
+    current: Mutex<Arc<Index>>,
+    reloading: tokio::sync::Mutex<()>,
+    /// The last resort for a chunk that the stored index does not lead to.
+    scanned: OnceCell<Arc<Index>>,
 }
 
 impl ChunkReader {
-    pub async fn open(namespace: &Namespace, filter: Filter) -> Result<Self> {
-        let index = Mutex::new(Arc::new(Index::load(namespace, Some(filter.clone())).await?));
-        Ok(Self { namespace: namespace.clone(), filter, index })
+    pub fn new(namespace: &Namespace, index: Arc<Index>) -> Self {
+        let indexes = ReaderIndexes {
+            scanned: OnceCell::new_with((!index.is_hint).then(|| index.clone())),
+            current: Mutex::new(index),
+            reloading: tokio::sync::Mutex::default(),
+        };
+        Self { namespace: namespace.clone(), filter: None, indexes: Arc::new(indexes) }
     }
 
-    pub async fn index(&self) -> Arc<Index> {
-        self.index.lock().await.clone()
+    pub async fn open(namespace: &Namespace, filter: Option<Filter>) -> Result<Self> {
+        let index = Index::open(namespace, filter.clone()).await?;
+        Ok(Self { filter, ..Self::new(namespace, index) })
     }
 
     /// Like [`Self::read`], but a chunk without an intact copy is `None`.
     pub async fn read_intact(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Option<Bytes>>> {
-        let index = self.index().await;
-        let chunks = fetch(&self.namespace, &index, ids, form).await?;
-        if !chunks.contains(&None) {
+        let namespace = &self.namespace;
+        let mut chunks = vec![None; ids.len()];
+
+        let current = lock(&self.indexes.current).clone();
+        let scanned = self.indexes.scanned.get().filter(|_| current.is_hint);
+        for index in std::iter::once(&current).chain(scanned) {
+            if ids.is_empty() || fetch(namespace, index, ids, form, &mut chunks).await? {
+                return Ok(chunks);
+            }
+        }
+
+        let reloaded = self.reload(&current).await?;
+        if fetch(namespace, &reloaded, ids, form, &mut chunks).await? {
             return Ok(chunks);
         }
-        let index = self.reload(&index).await?;
-        fetch(&self.namespace, &index, ids, form).await
+
+        if reloaded.is_hint && fetch(namespace, self.scan().await?, ids, form, &mut chunks).await? {
+            namespace.cache().clear().await?;
+        } else {
+            flag_missing_chunks(namespace).await;
+        }
+        Ok(chunks)
     }
 
     pub async fn read(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Bytes>> {
@@ -145,10 +206,18 @@ impl ChunkReader {
 
     /// Replaces a stale index, unless a concurrent read has done so.
     async fn reload(&self, stale: &Arc<Index>) -> Result<Arc<Index>> {
-        let mut current = self.index.lock().await;
+        let _reloading = self.indexes.reloading.lock().await;
+        let mut current = lock(&self.indexes.current).clone();
         if Arc::ptr_eq(&current, stale) {
-            *current = Arc::new(Index::load(&self.namespace, Some(self.filter.clone())).await?);
+            current = Index::open(&self.namespace, self.filter.clone()).await?;
+            *lock(&self.indexes.current) = current.clone();
         }
-        Ok(current.clone())
+        Ok(current)
+    }
+
+    async fn scan(&self) -> Result<&Arc<Index>> {
+        let scan =
+            || async { Ok(PackScan::read(&self.namespace, self.filter.clone()).await?.index) };
+        self.indexes.scanned.get_or_try_init(scan).await
     }
 }

@@ -1,19 +1,28 @@
-//! The in-memory index from chunk ids to packs, built from the packs' tables.
+//! Finds the packs that hold a chunk, with memory that does not grow with the number of chunks.
+//!
+//! Only a pack's own table proves what it holds. A [`PackScan`] reads all tables, and is the basis
+//! of every deletion. The stored index of format 2 is a hint that lets other operations skip it.
+
+pub(crate) mod builder;
+pub(crate) mod cache;
+pub(crate) mod run;
+pub(crate) mod segment;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 
+use self::cache::cache_io;
+use self::run::Run;
 use crate::chunk::ChunkId;
-use crate::pack::{Row, chunk_count, decode_table, table_offset};
-use crate::repository::{DAMAGED, MARKS, PACKS};
-use crate::{Error, Namespace, Result};
+use crate::pack::{PackRef, list_packs, read_tables};
+use crate::repository::{DAMAGED, MARKS};
+use crate::{Error, Format, Namespace, Result};
 
-const PARALLEL_READS: usize = 32;
-
-/// Selects the chunks that an index holds, to save memory.
+/// Selects the chunks that a scan keeps, to save space.
 pub(crate) type Filter = Arc<dyn Fn(&ChunkId) -> bool + Send + Sync>;
 
 /// In order of preference for reading.
@@ -28,113 +37,148 @@ pub(crate) enum PackState {
     Unreadable,
 }
 
-pub(crate) struct Pack {
-    pub name: String,
-    pub size: u64,
+/// Where one copy of a chunk is stored.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ChunkCopy {
     pub state: PackState,
-}
-
-/// One stored copy of a chunk.
-#[derive(Clone, Copy)]
-pub(crate) struct Entry {
-    pub id: ChunkId,
-    pub pack: u32,
+    pub pack: PackRef,
     pub offset: u32,
     pub length: u32,
 }
 
+impl ChunkCopy {
+    pub fn range(&self) -> Range<u64> {
+        self.offset.into()..u64::from(self.offset) + u64::from(self.length)
+    }
+}
+
 pub(crate) struct Index {
-    pub packs: Vec<Pack>,
-    /// Sorted by id, with the preferred copy first.
-    pub entries: Vec<Entry>,
-    /// The names of the marked packs.
+    runs: Vec<Arc<Run>>,
+    /// It comes from the stored index, and may lack copies or name some that do not exist.
+    pub is_hint: bool,
+    /// The names in `marks/`.
     pub marks: BTreeSet<String>,
+    /// The names in `damaged/`.
+    pub damaged: BTreeSet<String>,
 }
 
 impl Index {
-    pub async fn load(namespace: &Namespace, filter: Option<Filter>) -> Result<Self> {
-        loop {
-            // A pack that is deleted after the listing may have moved its chunks to a newer one.
-            if let Some(index) = Self::load_listed(namespace, filter.clone()).await? {
-                return Ok(index);
+    /// Uses the stored index if it is complete and readable, and otherwise scans the packs.
+    pub async fn open(namespace: &Namespace, filter: Option<Filter>) -> Result<Arc<Self>> {
+        // A prune may replace segments during the first attempt.
+        let attempts = if namespace.format() == Format::V1 { 0 } else { 2 };
+        for _ in 0..attempts {
+            let empty = Self::with_markers(namespace).await?;
+            if let Some(runs) = namespace.cache().update(namespace).await? {
+                return Ok(Arc::new(Self { runs, is_hint: true, ..empty }));
             }
         }
+        Ok(PackScan::read(namespace, filter).await?.index)
     }
 
-    async fn load_listed(namespace: &Namespace, filter: Option<Filter>) -> Result<Option<Self>> {
-        // Marks are listed before packs, because prune deletes a pack before its mark.
+    /// Marks must be listed before packs are looked at, because prune deletes a pack before its mark.
+    async fn with_markers(namespace: &Namespace) -> Result<Self> {
         let marks = list_names(namespace, MARKS).await?;
         let damaged = list_names(namespace, DAMAGED).await?;
-        let mut objects = namespace.list_objects(PACKS).await?;
-        objects.retain(|object| chunk_count(&object.name).is_some());
-        let counts =
-            objects.iter().filter(|object| table_offset(&object.name, object.size).is_some());
-        let total: usize = counts.filter_map(|o| chunk_count(&o.name)).map(|n| n as usize).sum();
-        let mut entries = Vec::new();
-        // The names are not authenticated yet, so their total is only a hint.
-        let _ = entries.try_reserve_exact(if filter.is_some() { 0 } else { total });
-        let mut packs = Vec::with_capacity(objects.len());
-        let mut tables = stream::iter(objects)
-            .map(|object| async move {
-                (read_table(namespace, &object.name, object.size).await, object)
-            })
-            .buffered(PARALLEL_READS);
-        while let Some((table, object)) = tables.next().await {
-            let (rows, state) = match table {
-                Ok(rows) if damaged.contains(&object.name) => (rows, PackState::Damaged),
-                Ok(rows) if marks.contains(&object.name) => (rows, PackState::Marked),
-                Ok(rows) => (rows, PackState::Usable),
-                Err(Error::Damaged(_)) => (Vec::new(), PackState::Unreadable),
-                Err(Error::NotFound(_)) => {
-                    if !list_names(namespace, PACKS).await?.contains(&object.name) {
-                        return Ok(None);
-                    }
-                    (Vec::new(), PackState::Unreadable)
+        Ok(Self { runs: Vec::new(), is_hint: false, marks, damaged })
+    }
+
+    /// The copies of each chunk, with the preferred one first.
+    pub async fn locate(self: &Arc<Self>, ids: Vec<ChunkId>) -> Result<Vec<Vec<ChunkCopy>>> {
+        let index = self.clone();
+        cache_io(move || ids.iter().map(|id| index.copies(id)).collect()).await
+    }
+
+    /// Like [`Self::locate`] for one chunk, but it blocks.
+    pub fn copies(&self, id: &ChunkId) -> io::Result<Vec<ChunkCopy>> {
+        let mut copies = Vec::new();
+        for run in &self.runs {
+            match self.add_copies(run, id, &mut copies) {
+                // A reader then scans the packs, and a writer stores the chunk again.
+                Err(_) if self.is_hint => {}
+                result => result?,
+            }
+        }
+
+        copies.sort_unstable();
+        copies.dedup();
+        Ok(copies)
+    }
+
+    fn add_copies(&self, run: &Run, id: &ChunkId, copies: &mut Vec<ChunkCopy>) -> io::Result<()> {
+        for (_, entry) in run.find(id)?.into_iter().filter(|(_, entry)| entry.length > 0) {
+            let pack = run.pack(entry.pack)?;
+            let state = self.state_of(&pack);
+            copies.push(ChunkCopy { state, pack, offset: entry.offset, length: entry.length });
+        }
+        Ok(())
+    }
+
+    fn state_of(&self, pack: &PackRef) -> PackState {
+        if self.damaged.contains(&*pack.name) {
+            PackState::Damaged
+        } else if self.marks.contains(&*pack.name) {
+            PackState::Marked
+        } else {
+            PackState::Usable
+        }
+    }
+}
+
+impl Namespace {
+    /// Downloads the parts of the stored index that the cache lacks. Every operation does this too.
+    pub async fn update_cache(&self) -> Result<()> {
+        self.cache().update(self).await.map(drop)
+    }
+}
+
+/// All packs of a namespace, and the index that their own tables give.
+pub(crate) struct PackScan {
+    /// By their number in `run`, and sorted by name.
+    pub packs: Vec<(PackRef, PackState)>,
+    pub run: Arc<Run>,
+    pub index: Arc<Index>,
+}
+
+impl PackScan {
+    pub async fn read(namespace: &Namespace, filter: Option<Filter>) -> Result<Self> {
+        loop {
+            // A pack that is deleted after the listing may have moved its chunks to a newer one.
+            if let Some(scan) = Self::read_listed(namespace, filter.as_ref()).await? {
+                return Ok(scan);
+            }
+        }
+    }
+
+    async fn read_listed(namespace: &Namespace, filter: Option<&Filter>) -> Result<Option<Self>> {
+        let mut index = Index::with_markers(namespace).await?;
+        let listed = list_packs(namespace).await?;
+
+        let mut packs = Vec::with_capacity(listed.len());
+        let mut builder = namespace.cache().temporary_builder();
+        let mut tables = read_tables(namespace, listed);
+        while let Some((pack, table)) = tables.next().await {
+            let (mut rows, state) = match table {
+                Ok(rows) => (rows, index.state_of(&pack)),
+                Err(Error::NotFound(_)) if !list_packs(namespace).await?.contains(&pack) => {
+                    return Ok(None);
                 }
+                Err(Error::NotFound(_) | Error::Damaged(_)) => (Vec::new(), PackState::Unreadable),
                 Err(error) => return Err(error),
             };
-            let pack = packs.len() as u32;
-            for Row { id, offset, length } in rows {
-                if filter.as_ref().is_none_or(|wanted| wanted(&id)) {
-                    entries.push(Entry { id, pack, offset, length });
-                }
-            }
-            packs.push(Pack { name: object.name, size: object.size, state });
+
+            rows.retain(|row| filter.is_none_or(|is_wanted| is_wanted(&row.id)));
+            packs.push((pack.clone(), state));
+            builder.add_pack(pack, rows);
+            builder = builder.spill_if_full().await?;
         }
-        let sort = move || {
-            entries.sort_unstable_by_key(|e| (e.id, packs[e.pack as usize].state, e.pack));
-            Some(Self { packs, entries, marks })
-        };
-        Ok(tokio::task::spawn_blocking(sort).await?)
-    }
 
-    /// The positions in `entries` of all copies of a chunk.
-    pub fn positions(&self, id: &ChunkId) -> Range<usize> {
-        let start = self.entries.partition_point(|entry| entry.id < *id);
-        start..start + self.entries[start..].partition_point(|entry| entry.id == *id)
-    }
-
-    pub fn copies(&self, id: &ChunkId) -> &[Entry] {
-        &self.entries[self.positions(id)]
-    }
-
-    pub fn pack_of(&self, entry: &Entry) -> &Pack {
-        &self.packs[entry.pack as usize]
-    }
-
-    /// Whether a new backup may refer to the chunk without storing it.
-    pub fn is_usable(&self, id: &ChunkId) -> bool {
-        self.copies(id).first().is_some_and(|entry| self.pack_of(entry).state == PackState::Usable)
+        let run = cache_io(move || builder.into_single_run()).await?;
+        index.runs.push(run.clone());
+        Ok(Some(Self { packs, run, index: Arc::new(index) }))
     }
 }
 
 pub(crate) async fn list_names(namespace: &Namespace, directory: &str) -> Result<BTreeSet<String>> {
     Ok(namespace.list_objects(directory).await?.into_iter().map(|object| object.name).collect())
-}
-
-async fn read_table(namespace: &Namespace, name: &str, size: u64) -> Result<Vec<Row>> {
-    let damaged = || Error::Damaged(format!("pack {name}"));
-    let offset = table_offset(name, size).ok_or_else(damaged)?;
-    let blob = namespace.get_object(PACKS, name, Some(offset..size)).await?;
-    decode_table(&namespace.cipher, name, offset, &blob).ok_or_else(damaged)
 }

@@ -1,15 +1,12 @@
 //! Immutable backups: everything that a backup needs is locked before it is committed.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::chunk::ChunkId;
 use crate::error::optional;
-use crate::index::Index;
+use crate::index::PackScan;
 use crate::manifest::validate_id;
-use crate::pack::PackWriter;
 use crate::repository::{BACKUPS, PACKS};
 use crate::{Error, Namespace, Result};
 
@@ -27,23 +24,6 @@ impl Namespace {
             Some(lock) => lock.locked_until(&self.path(BACKUPS, id)).await,
             None => Ok(None),
         }
-    }
-
-    /// The paths of the packs that hold these chunks, if they are to be locked. A chunk is in a
-    /// usable pack of `index`, or else `writer` has stored it.
-    pub(crate) fn packs_to_lock<'a>(
-        &self,
-        chunks: impl Iterator<Item = &'a ChunkId>,
-        index: &Index,
-        writer: &PackWriter,
-    ) -> Vec<String> {
-        if self.storage().object_lock().is_none() {
-            return Vec::new();
-        }
-        let reused = chunks.filter(|chunk| index.is_usable(chunk));
-        let reused: BTreeSet<u32> = reused.map(|chunk| index.copies(chunk)[0].pack).collect();
-        let reused = reused.into_iter().map(|pack| &index.packs[pack as usize].name);
-        reused.chain(&writer.pack_names).map(|name| self.path(PACKS, name)).collect()
     }
 
     /// Locks these packs, and the objects that identify the repository and the namespace.
@@ -70,17 +50,17 @@ impl Namespace {
         })
     }
 
-    /// Those of the packs that are locked now, by their number in `index`.
+    /// Those of the packs that are locked now, by their number in `scan`.
     pub(crate) async fn locked_packs(
         &self,
-        index: &Index,
+        scan: &PackScan,
         packs: Vec<usize>,
         now: SystemTime,
     ) -> Result<Vec<usize>> {
         let Some(lock) = self.storage().object_lock() else { return Ok(Vec::new()) };
         let requests = stream::iter(packs).map(|pack| async move {
             let until =
-                optional(lock.locked_until(&self.path(PACKS, &index.packs[pack].name)).await)?;
+                optional(lock.locked_until(&self.path(PACKS, &scan.packs[pack].0.name)).await)?;
             Ok::<_, Error>((until.flatten() > Some(now)).then_some(pack))
         });
         let found: Vec<_> = requests.buffered(PARALLEL_REQUESTS).boxed().try_collect().await?;

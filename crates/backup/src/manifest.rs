@@ -9,12 +9,12 @@ use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::ATTACHMENTS_MAX;
-use crate::chunk::{CHUNK_SIZE, ChunkId};
+use crate::chunk::CHUNK_SIZE;
 use crate::key::{Cipher, SEAL_OVERHEAD};
+use crate::map::{self, DiskMap, MAP_ROW_SIZE, MapNode};
 use crate::repository::{BACKUPS, LISTING_MARKER};
 use crate::{Error, Namespace, Result};
 
-const MAP_ROW_SIZE: usize = 24;
 /// The first read of a backup object. It holds the whole manifest unless the metadata is large.
 const FIRST_READ: u64 = 8 << 10;
 const MANIFEST_MAX: usize = 16 << 20;
@@ -22,9 +22,6 @@ const MANIFEST_MAX: usize = 16 << 20;
 const MANIFEST_VALUES_MAX: usize = 100_000;
 /// The most that the disks of a backup may total. No offset can overflow below it.
 const DISKS_BYTES_MAX: u128 = 1 << 62;
-
-/// The chunks of a disk that are not all zeros, sorted by chunk number.
-pub(crate) type ChunkMap = Vec<(u64, ChunkId)>;
 
 /// The description of a backup. Every backup can be restored without any other.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -48,6 +45,9 @@ pub struct DiskInfo {
     pub size: u64,
     /// The number of chunks that are not all zeros.
     pub chunks: u64,
+    /// The number of stored nodes in its map. Absent if the map is inline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u64>,
     /// The base of an incremental backup. It is informational, and may have been deleted.
     pub parent: Option<String>,
 }
@@ -97,14 +97,31 @@ impl Manifest {
         disks <= DISKS_BYTES_MAX
             && attachments <= ATTACHMENTS_MAX as u128
             && self.disks.iter().all(|disk| disk.chunks <= disk.size.div_ceil(CHUNK_SIZE))
+            && self.disks.iter().all(|disk| disk.nodes <= Some(disk.chunks))
+    }
+
+    /// A list of nodes has its own context, so that an older release cannot mistake it for a map.
+    fn section_context(&self, binding: &[u8], number: usize) -> Vec<u8> {
+        let has_nodes = self.disks.get(number).is_some_and(|disk| disk.nodes.is_some());
+        let suffix: &[u8] = if has_nodes { b"nodes" } else { b"" };
+        [binding, &(number as u32).to_le_bytes(), suffix].concat()
     }
 
     /// The stored sizes of the sections after the manifest: the maps, then the attachments.
     pub(crate) fn section_sizes(&self) -> Vec<u64> {
-        let maps = self.disks.iter().map(|disk| disk.chunks * MAP_ROW_SIZE as u64);
+        let maps =
+            self.disks.iter().map(|disk| disk.nodes.unwrap_or(disk.chunks) * MAP_ROW_SIZE as u64);
         let attachments = self.attachments.iter().map(|attachment| attachment.size);
         maps.chain(attachments).map(|size| size + SEAL_OVERHEAD as u64).collect()
     }
+}
+
+/// A whole backup object, as it is stored and decoded.
+pub(crate) struct BackupContents {
+    pub object: Bytes,
+    pub manifest: Manifest,
+    pub maps: Vec<DiskMap>,
+    pub attachments: BTreeMap<String, Vec<u8>>,
 }
 
 /// A backup object whose manifest has been read.
@@ -121,7 +138,7 @@ impl StoredBackup {
     pub fn encode(
         cipher: &Cipher,
         manifest: &Manifest,
-        maps: Vec<ChunkMap>,
+        maps: &[DiskMap],
         attachments: &BTreeMap<String, Vec<u8>>,
     ) -> Result<Bytes> {
         let json = serde_json::to_vec(manifest).map_err(|e| Error::Internal(e.to_string()))?;
@@ -133,20 +150,19 @@ impl StoredBackup {
             return Err(Error::Invalid("the backup's metadata is too large or too deep".into()));
         }
         let header = cipher.seal(manifest_context(&manifest.id).as_bytes(), &[&json])?;
-        let sections: u64 = manifest.section_sizes().iter().sum();
-        let mut object = Vec::with_capacity(4 + header.len() + sections as usize);
+        let sizes = manifest.section_sizes();
+        let mut object = Vec::with_capacity(4 + header.len() + sizes.iter().sum::<u64>() as usize);
         object.put_u32_le(header.len() as u32);
         object.put_slice(&header);
-        let maps = maps.into_iter().map(|map| {
-            let mut rows = Vec::with_capacity(map.len() * MAP_ROW_SIZE);
-            for (number, id) in map {
-                rows.put_u64_le(number);
-                rows.put_slice(&id);
+
+        let sections = maps.iter().map(map::encode_section).chain(attachments.values().cloned());
+        for (number, section) in sections.enumerate() {
+            let sealed =
+                cipher.seal(&manifest.section_context(&header[..24], number), &[&section])?;
+            if sealed.len() as u64 != sizes[number] {
+                return Err(damaged(&manifest.id));
             }
-            rows
-        });
-        for (number, section) in maps.chain(attachments.values().cloned()).enumerate() {
-            object.put_slice(&cipher.seal(&section_context(&header[..24], number), &[&section])?);
+            object.put_slice(&sealed);
         }
         Ok(object.into())
     }
@@ -178,23 +194,26 @@ impl StoredBackup {
         number.ok_or_else(|| self.not_found("disk", name))
     }
 
-    pub async fn read_map(&self, namespace: &Namespace, disk: usize) -> Result<ChunkMap> {
+    pub async fn read_map(&self, namespace: &Namespace, disk: usize) -> Result<DiskMap> {
         self.decode_map(disk, &self.read_section(namespace, disk).await?)
     }
 
-    /// Reads and authenticates the whole object. Returns it with the ids of all its chunks.
-    pub async fn read_all(&self, namespace: &Namespace) -> Result<(Bytes, Vec<ChunkId>)> {
-        let id = &self.manifest.id;
-        let object = namespace.get_object(BACKUPS, id, Some(0..self.length)).await?;
-        let mut chunks = Vec::new();
+    /// Reads and authenticates the whole object.
+    async fn read_all(self, namespace: &Namespace) -> Result<BackupContents> {
+        let object = namespace.get_object(BACKUPS, &self.manifest.id, Some(0..self.length)).await?;
+
+        let mut maps = Vec::new();
+        let mut attachments = BTreeMap::new();
         for (number, range) in self.sections.iter().enumerate() {
             let blob = object.get(range.start as usize..range.end as usize).unwrap_or_default();
             let section = self.open_section(namespace, number, blob)?;
-            if number < self.manifest.disks.len() {
-                chunks.extend(self.decode_map(number, &section)?.into_iter().map(|(_, id)| id));
+            if let Some(attachment) = number.checked_sub(self.manifest.disks.len()) {
+                attachments.insert(self.manifest.attachments[attachment].name.clone(), section);
+            } else {
+                maps.push(self.decode_map(number, &section)?);
             }
         }
-        Ok((object, chunks))
+        Ok(BackupContents { object, manifest: self.manifest, maps, attachments })
     }
 
     async fn read_section(&self, namespace: &Namespace, number: usize) -> Result<Vec<u8>> {
@@ -203,21 +222,15 @@ impl StoredBackup {
     }
 
     fn open_section(&self, namespace: &Namespace, number: usize, blob: &[u8]) -> Result<Vec<u8>> {
-        let section = namespace.cipher.open(&section_context(&self.binding, number), blob);
+        let section =
+            namespace.cipher.open(&self.manifest.section_context(&self.binding, number), blob);
         section.ok_or_else(|| damaged(&self.manifest.id))
     }
 
-    fn decode_map(&self, disk: usize, section: &[u8]) -> Result<ChunkMap> {
-        let rows = section.chunks(MAP_ROW_SIZE).map(|row| {
-            let (number, id) = row.split_first_chunk::<8>()?;
-            Some((u64::from_le_bytes(*number), ChunkId::try_from(id).ok()?))
-        });
-        let count = self.manifest.disks[disk].size.div_ceil(CHUNK_SIZE);
-        let is_valid = |map: &ChunkMap| {
-            map.is_sorted_by(|earlier, later| earlier.0 < later.0)
-                && map.last().is_none_or(|(number, _)| *number < count)
-        };
-        rows.collect::<Option<_>>().filter(is_valid).ok_or_else(|| damaged(&self.manifest.id))
+    fn decode_map(&self, disk: usize, section: &[u8]) -> Result<DiskMap> {
+        let disk = &self.manifest.disks[disk];
+        map::decode_section(section, disk.size, disk.nodes.is_none())
+            .ok_or_else(|| damaged(&self.manifest.id))
     }
 
     fn not_found(&self, kind: &str, name: &str) -> Error {
@@ -287,9 +300,13 @@ impl Namespace {
         Ok(names.filter(|name| validate_id(name).is_ok()).collect())
     }
 
-    /// The chunks that a backup refers to, after authenticating its whole object.
-    pub(crate) async fn chunks_of(&self, id: &str) -> Result<Vec<ChunkId>> {
-        Ok(StoredBackup::open(self, id).await?.read_all(self).await?.1)
+    pub(crate) async fn read_backup(&self, id: &str) -> Result<BackupContents> {
+        StoredBackup::open(self, id).await?.read_all(self).await
+    }
+
+    /// The map nodes of all disks of a backup, after authenticating its whole object.
+    pub(crate) async fn nodes_of(&self, id: &str) -> Result<Vec<MapNode>> {
+        Ok(self.read_backup(id).await?.maps.concat())
     }
 }
 
@@ -337,8 +354,4 @@ fn damaged(id: &str) -> Error {
 
 fn manifest_context(id: &str) -> String {
     format!("backup manifest {id}")
-}
-
-fn section_context(binding: &[u8], number: usize) -> Vec<u8> {
-    [binding, &(number as u32).to_le_bytes()].concat()
 }

@@ -1,19 +1,23 @@
 //! Packs: immutable objects that hold chunks, followed by a table of their ids and lengths.
 
-use bytes::Bytes;
-use tokio::task::JoinSet;
+mod writer;
 
-use crate::chunk::{CHUNK_SIZE, ChunkId};
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream};
+
+pub(crate) use self::writer::PackWriter;
+use crate::chunk::ChunkId;
 use crate::key::{Cipher, SEAL_OVERHEAD};
+use crate::parallel::in_parallel;
 use crate::repository::PACKS;
-use crate::session::Session;
-use crate::transfer::Throttle;
-use crate::{Namespace, Result, Transfer};
+use crate::{Error, Namespace, Result};
 
+pub(crate) const NAME_MAX: usize = 72;
 const ROW_SIZE: usize = 20;
 /// A writer closes a pack with the chunk that takes it beyond 16 MiB.
 const PACK_BYTES_MAX: u64 = 17 << 20;
-const PARALLEL_UPLOADS: usize = 2;
+const PARALLEL_TABLES: usize = 32;
 
 /// A chunk's place in a pack.
 pub(crate) struct Row {
@@ -22,117 +26,112 @@ pub(crate) struct Row {
     pub length: u32,
 }
 
-/// The session that wrote the pack. A pack's name is `SESSION-SEQUENCE-CHUNKS`.
+/// What is needed to read a pack's table.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PackRef {
+    /// `SESSION-SEQUENCE-CHUNKS`, followed by `-SUBDIRECTORY` in format 2.
+    pub name: Arc<str>,
+    pub size: u64,
+}
+
+impl PackRef {
+    /// Returns `None` unless this is a pack's name. It becomes part of a path.
+    pub fn new(name: &str, size: u64) -> Option<Self> {
+        let is_word =
+            |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric());
+        let pack = Self { name: name.into(), size };
+        (name.len() <= NAME_MAX && name.split('-').all(is_word) && pack.rows_size().is_some())
+            .then_some(pack)
+    }
+
+    /// The size of the table before it is sealed.
+    pub fn rows_size(&self) -> Option<usize> {
+        let chunks: u32 = self.name.split('-').nth(2)?.parse().ok()?;
+        Some(chunks as usize * ROW_SIZE)
+    }
+
+    /// Where the table starts; `None` if no such pack can exist.
+    pub fn table_offset(&self) -> Option<u64> {
+        let table = (self.rows_size()? + SEAL_OVERHEAD) as u64;
+        self.size.checked_sub(table).filter(|_| self.size <= PACK_BYTES_MAX)
+    }
+
+    pub async fn read_table(&self, namespace: &Namespace) -> Result<Vec<Row>> {
+        let damaged = || Error::Damaged(format!("pack {}", self.name));
+        let offset = self.table_offset().ok_or_else(damaged)?;
+        let blob = namespace.get_object(PACKS, &self.name, Some(offset..self.size)).await?;
+        self.decode_table(&namespace.cipher, &blob).ok_or_else(damaged)
+    }
+
+    pub fn decode_table(&self, cipher: &Cipher, blob: &[u8]) -> Option<Vec<Row>> {
+        self.decode_rows(&cipher.open(table_context(&self.name).as_bytes(), blob)?)
+    }
+
+    /// Also checks that the chunks fill the pack up to its table exactly.
+    pub fn decode_rows(&self, table: &[u8]) -> Option<Vec<Row>> {
+        let mut rows = Vec::with_capacity(table.len() / ROW_SIZE);
+        let mut offset = 0u32;
+        for row in table.chunks(ROW_SIZE) {
+            let (id, length) = row.split_first_chunk::<16>()?;
+            let length = u32::from_le_bytes(length.try_into().ok()?);
+            rows.push(Row { id: *id, offset, length });
+            offset = offset.checked_add(length)?;
+        }
+        (u64::from(offset) == self.table_offset()?).then_some(rows)
+    }
+}
+
+pub(crate) fn encode_rows(rows: &[Row]) -> Vec<u8> {
+    let mut table = Vec::with_capacity(rows.len() * ROW_SIZE);
+    for row in rows {
+        table.extend_from_slice(&row.id);
+        table.extend_from_slice(&row.length.to_le_bytes());
+    }
+    table
+}
+
+/// The session that wrote the pack.
 pub(crate) fn session_of(name: &str) -> &str {
     name.split('-').next().unwrap_or_default()
 }
 
-pub(crate) fn chunk_count(name: &str) -> Option<u32> {
-    name.splitn(3, '-').nth(2)?.parse().ok()
-}
-
-/// Where the table starts in a pack of `size` bytes; `None` if no such pack can exist.
-pub(crate) fn table_offset(name: &str, size: u64) -> Option<u64> {
-    let table = u64::from(chunk_count(name)?) * ROW_SIZE as u64 + SEAL_OVERHEAD as u64;
-    size.checked_sub(table).filter(|_| size <= PACK_BYTES_MAX)
-}
-
-/// Decodes a table, and checks that its chunks fill the pack up to `table_offset` exactly.
-pub(crate) fn decode_table(
-    cipher: &Cipher,
-    name: &str,
-    table_offset: u64,
-    blob: &[u8],
-) -> Option<Vec<Row>> {
-    let table = cipher.open(table_context(name).as_bytes(), blob)?;
-    let mut rows = Vec::with_capacity(table.len() / ROW_SIZE);
-    let mut offset = 0u32;
-    for row in table.chunks(ROW_SIZE) {
-        let (id, length) = row.split_first_chunk::<16>()?;
-        let length = u32::from_le_bytes(length.try_into().ok()?);
-        rows.push(Row { id: *id, offset, length });
-        offset = offset.checked_add(length)?;
+/// The path of a pack below `packs/`.
+pub(crate) fn relative_path(name: &str) -> String {
+    match name.split('-').nth(3) {
+        Some(subdirectory) => format!("{subdirectory}/{name}"),
+        None => name.to_owned(),
     }
-    (u64::from(offset) == table_offset).then_some(rows)
+}
+
+/// All packs, sorted by name.
+pub(crate) async fn list_packs(namespace: &Namespace) -> Result<Vec<PackRef>> {
+    let mut packs = Vec::new();
+    for object in namespace.list_with_hidden(PACKS).await? {
+        let name = object.name.rsplit('/').next().unwrap_or_default();
+        if relative_path(name) == object.name {
+            packs.extend(PackRef::new(name, object.size));
+        }
+    }
+    packs.sort_unstable();
+    Ok(packs)
+}
+
+/// Reads the tables of these packs, in their order.
+pub(crate) fn read_tables(
+    namespace: &Namespace,
+    packs: Vec<PackRef>,
+) -> BoxStream<'static, (PackRef, Result<Vec<Row>>)> {
+    let namespace = namespace.clone();
+    let reads = packs.into_iter().map(move |pack| {
+        let namespace = namespace.clone();
+        async move {
+            let table = pack.read_table(&namespace).await;
+            (pack, table)
+        }
+    });
+    in_parallel(stream::iter(reads), PARALLEL_TABLES)
 }
 
 fn table_context(name: &str) -> String {
     format!("pack table {name}")
-}
-
-/// Collects encoded chunks in packs, and uploads these in the background.
-pub(crate) struct PackWriter {
-    namespace: Namespace,
-    session: String,
-    sequence: u64,
-    data: Vec<u8>,
-    table: Vec<u8>,
-    uploads: JoinSet<Result<()>>,
-    throttle: Throttle,
-    pub stored_bytes: u64,
-    /// The packs whose upload has started.
-    pub pack_names: Vec<String>,
-}
-
-impl PackWriter {
-    /// A session has one writer, which numbers its packs.
-    pub fn new(namespace: &Namespace, session: &Session, transfer: &Transfer) -> Self {
-        Self {
-            namespace: namespace.clone(),
-            session: session.id.clone(),
-            sequence: 0,
-            data: Vec::new(),
-            table: Vec::new(),
-            uploads: JoinSet::new(),
-            throttle: Throttle::new(transfer.bandwidth_limit),
-            stored_bytes: 0,
-            pack_names: Vec::new(),
-        }
-    }
-
-    pub async fn add(&mut self, id: &ChunkId, blob: &[u8]) -> Result<()> {
-        self.throttle.admit(blob.len() as u64).await;
-        if self.data.is_empty() {
-            self.data.reserve(self.namespace.pack_size() + 2 * CHUNK_SIZE as usize);
-        }
-        self.data.extend_from_slice(blob);
-        self.table.extend_from_slice(id);
-        self.table.extend_from_slice(&(blob.len() as u32).to_le_bytes());
-        if self.data.len() + self.table.len() >= self.namespace.pack_size() {
-            self.start_upload().await?;
-        }
-        Ok(())
-    }
-
-    /// Returns when every added chunk is durable.
-    pub async fn flush(&mut self) -> Result<()> {
-        if !self.table.is_empty() {
-            self.start_upload().await?;
-        }
-        self.wait_for_uploads(0).await
-    }
-
-    async fn start_upload(&mut self) -> Result<()> {
-        self.wait_for_uploads(PARALLEL_UPLOADS - 1).await?;
-        let (mut data, table) = (std::mem::take(&mut self.data), std::mem::take(&mut self.table));
-        let name = format!("{}-{}-{}", self.session, self.sequence, table.len() / ROW_SIZE);
-        let sealed = self.namespace.cipher.seal(table_context(&name).as_bytes(), &[&table])?;
-        data.extend_from_slice(&sealed);
-        self.sequence += 1;
-        self.stored_bytes += data.len() as u64;
-        self.pack_names.push(name.clone());
-        let namespace = self.namespace.clone();
-        self.uploads
-            .spawn(async move { namespace.put_object(PACKS, &name, Bytes::from(data)).await });
-        Ok(())
-    }
-
-    async fn wait_for_uploads(&mut self, remaining: usize) -> Result<()> {
-        while self.uploads.len() > remaining {
-            if let Some(upload) = self.uploads.join_next().await {
-                upload??;
-            }
-        }
-        Ok(())
-    }
 }

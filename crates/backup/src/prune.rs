@@ -4,19 +4,23 @@
 //! copied to a new pack. This keeps concurrent prunes safe without a lock. The order of the reads
 //! in [`Namespace::prune`] matters; `docs/development/backup-format.md` explains it.
 
+mod references;
+
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::chunk::ChunkId;
-use crate::fetch::{BATCH, Form, fetch};
-use crate::index::{Entry, Index, PackState, list_names};
+use self::references::References;
+use crate::error::readable;
+use crate::fetch::{BATCH, Form, fetch, flag_missing_chunks};
+use crate::index::{PackScan, PackState, list_names, segment};
 use crate::pack::{PackWriter, session_of};
-use crate::repository::{BACKUPS, DAMAGED, LISTING_MARKER, MARKS, PACKS, SESSIONS};
+use crate::repository::{BACKUPS, DAMAGED, LISTING_MARKER, MARKS, MISSING_CHUNKS, PACKS, SESSIONS};
 use crate::session::{Session, age};
 use crate::storage::TEMPORARY;
-use crate::{Error, Namespace, Result, Transfer};
+use crate::{Error, Format, Namespace, Result, Transfer};
 
 /// Repacking marks the old packs after every this many new ones, so it needs little free space.
 const REPACK_STEP: usize = 4;
@@ -61,14 +65,6 @@ pub struct PruneReport {
     pub pending_bytes: u64,
 }
 
-/// The chunks that backups refer to.
-struct References {
-    /// By position in the index. The first usable copy of a chunk is set, or else all its copies.
-    used: Vec<bool>,
-    /// Some chunk is in no readable pack.
-    missing: bool,
-}
-
 #[derive(Clone, Copy, PartialEq)]
 enum Action {
     Keep,
@@ -82,8 +78,8 @@ impl Namespace {
     /// Marks unused and sparse packs, and deletes those marked by an earlier run that no writer
     /// can still use. Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
     ///
-    /// Fails without deleting any pack if a backup object is damaged or absent, because its chunks
-    /// are then unknown. In a full repository, a run does as much as fits.
+    /// Fails without deleting any pack if a backup object or a map node is damaged or absent, because
+    /// its chunks are then unknown. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         let session = Session::start(self).await?;
         let (now, seen) = session.survey(options.lease_timeout).await?;
@@ -93,12 +89,26 @@ impl Namespace {
             .filter(|mark| seen.contains(&mark.name) && age(mark.modified, now) >= options.grace)
             .map(|mark| mark.name)
             .collect();
-        let index = Index::load(self, None).await?;
+
+        // Without the index, reading each backup that is committed meanwhile would need a new scan.
+        if !segment::list(self).await?.1 {
+            self.rebuild_index(&BTreeSet::new()).await?;
+        }
+
+        let earlier_backups = self.backup_ids().await?;
+        let scan = Arc::new(PackScan::read(self, None).await?);
         let writers = list_names(self, SESSIONS).await?;
-        let references = self.find_references(&index, options).await?;
-        let mut actions = choose_actions(&index, &references, &writers, options);
+        let references = self.find_references(&scan, earlier_backups, options).await?;
+
+        // A copy that is to stay may have been found damaged since the scan.
+        let damaged = list_names(self, DAMAGED).await?;
+        if damaged.difference(&scan.index.damaged).any(|name| name != MISSING_CHUNKS) {
+            due.clear();
+        }
+
+        let mut actions = choose_actions(&scan, &references, &writers, options);
         let selected = (0..actions.len()).filter(|pack| actions[*pack] != Action::Keep).collect();
-        for pack in self.locked_packs(&index, selected, now).await? {
+        for pack in self.locked_packs(&scan, selected, now).await? {
             actions[pack] = Action::Keep;
         }
         // A directory that was unmounted meanwhile lists no backups, and has no lease.
@@ -108,28 +118,29 @@ impl Namespace {
         let mut report = PruneReport::default();
         let mut packs: Vec<usize> = (0..actions.len()).collect();
         packs.retain(|pack| actions[*pack] == Action::Remove);
-        self.remove_packs(&index, &packs, &due, &mut report).await?;
+        self.remove_packs(&scan, &packs, &due, &mut report).await?;
+
         let mut writer = PackWriter::new(self, &session, &Transfer::default());
-        for step in plan_repack(&index, &references, &actions, REPACK_STEP * self.pack_size()) {
-            match self.copy_chunks(&mut writer, &index, &step, &mut actions).await {
+        for step in plan_repack(&references, &actions, (REPACK_STEP * self.pack_size()) as u64) {
+            let copied = match self.copy_used_chunks(&mut writer, &scan, &references, step).await {
                 // A later run continues in the space that this one frees.
                 Err(Error::Full(_)) if report.deleted_bytes + report.pending_bytes > 0 => break,
                 other => other?,
-            }
+            };
             report.repacked_bytes = writer.stored_bytes;
-            packs = step.iter().map(|at| index.entries[*at as usize].pack as usize).collect();
-            packs.dedup();
-            packs.retain(|pack| actions[*pack] == Action::Repack);
-            self.remove_packs(&index, &packs, &due, &mut report).await?;
+            self.remove_packs(&scan, &copied, &due, &mut report).await?;
         }
 
         // A crash between deleting a pack and its mark leaves the mark behind.
-        for pack in &index.packs {
-            due.remove(&pack.name);
+        for (pack, _) in &scan.packs {
+            due.remove(&*pack.name);
         }
         for name in &due {
             self.delete_markers(name).await?;
         }
+
+        drop((scan, references));
+        self.rebuild_index(&writers).await?;
         session.finish().await;
         Ok(report)
     }
@@ -137,17 +148,16 @@ impl Namespace {
     /// The ids of all backups, from a listing that is shown to be complete.
     async fn list_completely(
         &self,
-        index: &Index,
+        scan: &PackScan,
         options: &PruneOptions,
-    ) -> Result<BTreeSet<String>> {
+    ) -> Result<Vec<String>> {
         let ids: BTreeSet<String> = self.backup_ids().await?.into_iter().collect();
         let unlisted: Vec<String> = options.expected.difference(&ids).cloned().collect();
         if !unlisted.is_empty() {
             return Err(Error::Unlisted(unlisted));
         }
-        if ids.is_empty() && !index.packs.is_empty() {
-            let directory = self.path(BACKUPS, "");
-            let objects = self.storage().list(directory.trim_end_matches('/')).await?;
+        if ids.is_empty() && !scan.packs.is_empty() {
+            let objects = self.list_with_hidden(BACKUPS).await?;
             if objects.iter().all(|object| object.name != LISTING_MARKER) {
                 if !options.allow_empty {
                     return Err(Error::EmptyListing);
@@ -155,69 +165,84 @@ impl Namespace {
                 self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await?;
             }
         }
-        Ok(ids)
+        Ok(ids.into_iter().collect())
     }
 
-    async fn find_references(&self, index: &Index, options: &PruneOptions) -> Result<References> {
-        let mut references = References { used: vec![false; index.entries.len()], missing: false };
-        for id in self.list_completely(index, options).await? {
-            let chunks = match self.chunks_of(&id).await {
-                Err(Error::NotFound(_)) if options.expected.contains(&id) => {
-                    Err(Error::Unlisted(vec![id]))
-                }
-                Err(Error::NotFound(_)) => continue,
-                Err(Error::Damaged(_)) => Err(Error::DamagedManifest(id)),
-                other => other,
-            };
-            for chunk in chunks? {
-                let positions = index.positions(&chunk);
-                if index.is_usable(&chunk) {
-                    references.used[positions.start] = true;
-                } else {
-                    let mut copies = index.copies(&chunk).iter();
-                    references.missing |=
-                        copies.all(|copy| index.pack_of(copy).state == PackState::Damaged);
-                    references.used[positions].fill(true);
-                }
-            }
+    /// `earlier_backups` were listed before the scan, which must therefore have all their chunks.
+    async fn find_references(
+        &self,
+        scan: &Arc<PackScan>,
+        earlier_backups: Vec<String>,
+        options: &PruneOptions,
+    ) -> Result<References> {
+        let listed = self.list_completely(scan, options).await?;
+        let mut references = References::new(self, scan);
+
+        references.add_backups(earlier_backups, &options.expected).await?;
+        if references.has_missing {
+            flag_missing_chunks(self).await;
+        } else if scan.index.damaged.contains(MISSING_CHUNKS) {
+            self.delete_object(DAMAGED, MISSING_CHUNKS).await?;
         }
+        references.add_backups(listed, &options.expected).await?;
+
+        // A new backup may have inherited chunks from one that was deleted before it was read here.
+        // The new one was committed before that deletion, so the next listing has it.
+        while references.add_backups(self.backup_ids().await?, &options.expected).await? {}
         Ok(references)
     }
 
-    /// Copies the chunks at these positions of the index. Keeps the packs with a damaged chunk.
-    async fn copy_chunks(
+    async fn rebuild_index(&self, writers: &BTreeSet<String>) -> Result<()> {
+        if self.format() == Format::V1 {
+            return Ok(());
+        }
+        match segment::rebuild(self, writers).await {
+            // The old segments are still there.
+            Err(Error::Full(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Returns those of the packs whose used chunks could all be read.
+    async fn copy_used_chunks(
         &self,
         writer: &mut PackWriter,
-        index: &Index,
-        positions: &[u32],
-        actions: &mut [Action],
-    ) -> Result<()> {
-        for batch in positions.chunks(4 * BATCH) {
-            let ids: Vec<ChunkId> = batch.iter().map(|at| index.entries[*at as usize].id).collect();
-            for (id, blob) in ids.iter().zip(fetch(self, index, &ids, Form::Encoded).await?) {
-                if let Some(blob) = blob {
-                    writer.add(id, &blob).await?;
-                } else {
-                    for copy in index.copies(id) {
-                        actions[copy.pack as usize] = Action::Keep;
+        scan: &PackScan,
+        references: &References,
+        packs: Vec<usize>,
+    ) -> Result<Vec<usize>> {
+        let mut copied = Vec::new();
+        for pack in packs {
+            let Some(used) = readable(references.used_chunks(pack).await)? else { continue };
+
+            let mut is_complete = true;
+            for ids in used.chunks(4 * BATCH) {
+                let mut blobs = vec![None; ids.len()];
+                is_complete &= fetch(self, &scan.index, ids, Form::Encoded, &mut blobs).await?;
+                for (id, blob) in ids.iter().zip(blobs) {
+                    if let Some(blob) = blob {
+                        writer.add(id, &blob).await?;
                     }
                 }
             }
+            copied.extend(is_complete.then_some(pack));
         }
-        writer.flush().await
+
+        writer.flush().await?;
+        Ok(copied)
     }
 
     /// Deletes the `packs` that are `due`, and marks the others.
     async fn remove_packs(
         &self,
-        index: &Index,
+        scan: &PackScan,
         packs: &[usize],
         due: &BTreeSet<String>,
         report: &mut PruneReport,
     ) -> Result<()> {
         for number in packs {
-            let pack = &index.packs[*number];
-            if due.contains(&pack.name) {
+            let (pack, _) = &scan.packs[*number];
+            if due.contains(&*pack.name) {
                 match self.delete_object(PACKS, &pack.name).await {
                     // A backup has locked it during this run.
                     Err(Error::Locked(..)) => continue,
@@ -228,7 +253,7 @@ impl Namespace {
                 report.deleted_bytes += pack.size;
                 continue;
             }
-            if !index.marks.contains(&pack.name) {
+            if !scan.index.marks.contains(&*pack.name) {
                 self.put_object(MARKS, &pack.name, Bytes::new()).await?;
                 report.marked_packs += 1;
             }
@@ -256,52 +281,38 @@ impl Namespace {
 }
 
 fn choose_actions(
-    index: &Index,
+    scan: &PackScan,
     references: &References,
     writers: &BTreeSet<String>,
     options: &PruneOptions,
 ) -> Vec<Action> {
-    // Per pack: the bytes of the needed chunks, and of all chunks.
-    let mut bytes = vec![(0u64, 0u64); index.packs.len()];
-    for (entry, used) in index.entries.iter().zip(&references.used) {
-        let (needed, total) = &mut bytes[entry.pack as usize];
-        *total += u64::from(entry.length);
-        *needed += if *used { u64::from(entry.length) } else { 0 };
-    }
     let threshold = u64::from(options.repack_below_percent.min(100));
-    let actions = index.packs.iter().zip(bytes).map(|(pack, (needed, total))| match pack.state {
-        // It may hold the missing chunks, and the read error may be temporary.
-        PackState::Unreadable if references.missing => Action::Keep,
-        _ if writers.contains(session_of(&pack.name)) => Action::Keep,
-        _ if needed == 0 => Action::Remove,
-        PackState::Usable if needed * 100 >= total * threshold => Action::Keep,
-        _ => Action::Repack,
-    });
-    actions.collect()
+    let mut actions = Vec::new();
+    for ((pack, state), used) in scan.packs.iter().zip(&references.used_bytes) {
+        let total = pack.table_offset().unwrap_or_default();
+        actions.push(match state {
+            // It may hold the missing chunks, and the read error may be temporary.
+            PackState::Unreadable if references.has_missing => Action::Keep,
+            _ if writers.contains(session_of(&pack.name)) => Action::Keep,
+            _ if *used == 0 => Action::Remove,
+            PackState::Usable if used * 100 >= total * threshold => Action::Keep,
+            _ => Action::Repack,
+        });
+    }
+    actions
 }
 
-/// The index positions of the chunks to copy, in steps of whole packs and about `step_bytes`.
-fn plan_repack(
-    index: &Index,
-    references: &References,
-    actions: &[Action],
-    step_bytes: usize,
-) -> Vec<Vec<u32>> {
-    let entry = |position: u32| -> &Entry { &index.entries[position as usize] };
-    let mut positions: Vec<u32> = (0..index.entries.len() as u32)
-        .filter(|at| references.used[*at as usize])
-        .filter(|at| actions[entry(*at).pack as usize] == Action::Repack)
-        .collect();
-    positions.sort_unstable_by_key(|at| (entry(*at).pack, entry(*at).offset));
-    let (mut steps, mut total) = (Vec::<Vec<u32>>::new(), 0);
-    for pack in positions.chunk_by(|a, b| entry(*a).pack == entry(*b).pack) {
-        let bytes: usize = pack.iter().map(|at| entry(*at).length as usize).sum();
-        total += bytes;
+/// The packs to repack, in steps that each copy about `step_bytes`.
+fn plan_repack(references: &References, actions: &[Action], step_bytes: u64) -> Vec<Vec<usize>> {
+    let mut steps: Vec<Vec<usize>> = Vec::new();
+    let mut total = 0;
+    for pack in (0..actions.len()).filter(|pack| actions[*pack] == Action::Repack) {
+        total += references.used_bytes[pack];
         if let Some(step) = steps.last_mut().filter(|_| total <= step_bytes) {
-            step.extend_from_slice(pack);
+            step.push(pack);
         } else {
-            steps.push(pack.to_vec());
-            total = bytes;
+            steps.push(vec![pack]);
+            total = references.used_bytes[pack];
         }
     }
     steps

@@ -1,22 +1,29 @@
 //! Random access to a disk in a backup, with a bounded cache and read-ahead.
 
+mod map_cache;
 mod prefetch;
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, Semaphore};
 
+use self::map_cache::MapCache;
 use crate::block::{checked_range, push_merged};
+use crate::blocking::lock;
 use crate::chunk::{CHUNK_SIZE, ChunkId};
+use crate::error::readable;
 use crate::fetch::{BATCH, ChunkReader, Form};
-use crate::manifest::{ChunkMap, StoredBackup};
+use crate::index::Filter;
+use crate::manifest::StoredBackup;
+use crate::map::{DiskMap, MapRow, NodeContent, PARALLEL_NODES};
 use crate::{BlockSource, Error, Namespace, Result};
 
 pub use prefetch::PrefetchingReader;
@@ -36,7 +43,8 @@ pub struct DiskReader(Arc<Shared>);
 
 struct Shared {
     size: u64,
-    map: ChunkMap,
+    used_bytes: u64,
+    map: MapCache,
     chunks: ChunkReader,
     /// Blocks by number, least recently used first. Concurrent reads of a block share its cell.
     cache: Mutex<VecDeque<(u64, Arc<OnceCell<Bytes>>)>>,
@@ -59,19 +67,14 @@ impl Namespace {
     ) -> Result<DiskReader> {
         let backup = StoredBackup::open(self, id).await?;
         let number = backup.disk_number(disk)?;
-        let mut map = backup.read_map(self, number).await?;
-        map.retain(|(number, _)| {
-            let offset = number * CHUNK_SIZE;
-            let next = lost.partition_point(|range| range.end <= offset);
-            lost.get(next).is_none_or(|range| offset < range.start)
-        });
-        let mut ids: Vec<ChunkId> = map.iter().map(|(_, id)| *id).collect();
-        ids.sort_unstable();
-        let filter = Arc::new(move |id: &ChunkId| ids.binary_search(id).is_ok());
+        let map = backup.read_map(self, number).await?;
+
+        let info = &backup.manifest.disks[number];
         Ok(DiskReader(Arc::new(Shared {
-            size: backup.manifest.disks[number].size,
-            map,
-            chunks: ChunkReader::open(self, filter).await?,
+            size: info.size,
+            used_bytes: info.size.min(info.chunks * CHUNK_SIZE),
+            chunks: ChunkReader::open(self, filter_for(&map)).await?,
+            map: MapCache::new(map, lost),
             cache: Mutex::default(),
             last_end: AtomicU64::new(u64::MAX),
             read_ahead: Arc::new(Semaphore::new(READ_AHEAD_BLOCKS as usize)),
@@ -79,32 +82,74 @@ impl Namespace {
     }
 }
 
+/// Selects the chunks of an inline map. Those of stored nodes are not known in advance.
+fn filter_for(map: &DiskMap) -> Option<Filter> {
+    let mut ids: Vec<ChunkId> = Vec::new();
+    for node in map {
+        let NodeContent::Inline(rows) = &node.content else { return None };
+        ids.extend(rows.iter().map(|(_, id)| *id));
+    }
+
+    ids.sort_unstable();
+    Some(Arc::new(move |id| ids.binary_search(id).is_ok()))
+}
+
+/// Makes a cell the most recently used one of a cache. Returns it, and whether it is new.
+fn use_cell<T>(
+    cache: &mut VecDeque<(u64, Arc<OnceCell<T>>)>,
+    key: u64,
+    capacity: usize,
+) -> (Arc<OnceCell<T>>, bool) {
+    let position = cache.iter().rposition(|(other, _)| *other == key);
+    let cell = position.and_then(|at| cache.remove(at)).unwrap_or_default().1;
+    if cache.len() == capacity {
+        cache.pop_front();
+    }
+    cache.push_back((key, cell.clone()));
+    (cell, position.is_none())
+}
+
 impl DiskReader {
     /// Reads the whole disk, and returns the sorted byte ranges that are damaged or missing.
     pub async fn find_damage(&self) -> Result<Vec<Range<u64>>> {
         let mut lost = Vec::new();
-        for rows in self.0.map.chunks(4 * BATCH) {
-            let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
-            let chunks = self.0.chunks.read_intact(&ids, Form::Plain).await?;
-            for ((number, _), _) in rows.iter().zip(chunks).filter(|(_, chunk)| chunk.is_none()) {
-                let offset = number * CHUNK_SIZE;
-                push_merged(&mut lost, offset..self.0.size.min(offset + CHUNK_SIZE));
+        for node in self.0.map.nodes(&(0..self.0.size)) {
+            match readable(self.0.map.rows(&self.0.chunks, node, &node.bytes()).await)? {
+                Some(rows) => self.find_damaged_chunks(&rows, &mut lost).await?,
+                None => push_merged(&mut lost, node.bytes()),
             }
         }
         Ok(lost)
     }
 
-    /// The stored chunks that overlap `range`.
-    fn rows(&self, range: &Range<u64>) -> &[(u64, ChunkId)] {
-        let map = &self.0.map;
-        let start = map.partition_point(|(number, _)| (number + 1) * CHUNK_SIZE <= range.start);
-        let count = map[start..].partition_point(|(number, _)| number * CHUNK_SIZE < range.end);
-        &map[start..start + count]
+    async fn find_damaged_chunks(&self, rows: &[MapRow], lost: &mut Vec<Range<u64>>) -> Result<()> {
+        for rows in rows.chunks(4 * BATCH) {
+            let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
+            let chunks = self.0.chunks.read_intact(&ids, Form::Plain).await?;
+            for ((number, _), _) in rows.iter().zip(chunks).filter(|(_, chunk)| chunk.is_none()) {
+                let offset = number * CHUNK_SIZE;
+                push_merged(lost, offset..self.0.size.min(offset + CHUNK_SIZE));
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of the chunks that are not all zeros.
+    pub fn used_bytes(&self) -> u64 {
+        self.0.used_bytes
+    }
+
+    /// The stored chunks that overlap `range`, a node at a time.
+    fn rows<'a>(&'a self, range: &'a Range<u64>) -> BoxStream<'a, Result<Vec<MapRow>>> {
+        stream::iter(self.0.map.nodes(range))
+            .map(|node| self.0.map.rows(&self.0.chunks, node, range).boxed())
+            .buffered(PARALLEL_NODES)
+            .boxed()
     }
 
     /// Reads the stored chunks that overlap `range`, with their offsets. Bypasses the cache.
     pub(crate) async fn read_chunks(&self, range: Range<u64>) -> Result<Vec<(u64, Bytes)>> {
-        let rows = self.rows(&range);
+        let rows = self.rows(&range).try_concat().await?;
         let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
         let chunks = self.0.chunks.read(&ids, Form::Plain).await?;
         let placed = rows.iter().zip(chunks).map(|((number, _), data)| {
@@ -136,14 +181,7 @@ impl DiskReader {
 
     /// The block's cell in the cache, and whether this call added it.
     fn cell(&self, block: u64) -> (Arc<OnceCell<Bytes>>, bool) {
-        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let position = cache.iter().rposition(|(number, _)| *number == block);
-        let cell = position.and_then(|at| cache.remove(at)).unwrap_or_default().1;
-        if cache.len() == CACHE_BLOCKS {
-            cache.pop_front();
-        }
-        cache.push_back((block, cell.clone()));
-        (cell, position.is_none())
+        use_cell(&mut lock(&self.0.cache), block, CACHE_BLOCKS)
     }
 
     async fn load_block(&self, block: u64, cell: &OnceCell<Bytes>) -> Result<Bytes> {
@@ -207,9 +245,12 @@ impl BlockSource for DiskReader {
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
         let end = range.end.min(self.0.size);
         let mut extents = Vec::new();
-        for (number, _) in self.rows(&range) {
-            let offset = number * CHUNK_SIZE;
-            push_merged(&mut extents, offset.max(range.start)..end.min(offset + CHUNK_SIZE));
+        let mut nodes = self.rows(&range);
+        while let Some(rows) = nodes.try_next().await? {
+            for (number, _) in rows {
+                let offset = number * CHUNK_SIZE;
+                push_merged(&mut extents, offset.max(range.start)..end.min(offset + CHUNK_SIZE));
+            }
         }
         Ok(extents)
     }

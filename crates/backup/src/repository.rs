@@ -10,9 +10,8 @@ use bytes::Bytes;
 use crate::error::optional;
 use crate::key::{Cipher, hex, random_name};
 use crate::storage::{Identified, Location, Object, Storage, TEMPORARY};
-use crate::{Error, Key, Result};
+use crate::{Error, IndexCache, Key, Result, pack};
 
-const FORMAT_VERSION: u32 = 1;
 pub(crate) const CONFIG: &str = "config";
 const ID: &str = "id";
 const NAMESPACES: &str = "namespaces";
@@ -27,7 +26,32 @@ pub(crate) const LISTING_MARKER: &str = ".listed";
 pub(crate) const PACKS: &str = "packs";
 pub(crate) const MARKS: &str = "marks";
 pub(crate) const DAMAGED: &str = "damaged";
+/// An empty object in `damaged/`. It shows that a backup has a chunk that no pack can provide.
+pub(crate) const MISSING_CHUNKS: &str = "chunks";
 pub(crate) const SESSIONS: &str = "sessions";
+pub(crate) const INDEX: &str = "index";
+/// An empty object in `index/`. Without it, the index may lack the packs of format 1.
+pub(crate) const INDEX_MARKER: &str = ".complete";
+
+/// The version of a repository's format. It decides what writers store; readers accept both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    V1 = 1,
+    /// Adds the stored index, shared map nodes, and subdirectories for packs.
+    V2 = 2,
+}
+
+impl TryFrom<u32> for Format {
+    type Error = Error;
+
+    fn try_from(version: u32) -> Result<Self> {
+        match version {
+            1 => Ok(Self::V1),
+            2 => Ok(Self::V2),
+            _ => Err(Error::NewerFormat(version)),
+        }
+    }
+}
 
 /// The directory of a namespace in which an object is.
 pub(crate) fn namespace_directory(path: &str) -> Option<&str> {
@@ -47,13 +71,15 @@ pub struct Repository {
     storage: Arc<dyn Storage>,
     /// Absent if it is damaged, or if only releases up to 0.2.0 have written to the repository.
     id: Option<String>,
+    format: Format,
+    cache: IndexCache,
     pack_size: usize,
 }
 
 impl Repository {
     /// Opens the repository, and initializes it first if the location holds none.
     pub async fn create(location: &Location) -> Result<Self> {
-        Self::create_on(location.storage()?).await
+        Self::create_on(location.storage()?, Format::V2).await
     }
 
     /// Opens an existing repository. Writes nothing.
@@ -61,8 +87,8 @@ impl Repository {
         Self::open_on(location.storage()?).await
     }
 
-    /// Like [`Self::create`], on any back end.
-    pub async fn create_on(storage: Arc<dyn Storage>) -> Result<Self> {
+    /// Like [`Self::create`], on any back end. An existing repository keeps its format.
+    pub async fn create_on(storage: Arc<dyn Storage>, format: Format) -> Result<Self> {
         check_object_lock(&*storage).await?;
         if optional(storage.get(CONFIG, None).await)?.is_none() {
             // An empty repository would suggest that the backups behind the markers are gone.
@@ -74,23 +100,48 @@ impl Repository {
             }
 
             storage.put_new(ID, id_line(&random_name()?)).await?;
-            storage.put_new(CONFIG, config_line(FORMAT_VERSION).into()).await?;
+            storage.put_new(CONFIG, config_line(format as u32).into()).await?;
         }
         Self::open_on(storage).await
     }
 
     /// Like [`Self::open`], on any back end.
-    pub async fn open_on(storage: Arc<dyn Storage>) -> Result<Self> {
-        let config = check_format(&*storage).await?;
+    pub async fn open_on(mut storage: Arc<dyn Storage>) -> Result<Self> {
+        let (format, config) = check_format(&*storage).await?;
         let line = optional(storage.get(ID, None).await)?;
         let id = line.as_deref().and_then(parse_id);
-        if !storage.is_mountable() {
-            return Ok(Self { storage, id, pack_size: PACK_SIZE });
+
+        if storage.is_mountable() {
+            let (proof_path, proof) =
+                line.filter(|_| id.is_some()).map_or((CONFIG, config), |line| (ID, line));
+            storage = Arc::new(Identified { inner: storage, proof_path, proof });
         }
-        let (proof_path, proof) =
-            line.filter(|_| id.is_some()).map_or((CONFIG, config), |line| (ID, line));
-        let storage = Arc::new(Identified { inner: storage, proof_path, proof });
-        Ok(Self { storage, id, pack_size: PACK_SIZE })
+        Ok(Self { storage, id, format, cache: IndexCache::default(), pack_size: PACK_SIZE })
+    }
+
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// Raises the format with one atomic write. Releases that do not know it can no longer open the
+    /// repository. Each namespace gets its stored index from its next prune.
+    pub async fn upgrade(&mut self, format: Format) -> Result<()> {
+        if self.format >= format {
+            return Ok(());
+        }
+        if self.storage.object_lock().is_some() {
+            let message = "an immutable repository cannot be upgraded; sync it to a new one";
+            return Err(Error::Invalid(message.into()));
+        }
+
+        self.storage.put(CONFIG, config_line(format as u32).into()).await?;
+        self.format = format;
+        Ok(())
+    }
+
+    /// Sets the cache for the namespace that is opened next.
+    pub fn with_cache(self, cache: IndexCache) -> Self {
+        Self { cache, ..self }
     }
 
     /// Distinguishes the repository from all others, except from copies of its files.
@@ -157,6 +208,10 @@ impl Repository {
                 if self.storage.list(&format!("{root}/{PACKS}")).await?.is_empty() {
                     let marker = format!("{root}/{BACKUPS}/{LISTING_MARKER}");
                     self.storage.put(&marker, Bytes::new()).await?;
+                    if self.format >= Format::V2 {
+                        let marker = format!("{root}/{INDEX}/{INDEX_MARKER}");
+                        self.storage.put(&marker, Bytes::new()).await?;
+                    }
                 }
                 self.storage.put(&format!("{root}/{NAMESPACE_MARKER}"), Bytes::new()).await?;
                 self.namespace(key).await
@@ -193,15 +248,14 @@ async fn check_object_lock(storage: &dyn Storage) -> Result<()> {
     }
 }
 
-/// Returns the content of the `config` object.
-async fn check_format(storage: &dyn Storage) -> Result<Bytes> {
+/// Returns the format, and the content of the `config` object.
+async fn check_format(storage: &dyn Storage) -> Result<(Format, Bytes)> {
     let config = optional(storage.get(CONFIG, None).await)?
         .ok_or_else(|| Error::NotRepository(storage.describe()))?;
     let text = String::from_utf8_lossy(&config).into_owned();
     let version = text.split(' ').nth(1).and_then(|word| word.parse().ok());
     match version.filter(|version| text.starts_with(&config_line(*version))) {
-        Some(FORMAT_VERSION) => Ok(config),
-        Some(version) => Err(Error::NewerFormat(version)),
+        Some(version) => Ok((version.try_into()?, config)),
         None if text.starts_with("novacron-backup") => Err(Error::Damaged(CONFIG.into())),
         None => Err(Error::NotRepository(storage.describe())),
     }
@@ -282,11 +336,20 @@ impl Namespace {
         [CONFIG.to_owned(), ID.to_owned(), marker, self.path(BACKUPS, LISTING_MARKER)]
     }
 
+    pub(crate) fn format(&self) -> Format {
+        self.repository.format
+    }
+
+    pub(crate) fn cache(&self) -> &IndexCache {
+        &self.repository.cache
+    }
+
     pub(crate) fn pack_size(&self) -> usize {
         self.repository.pack_size
     }
 
     pub(crate) fn path(&self, directory: &str, name: &str) -> String {
+        let name = if directory == PACKS { &pack::relative_path(name) } else { name };
         format!("{NAMESPACES}/{}/{directory}/{name}", self.id)
     }
 
@@ -309,11 +372,14 @@ impl Namespace {
 
     /// The complete objects in a directory, sorted by name. Hidden files belong to other programs.
     pub(crate) async fn list_objects(&self, directory: &str) -> Result<Vec<Object>> {
-        let path = format!("{NAMESPACES}/{}/{directory}", self.id);
-        let mut objects = self.storage().list(&path).await?;
+        let mut objects = self.list_with_hidden(directory).await?;
         objects.retain(|object| !object.name.ends_with(TEMPORARY) && !object.name.starts_with('.'));
         objects.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(objects)
+    }
+
+    pub(crate) async fn list_with_hidden(&self, directory: &str) -> Result<Vec<Object>> {
+        self.storage().list(&format!("{NAMESPACES}/{}/{directory}", self.id)).await
     }
 
     pub(crate) async fn list_all_objects(&self) -> Result<Vec<Object>> {

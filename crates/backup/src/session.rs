@@ -55,8 +55,8 @@ impl Session {
         Ok(session)
     }
 
-    /// Writes a backup object. Returns false if one with this id exists. `packs` are from
-    /// [`Namespace::packs_to_lock`].
+    /// Writes a backup object. Returns false if one with this id exists. `packs` are the paths of
+    /// the packs to lock.
     pub async fn commit(&mut self, id: &str, object: Bytes, packs: Vec<String>) -> Result<bool> {
         self.check_lease().await?;
         if let Some(lock) = self.namespace.storage().object_lock() {

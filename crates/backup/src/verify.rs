@@ -1,14 +1,19 @@
 //! Reading stored data back to find damage and the backups that it affects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 
 use crate::chunk::{ChunkId, Decoder};
-use crate::fetch::flag_damaged;
-use crate::index::{Index, PackState};
+use crate::dedup::Deduplicator;
+use crate::error::readable;
+use crate::fetch::{ChunkReader, flag_damaged, flag_missing_chunks};
+use crate::index::{ChunkCopy, Index, PackScan, PackState};
 use crate::key::Cipher;
-use crate::pack::{decode_table, table_offset};
+use crate::map::{MapNode, visit_nodes};
+use crate::pack::{PackRef, relative_path};
 use crate::repository::{BACKUPS, PACKS};
 use crate::transfer::Throttle;
 use crate::{Error, Namespace, Result, Transfer};
@@ -44,7 +49,7 @@ struct Verifier<'a> {
     namespace: &'a Namespace,
     transfer: &'a Transfer,
     /// The packs that have been read, by name.
-    checked: BTreeMap<String, Option<Damage>>,
+    checked: BTreeMap<Arc<str>, Option<Damage>>,
     report: VerifyReport,
 }
 
@@ -52,18 +57,25 @@ impl Namespace {
     /// Reads all data of one backup. If it finds damage, it also names the other backups that
     /// this damage affects. Later backups do not use the damaged packs.
     pub async fn verify(&self, id: &str, transfer: &Transfer) -> Result<VerifyReport> {
-        let chunks = match self.chunks_of(id).await {
-            Err(Error::Damaged(_)) => Vec::new(),
-            other => other?,
+        let nodes = match self.nodes_of(id).await {
+            Err(Error::Damaged(_)) => None,
+            other => Some(other?),
         };
-        let mut all = self.backup_ids().await?;
+
         let mut verifier = Verifier::new(self, transfer);
-        let index = verifier.check_packs(Some(&chunks)).await?;
-        verifier.check_backup(&index, id).await?;
+        if let Some(nodes) = &nodes
+            && verifier.check_preferred_copies(nodes).await?
+        {
+            return Ok(VerifyReport { checked_backups: 1, ..verifier.report });
+        }
+
+        let mut others = self.backup_ids().await?;
+        others.retain(|other| other != id);
+        let mut checker = verifier.check_packs(Some(&nodes.unwrap_or_default())).await?;
+        verifier.check_backup(&mut checker, id).await?;
         if !verifier.report.is_clean() {
-            all.retain(|other| other != id);
-            for other in &all {
-                verifier.check_backup(&index, other).await?;
+            for other in &others {
+                verifier.check_backup(&mut checker, other).await?;
             }
         }
         Ok(VerifyReport { checked_backups: 1, ..verifier.report })
@@ -74,9 +86,9 @@ impl Namespace {
         // Backups are listed before packs, so all their packs are in the index.
         let ids = self.backup_ids().await?;
         let mut verifier = Verifier::new(self, transfer);
-        let index = verifier.check_packs(None).await?;
+        let mut checker = verifier.check_packs(None).await?;
         for id in &ids {
-            verifier.check_backup(&index, id).await?;
+            verifier.check_backup(&mut checker, id).await?;
         }
         Ok(verifier.report)
     }
@@ -87,46 +99,53 @@ impl<'a> Verifier<'a> {
         Self { namespace, transfer, checked: BTreeMap::new(), report: VerifyReport::default() }
     }
 
-    /// Checks the packs that hold `chunks`, or all packs. Follows chunks that prune moves.
-    async fn check_packs(&mut self, chunks: Option<&[ChunkId]>) -> Result<Index> {
+    /// Whether one usable copy of each chunk is in an intact pack. This needs no scan.
+    async fn check_preferred_copies(&mut self, nodes: &[MapNode]) -> Result<bool> {
+        let dedup = Deduplicator::open(self.namespace).await?;
+        Ok(dedup.has_all(nodes.to_vec()).await?
+            && self.read_packs(dedup.take_reused_packs().into_iter().collect()).await?
+            && self.report.is_clean())
+    }
+
+    /// Checks the packs that hold the chunks of `nodes`, or all. Follows chunks that prune moves.
+    async fn check_packs(&mut self, nodes: Option<&[MapNode]>) -> Result<MapChecker> {
         loop {
-            let index = Index::load(self.namespace, None).await?;
-            let mut wanted = vec![chunks.is_none(); index.packs.len()];
-            let mut missing = false;
-            for id in chunks.unwrap_or_default() {
-                let copies = index.copies(id);
-                missing |= copies.is_empty();
-                for entry in copies {
-                    wanted[entry.pack as usize] = true;
-                }
-            }
+            let scan = PackScan::read(self.namespace, None).await?;
+            let checker = MapChecker::new(self.namespace, scan.index);
+            let (used, has_missing) = checker.find_packs(nodes.unwrap_or_default()).await?;
+
             let mut packs = Vec::new();
-            for (pack, wanted) in index.packs.iter().zip(wanted) {
-                if pack.state == PackState::Unreadable {
-                    if wanted || missing {
-                        self.report.damaged_objects.insert(format!("{PACKS}/{}", pack.name));
-                    }
-                } else if wanted && !self.checked.contains_key(&pack.name) {
-                    packs.push((pack.name.clone(), pack.size));
-                    self.transfer.progress.add_total(pack.size);
+            for (pack, state) in scan.packs {
+                let is_wanted = nodes.is_none() || used.contains(&pack);
+                if state == PackState::Unreadable && (is_wanted || has_missing) {
+                    self.report_damaged(&pack);
+                } else if is_wanted && !self.checked.contains_key(&pack.name) {
+                    packs.push(pack);
                 }
             }
+
             if self.read_packs(packs).await? {
-                return Ok(index);
+                return Ok(checker);
             }
         }
     }
 
+    fn report_damaged(&mut self, pack: &PackRef) {
+        self.report.damaged_objects.insert(format!("{PACKS}/{}", relative_path(&pack.name)));
+    }
+
     /// Returns false if a pack has been deleted since it was listed.
-    async fn read_packs(&mut self, packs: Vec<(String, u64)>) -> Result<bool> {
+    async fn read_packs(&mut self, packs: Vec<PackRef>) -> Result<bool> {
+        self.transfer.progress.add_total(packs.iter().map(|pack| pack.size).sum());
+
         let namespace = self.namespace;
         let mut throttle = Throttle::new(self.transfer.bandwidth_limit);
         let mut results = stream::iter(packs)
-            .map(|(name, size)| async move { (read_pack(namespace, &name).await, name, size) })
+            .map(|pack| async move { (read_pack(namespace, &pack.name).await, pack) })
             .buffer_unordered(PARALLEL_PACKS);
         let mut complete = true;
-        while let Some((result, name, size)) = results.next().await {
-            self.transfer.progress.add_done(size);
+        while let Some((result, pack)) = results.next().await {
+            self.transfer.progress.add_done(pack.size);
             let damage = match result {
                 Err(Error::NotFound(_)) => {
                     complete = false;
@@ -136,19 +155,19 @@ impl<'a> Verifier<'a> {
                 other => other?,
             };
             if damage.is_some() {
-                flag_damaged(namespace, &name).await;
-                self.report.damaged_objects.insert(format!("{PACKS}/{name}"));
+                flag_damaged(namespace, &pack.name).await;
+                self.report_damaged(&pack);
             }
-            self.checked.insert(name, damage);
-            self.report.checked_bytes += size;
-            throttle.admit(size).await;
+            self.checked.insert(pack.name, damage);
+            self.report.checked_bytes += pack.size;
+            throttle.admit(pack.size).await;
         }
         Ok(complete)
     }
 
-    async fn check_backup(&mut self, index: &Index, id: &str) -> Result<()> {
-        let restorable = match self.namespace.chunks_of(id).await {
-            Ok(chunks) => chunks.iter().all(|chunk| self.has_intact_copy(index, chunk)),
+    async fn check_backup(&mut self, checker: &mut MapChecker, id: &str) -> Result<()> {
+        let is_restorable = match self.namespace.nodes_of(id).await {
+            Ok(nodes) => checker.has_all(nodes, |copy| self.is_intact(copy)).await?,
             Err(Error::NotFound(_)) => return Ok(()),
             Err(Error::Damaged(_)) => {
                 self.report.damaged_objects.insert(format!("{BACKUPS}/{id}"));
@@ -156,31 +175,97 @@ impl<'a> Verifier<'a> {
             }
             Err(error) => return Err(error),
         };
+
         self.report.checked_backups += 1;
-        if !restorable {
+        if !is_restorable {
+            if self.report.affected_backups.is_empty() {
+                flag_missing_chunks(self.namespace).await;
+            }
             self.report.affected_backups.insert(id.to_owned());
         }
         Ok(())
     }
 
-    fn has_intact_copy(&self, index: &Index, id: &ChunkId) -> bool {
-        index.copies(id).iter().any(|entry| match self.checked.get(&index.pack_of(entry).name) {
+    fn is_intact(&self, copy: &ChunkCopy) -> bool {
+        match self.checked.get(&copy.pack.name) {
             Some(Some(Damage::Everything)) => false,
-            Some(Some(Damage::Chunks(offsets))) => !offsets.contains(&entry.offset),
+            Some(Some(Damage::Chunks(offsets))) => !offsets.contains(&copy.offset),
             _ => true,
+        }
+    }
+}
+
+/// Compares maps with the index of a scan. A node that backups share is checked once.
+pub(crate) struct MapChecker {
+    index: Arc<Index>,
+    reader: ChunkReader,
+    complete_nodes: HashSet<ChunkId>,
+}
+
+/// The copies of each chunk of a node; `None` if the node cannot be read.
+type NodeCopies = Option<Vec<Vec<ChunkCopy>>>;
+
+impl MapChecker {
+    pub fn new(namespace: &Namespace, index: Arc<Index>) -> Self {
+        let reader = ChunkReader::new(namespace, index.clone());
+        Self { index, reader, complete_nodes: HashSet::new() }
+    }
+
+    /// Whether each chunk has an intact copy. `is_intact` must be the same in all calls.
+    pub async fn has_all(
+        &mut self,
+        mut nodes: Vec<MapNode>,
+        is_intact: impl Fn(&ChunkCopy) -> bool,
+    ) -> Result<bool> {
+        nodes.retain(|node| node.id().is_none_or(|id| !self.complete_nodes.contains(&id)));
+
+        let mut located = self.locate(nodes.clone()).zip(stream::iter(nodes));
+        while let Some((chunks, node)) = located.next().await {
+            let Some(chunks) = chunks? else { return Ok(false) };
+            if !chunks.iter().all(|copies| copies.iter().any(&is_intact)) {
+                return Ok(false);
+            }
+            self.complete_nodes.extend(node.id());
+        }
+        Ok(true)
+    }
+
+    /// The packs with any copy of a chunk of these nodes, and whether some chunk is in no pack.
+    async fn find_packs(&self, nodes: &[MapNode]) -> Result<(BTreeSet<PackRef>, bool)> {
+        let mut packs = BTreeSet::new();
+        let mut has_missing = false;
+
+        let mut located = self.locate(nodes.to_vec()).zip(stream::iter(nodes));
+        while let Some((chunks, node)) = located.next().await {
+            let chunks = match chunks? {
+                Some(chunks) => chunks,
+                None => self.index.locate(Vec::from_iter(node.id())).await?,
+            };
+            has_missing |= chunks.iter().any(Vec::is_empty);
+            packs.extend(chunks.into_iter().flatten().map(|copy| copy.pack));
+        }
+        Ok((packs, has_missing))
+    }
+
+    fn locate(&self, nodes: Vec<MapNode>) -> BoxStream<'static, Result<NodeCopies>> {
+        let context = (self.reader.clone(), self.index.clone());
+        visit_nodes(nodes, context, |(reader, index), node| async move {
+            let Some(ids) = readable(node.chunk_ids(&reader).await)? else { return Ok(None) };
+            index.locate(ids).await.map(Some)
         })
     }
 }
 
 async fn read_pack(namespace: &Namespace, name: &str) -> Result<Option<Damage>> {
     let data = namespace.get_object(PACKS, name, None).await?;
-    let (cipher, name) = (namespace.cipher.clone(), name.to_owned());
-    tokio::task::spawn_blocking(move || find_damage(&cipher, &name, &data)).await?
+    let pack = PackRef { name: name.into(), size: data.len() as u64 };
+    let cipher = namespace.cipher.clone();
+    tokio::task::spawn_blocking(move || find_damage(&cipher, &pack, &data)).await?
 }
 
-fn find_damage(cipher: &Cipher, name: &str, data: &[u8]) -> Result<Option<Damage>> {
-    let rows = table_offset(name, data.len() as u64)
-        .and_then(|offset| decode_table(cipher, name, offset, &data[offset as usize..]));
+fn find_damage(cipher: &Cipher, pack: &PackRef, data: &[u8]) -> Result<Option<Damage>> {
+    let rows =
+        pack.table_offset().and_then(|offset| pack.decode_table(cipher, &data[offset as usize..]));
     let Some(rows) = rows else { return Ok(Some(Damage::Everything)) };
     let mut decoder = Decoder::new(cipher)?;
     let damaged = rows.iter().filter(|row| {

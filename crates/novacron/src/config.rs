@@ -197,11 +197,13 @@ pub struct Backup {
     /// Default: `backups` in the data directory.
     pub dir: Option<PathBuf>,
     pub keep: usize,
+    /// Default: `backup-cache` in the data directory.
+    pub cache_dir: Option<PathBuf>,
 }
 
 impl Default for Backup {
     fn default() -> Self {
-        Self { dir: None, keep: 7 }
+        Self { dir: None, keep: 7, cache_dir: None }
     }
 }
 
@@ -285,7 +287,8 @@ impl Config {
     /// Replaces a leading `~` in every path.
     fn expand_paths(&mut self) {
         let Self { data_dir, tls, backup, qemu, images, .. } = self;
-        let optional = [data_dir, &mut tls.cert, &mut tls.key, &mut backup.dir];
+        let optional =
+            [data_dir, &mut tls.cert, &mut tls.key, &mut backup.dir, &mut backup.cache_dir];
         for path in optional.into_iter().flatten().chain([&mut qemu.binary]) {
             *path = expand_home(path);
         }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args as ClapArgs;
-use novacron_backup::Location;
 use novacron_backup::nbd::{DiskServerConfig, serve_until_idle};
+use novacron_backup::{IndexCache, Location};
 use rustix::process::{Gid, Resource, Rlimit, Uid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
@@ -54,14 +54,20 @@ fn serve(args: &Args) -> Result<()> {
     listener.set_nonblocking(true)?;
     // The guest's user gets a link to the socket.
     fs::set_permissions(&args.socket, Permissions::from_mode(0o666))?;
-    if matches!(config.location, Location::S3(_)) {
+
+    let cache = if matches!(config.location, Location::S3(_)) {
+        let cache = config.cache_dir.as_deref().map(IndexCache::read_only);
         drop_root();
-    }
+        cache
+    } else {
+        config.cache_dir.clone().map(IndexCache::new)
+    };
+
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
     let result = runtime.block_on(async {
         let listener = tokio::net::UnixListener::from_std(listener)?;
-        let disk = config.open().await?;
+        let disk = config.open(cache.unwrap_or_default()).await?;
         report("ready");
         serve_until_idle(listener, disk, IDLE_TIMEOUT).await;
         Ok(())

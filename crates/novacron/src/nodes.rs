@@ -1,5 +1,6 @@
 //! Starts the node agents of this process, for the real host or for simulated ones.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -62,12 +63,20 @@ pub async fn start_agent(
         clock: Arc::new(clock::HostClocks),
         host,
         host_commands: Some(Arc::new(config.host.commands(data.path()))),
+        backup_cache_dir: Some(backup_cache_dir(config, data.path())),
         load: Arc::new(HostLoad),
         leasing: Some(lease_config(config, data, lessor)?),
         timing: timing(config),
         work_runtime: Some(work_runtime()?),
     };
     Ok(Agent::start(agent, store.clone()))
+}
+
+/// Also frees the space of the caches that are no longer used.
+fn backup_cache_dir(config: &Config, data: &Path) -> PathBuf {
+    let root = config.backup.cache_dir.clone().unwrap_or_else(|| data.join("backup-cache"));
+    novacron_backup::IndexCache::expire_unused(&root);
+    root
 }
 
 /// Threads for the agent's work, so that a hung pool cannot stop Raft or the leases. They are never

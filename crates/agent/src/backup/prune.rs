@@ -85,9 +85,11 @@ fn explain(error: EngineError, repository: &Name, known: &BTreeMap<String, Known
                 Some(known) => (known.description.clone(), String::new()),
                 None => (format!("backup \"{id}\""), format!("list it with {scan}; ")),
             };
-            let message = format!("the manifest of {subject} is damaged; nothing was pruned");
+            let message = format!(
+                "the chunk map or the manifest of {subject} is damaged; nothing was pruned"
+            );
             Error::conflict(message).hint(format!(
-                "{first}restore the manifest file, or copy it from a replica; see \
+                "{first}repair it from a replica, or delete it; see \
                  `novacron backup repair --help`"
             ))
         }

@@ -1,8 +1,9 @@
 //! Initializes and checks repositories, and opens them with their decrypted credentials and keys.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use novacron_backup::{Location, Repository, S3Location};
+use novacron_backup::{Format, IndexCache, Location, Repository, S3Location};
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState};
 use novacron_model::{BackupKey, Error, Name, Object, Repository as RepositoryKind, Result};
@@ -75,7 +76,7 @@ async fn probe(
     let opened = if exists || repository.spec.id.is_some() {
         Repository::open(&location).await
     } else {
-        Repository::create(&location).await
+        Repository::create_on(location.storage().map_err(engine_error)?, Format::V1).await
     };
     let mut opened = opened.map_err(engine_error)?;
     if (repository.spec.id.is_some() || repository.expected_id().is_none())
@@ -141,8 +142,23 @@ pub(super) async fn open(
 ) -> Result<(Repository, novacron_backup::Key)> {
     let (location, key) = decrypt(node, owner, repository, key).await?;
     let opened = Repository::open(&location).await.map_err(engine_error)?;
-    let state = node.store.snapshot();
-    Ok((check_id(opened, &object::expect(&state, None, repository.as_str())?)?, key))
+    let opened =
+        check_id(opened, &object::expect(&node.store.snapshot(), None, repository.as_str())?)?;
+
+    let cache = cache_dir(node, repository, &key)?.map(IndexCache::new).unwrap_or_default();
+    Ok((opened.with_cache(cache), key))
+}
+
+/// The directory in which this node caches the index of a key's namespace.
+pub(super) fn cache_dir(
+    node: &Node,
+    repository: &Name,
+    key: &novacron_backup::Key,
+) -> Result<Option<PathBuf>> {
+    let repository =
+        object::expect::<RepositoryKind>(&node.store.snapshot(), None, repository.as_str())?;
+    let name = format!("{}-{}", repository.meta.uid, key.namespace_id());
+    Ok(node.config.backup_cache_dir.as_ref().map(|dir| dir.join(name)))
 }
 
 /// A repository's location with its credentials, and a key.

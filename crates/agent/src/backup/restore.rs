@@ -177,8 +177,7 @@ impl Restore<'_> {
         let lost = salvage::find_lost(node, (self.key, volume), &namespace, self.source).await?;
         let reader = namespace.open_disk_without(&id, self.source.disk.as_str(), &lost).await;
         let reader = reader.map_err(engine_error)?;
-        let extents = reader.allocated(0..reader.size()).await.map_err(engine_error)?;
-        let total: u64 = extents.iter().map(|extent| extent.end - extent.start).sum();
+        let total = reader.used_bytes();
         // A second attempt on a new volume writes the same blocks as the first.
         let is_empty = self.source.mode == RestoreMode::Copy;
         let size = self.grow_to(Bytes(reader.size())).await?.0;
@@ -291,6 +290,9 @@ impl BlockSource for Source {
 
     async fn allocated(&self, range: Range<u64>) -> novacron_backup::Result<Vec<Range<u64>>> {
         let stored = range.start..range.end.min(self.reader.size());
-        if stored.is_empty() { Ok(Vec::new()) } else { self.reader.allocated(stored).await }
+        if stored.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.reader.allocated(stored).await.inspect_err(|error| drop(self.error.set(error.clone())))
     }
 }

@@ -18,7 +18,7 @@ use novacron_model::{Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
 
-use super::{commit, current, disks, driver, repository, run_while, salvage};
+use super::{commit, current, disks, driver, engine_error, repository, run_while, salvage};
 use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::volume_lock::VolumeLockGuard;
@@ -107,7 +107,13 @@ impl Served<'_> {
         let (location, key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
         let (backup, disk) = (source.id.to_string(), source.disk.to_string());
-        let config = DiskServerConfig { location, key: key.export(), backup, disk, lost };
+
+        // A server that gives up root can only read the cache.
+        namespace.update_cache().await.map_err(engine_error)?;
+        let cache_dir = repository::cache_dir(self.node, &source.repository, &key)?;
+
+        let config =
+            DiskServerConfig { location, key: key.export(), backup, disk, lost, cache_dir };
         let config = serde_json::to_vec(&config).map_err(|it| Error::internal(it.to_string()))?;
         driver.start_server(uid, vm, &config).await
     }

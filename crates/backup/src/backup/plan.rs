@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::{DiskInput, Incremental};
 use crate::block::push_merged;
 use crate::chunk::CHUNK_SIZE;
-use crate::index::Index;
-use crate::manifest::{ChunkMap, StoredBackup};
+use crate::manifest::{DiskInfo, Manifest, StoredBackup};
+use crate::map::DiskMap;
 use crate::{BlockSource, Error, Namespace, Result};
 
 /// Reading a shorter range is cheaper than asking whether it is allocated.
@@ -15,23 +15,32 @@ const ALLOCATION_QUERY_MIN: u64 = 1 << 20;
 
 pub(super) struct DiskPlan {
     pub source: Arc<dyn BlockSource>,
-    pub inherited: ChunkMap,
+    pub parent: Option<ParentDisk>,
     /// Sorted, disjoint byte ranges of whole chunks.
     pub reads: Vec<Range<u64>>,
 }
 
+/// A disk in the base of an incremental backup.
+pub(super) struct ParentDisk {
+    pub manifest: Manifest,
+    pub info: DiskInfo,
+    pub map: DiskMap,
+    /// The sorted, disjoint byte ranges of whole chunks in which the disk may differ from it.
+    pub changed: Vec<Range<u64>>,
+}
+
 impl DiskPlan {
-    pub async fn new(
-        namespace: &Namespace,
-        index: &Index,
-        source_id: &str,
-        disk: &DiskInput,
-    ) -> Result<Self> {
+    pub async fn new(namespace: &Namespace, source_id: &str, disk: &DiskInput) -> Result<Self> {
         let size = disk.source.size();
-        let (inherited, changed) = match &disk.incremental {
-            Some(incremental) => inherit(namespace, index, source_id, disk, incremental).await?,
-            None => (Vec::new(), std::iter::once(0..size).collect()),
+        let parent = match &disk.incremental {
+            Some(incremental) => Some(open_parent(namespace, source_id, disk, incremental).await?),
+            None => None,
         };
+        let changed = match &parent {
+            Some(parent) => parent.changed.clone(),
+            None => std::iter::once(0..size).collect(),
+        };
+
         let mut reads = Vec::new();
         for range in changed {
             if range.end - range.start < ALLOCATION_QUERY_MIN {
@@ -42,7 +51,7 @@ impl DiskPlan {
                 reads.push(extent.start.max(range.start)..extent.end.min(range.end));
             }
         }
-        Ok(Self { source: disk.source.clone(), inherited, reads: whole_chunks(reads, size) })
+        Ok(Self { source: disk.source.clone(), parent, reads: whole_chunks(reads, size) })
     }
 
     pub fn read_bytes(&self) -> u64 {
@@ -50,14 +59,12 @@ impl DiskPlan {
     }
 }
 
-/// Returns the parent's unchanged chunks, and the ranges that may differ from the parent.
-async fn inherit(
+async fn open_parent(
     namespace: &Namespace,
-    index: &Index,
     source_id: &str,
     disk: &DiskInput,
     incremental: &Incremental,
-) -> Result<(ChunkMap, Vec<Range<u64>>)> {
+) -> Result<ParentDisk> {
     let unusable = |reason: &str| Error::ParentUnusable {
         parent: incremental.parent.clone(),
         reason: reason.into(),
@@ -86,16 +93,9 @@ async fn inherit(
     dirty.push(old_size..size);
     let changed = whole_chunks(dirty, size);
 
-    let mut map = parent.read_map(namespace, number).await.map_err(explain)?;
-    map.retain(|(number, _)| {
-        let offset = number * CHUNK_SIZE;
-        let next = changed.partition_point(|range| range.end <= offset);
-        changed.get(next).is_none_or(|range| offset < range.start)
-    });
-    if !map.iter().all(|(_, id)| index.is_usable(id)) {
-        return Err(unusable("some of its data is missing, damaged or about to be pruned"));
-    }
-    Ok((map, changed))
+    let map = parent.read_map(namespace, number).await.map_err(explain)?;
+    let info = parent.manifest.disks[number].clone();
+    Ok(ParentDisk { manifest: parent.manifest, info, map, changed })
 }
 
 /// Widens ranges to chunk boundaries, and sorts and merges them.

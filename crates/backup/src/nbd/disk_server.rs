@@ -3,6 +3,7 @@
 //! It runs for as long as it has clients, so no process ID is needed to stop it.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::serve;
-use crate::{BlockSource, Error, Location, PrefetchingReader, Repository, Result};
+use crate::{BlockSource, Error, IndexCache, Location, PrefetchingReader, Repository, Result};
 
 /// How long a read waits for a repository that is down before the guest gets an I/O error.
 const OUTAGE_MAX: Duration = Duration::from_mins(2);
@@ -32,12 +33,14 @@ pub struct DiskServerConfig {
     /// The damaged ranges of the disk that read as zeros.
     #[serde(default)]
     pub lost: Vec<Range<u64>>,
+    /// The directory of the namespace's [`IndexCache`].
+    pub cache_dir: Option<PathBuf>,
 }
 
 impl DiskServerConfig {
     /// Opens the disk. Its reads wait out a short outage of the repository.
-    pub async fn open(&self) -> Result<Arc<dyn BlockSource>> {
-        let repository = Repository::open(&self.location).await?;
+    pub async fn open(&self, cache: IndexCache) -> Result<Arc<dyn BlockSource>> {
+        let repository = Repository::open(&self.location).await?.with_cache(cache);
         let namespace = repository.namespace(&self.key.parse()?).await?;
         let disk = namespace.open_disk_for_guest(&self.backup, &self.disk, &self.lost).await?;
         Ok(Arc::new(Retrying(disk)))
@@ -53,24 +56,26 @@ impl BlockSource for Retrying {
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
-        let deadline = Instant::now() + OUTAGE_MAX;
-        loop {
-            match self.0.read_at(offset, length).await {
-                Err(
-                    Error::Unreachable(_)
-                    | Error::Storage(_)
-                    | Error::NotRepository(_)
-                    | Error::OtherRepository(_),
-                ) if Instant::now() < deadline => {
-                    sleep(RETRY_DELAY).await;
-                }
-                result => return result,
-            }
-        }
+        retry_during_outage(|| self.0.read_at(offset, length)).await
     }
 
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
-        self.0.allocated(range).await
+        retry_during_outage(|| self.0.allocated(range.clone())).await
+    }
+}
+
+async fn retry_during_outage<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+    let deadline = Instant::now() + OUTAGE_MAX;
+    loop {
+        match read().await {
+            Err(
+                Error::Unreachable(_)
+                | Error::Storage(_)
+                | Error::NotRepository(_)
+                | Error::OtherRepository(_),
+            ) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
+            result => return result,
+        }
     }
 }
 

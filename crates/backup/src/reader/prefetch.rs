@@ -131,7 +131,7 @@ impl PrefetchingReader {
         Ok(())
     }
 
-    /// Whether a block holds data and is neither cached nor being loaded.
+    /// Whether a block may hold data and is neither cached nor being loaded.
     fn is_missing(&self, block: u64) -> bool {
         let disk = &self.0.disk;
         let is_cached = || {
@@ -139,7 +139,7 @@ impl PrefetchingReader {
             cache.iter().any(|(number, _)| *number == block)
         };
         block < disk.0.size.div_ceil(BLOCK_SIZE)
-            && !disk.rows(&(block * BLOCK_SIZE..(block + 1) * BLOCK_SIZE)).is_empty()
+            && disk.0.map.may_have_data(&(block * BLOCK_SIZE..(block + 1) * BLOCK_SIZE))
             && !is_cached()
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::fixtures::{
-    CHUNK, Random, assert_clean, back_up, disk, empty, holds, incremental, key, prune_twice,
-    request, submit,
+    CHUNK, Random, assert_clean, back_up, disk, empty, empty_as, holds, incremental, key,
+    prune_twice, request, submit,
 };
 use crate::{
-    BackupRequest, BlockSource, CHUNK_SIZE, DiskInput, Error, FileSource, Location, Repository,
-    Transfer,
+    BackupRequest, BlockSource, CHUNK_SIZE, DiskInput, Error, FileSource, Format, Location,
+    Repository, Transfer,
 };
 
 /// Writes, discards and grows at random. Returns the dirty ranges.
@@ -36,8 +36,8 @@ fn mutate(shadow: &mut Vec<u8>, random: &mut Random) -> Vec<(u64, u64)> {
 
 #[tokio::test]
 async fn every_backup_equals_its_shadow_copy() {
-    for seed in 0..6 {
-        let (_, namespace) = empty().await;
+    for (seed, format) in (0..6).zip([Format::V1, Format::V2, Format::V2].repeat(2)) {
+        let (_, namespace) = empty_as(format).await;
         let mut random = Random::new(seed);
         let mut shadow = random.bytes(12 * CHUNK + 100);
         back_up(&namespace, "0", &shadow).await;
@@ -45,7 +45,10 @@ async fn every_backup_equals_its_shadow_copy() {
         for round in 1..12 {
             let dirty = mutate(&mut shadow, &mut random);
             let (id, parent) = (round.to_string(), (round - 1).to_string());
-            submit(&namespace, incremental(&id, &shadow, &parent, &dirty)).await.unwrap();
+            let made =
+                submit(&namespace, incremental(&id, &shadow, &parent, &dirty)).await.unwrap();
+            let used = shadow.chunks(CHUNK).filter(|chunk| !crate::chunk::is_zero(chunk));
+            assert_eq!(made.disks[0].chunks, used.count() as u64);
             if kept.len() > 2 {
                 let (old, _) = kept.remove(random.below(kept.len()));
                 namespace.delete(&old).await.unwrap();
@@ -130,7 +133,9 @@ async fn an_unusable_parent_is_refused() {
     let object = storage.objects().remove(&pack).unwrap();
     let missing = submit(&namespace, incremental("b", &data, "a", &[])).await;
     assert!(matches!(missing, Err(Error::ParentUnusable { .. })));
-    storage.objects().insert(pack.replace("/packs/", "/marks/"), object.clone());
+    storage
+        .objects()
+        .insert(namespace.path("marks", pack.rsplit('/').next().unwrap()), object.clone());
     storage.objects().insert(pack, object);
     let marked = submit(&namespace, incremental("b", &data, "a", &[])).await;
     assert!(matches!(marked, Err(Error::ParentUnusable { .. })));

@@ -18,7 +18,9 @@ async fn a_flip_in_any_byte_is_found_and_names_the_affected_backups() {
     back_up(&namespace, "b", &[1; 20]).await;
     back_up(&namespace, "c", &[2; 20]).await;
     let mut random = Random::new(0);
-    for path in storage.paths("").into_iter().filter(|path| path != "id") {
+    for path in
+        storage.paths("").into_iter().filter(|path| path != "id" && !path.contains("/index/"))
+    {
         let affected = match path.split_once("/backups/") {
             Some((_, id)) => vec![id],
             None if path == shared_pack => vec!["a", "b"],
@@ -88,4 +90,21 @@ async fn a_damaged_manifest_is_listed_and_stops_prune() {
     assert!(storage.paths("/marks/").is_empty());
     namespace.delete("a").await.unwrap();
     assert_eq!(prune_twice(&namespace, true).await.deleted_packs, 1);
+}
+
+#[tokio::test]
+async fn prune_keeps_the_intact_copy_that_a_read_had_to_use() {
+    let (storage, namespace) = empty().await;
+    back_up(&namespace, "a", &disk(&[1])).await;
+    let first = storage.pack("0");
+    let hidden = storage.objects().remove(&first).unwrap();
+    back_up(&namespace, "b", &disk(&[1])).await;
+    storage.objects().insert(first, hidden);
+
+    let preferred = crate::pack::list_packs(&namespace).await.unwrap().remove(0);
+    storage.flip_bit(&namespace.path("packs", &preferred.name), 800);
+    assert!(holds(&namespace, "a", &disk(&[1])).await.unwrap());
+
+    prune_twice(&namespace, false).await;
+    assert_clean(&namespace).await;
 }

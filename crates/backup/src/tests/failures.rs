@@ -86,6 +86,8 @@ async fn a_failed_sync_leaves_only_complete_backups() {
                 break;
             }
             assert_clean(&healthy).await;
+            // This adds a pack to the index if the failure came between the two writes.
+            crate::index::segment::rebuild(&healthy, &[].into()).await.unwrap();
             namespace.sync_to(&healthy, None, &transfer).await.unwrap();
             assert!(holds(&healthy, "a", &first).await.unwrap(), "{fault:?} at {step}");
             assert!(holds(&healthy, "b", &second).await.unwrap(), "{fault:?} at {step}");

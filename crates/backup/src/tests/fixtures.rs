@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::storage::{Object, Storage};
 use crate::{
-    BackupRequest, BlockSource, CHUNK_SIZE, DiskInput, Error, Incremental, Key, Manifest,
+    BackupRequest, BlockSource, CHUNK_SIZE, DiskInput, Error, Format, Incremental, Key, Manifest,
     Namespace, PruneOptions, PruneReport, Repository, Result, Transfer,
 };
 
@@ -42,6 +42,8 @@ pub struct Memory {
     pub capacity: Mutex<Option<usize>>,
     /// Makes listings empty, as those of an S3 server are whose URL lacks the bucket.
     pub lists_nothing: AtomicBool,
+    /// The paths that this client has read or listed.
+    pub reads: Mutex<Vec<String>>,
     pub paused: Notify,
     pub resume: Notify,
 }
@@ -65,6 +67,12 @@ impl Memory {
     pub fn paths(&self, part: &str) -> Vec<String> {
         let is_wanted = |path: &&String| path.contains(part) && !path.contains("/.");
         self.objects().keys().filter(is_wanted).cloned().collect()
+    }
+
+    /// The path of the pack with this sequence number.
+    pub fn pack(&self, sequence: &str) -> String {
+        let mut packs = self.paths("/packs/").into_iter();
+        packs.find(|path| path.split('-').nth(1) == Some(sequence)).unwrap()
     }
 
     pub fn flip_bit(&self, path: &str, bit: usize) {
@@ -139,6 +147,7 @@ impl Storage for Memory {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.reads.lock().unwrap().push(path.into());
         self.operate(|objects| {
             let (data, _) = objects.get(path).ok_or_else(|| Error::NotFound(path.into()))?;
             let Range { start, end } = range.unwrap_or(0..u64::MAX);
@@ -148,6 +157,7 @@ impl Storage for Memory {
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
+        self.reads.lock().unwrap().push(directory.into());
         if self.lists_nothing.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
@@ -220,13 +230,22 @@ pub fn key() -> Key {
 
 /// Opens a namespace with three incompressible chunks per pack.
 pub async fn open(storage: &Arc<Memory>) -> Namespace {
-    let repository = Repository::create_on(storage.clone()).await.unwrap();
+    open_as(storage, Format::V2).await
+}
+
+/// The format applies only to a new repository.
+pub async fn open_as(storage: &Arc<Memory>, format: Format) -> Namespace {
+    let repository = Repository::create_on(storage.clone(), format).await.unwrap();
     repository.with_pack_size(3 * CHUNK).create_namespace(&key()).await.unwrap()
 }
 
 pub async fn empty() -> (Arc<Memory>, Namespace) {
+    empty_as(Format::V2).await
+}
+
+pub async fn empty_as(format: Format) -> (Arc<Memory>, Namespace) {
     let storage = Arc::new(Memory::default());
-    let namespace = open(&storage).await;
+    let namespace = open_as(&storage, format).await;
     (storage, namespace)
 }
 

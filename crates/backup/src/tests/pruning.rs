@@ -10,7 +10,7 @@ use crate::{BlockSource, CHUNK_SIZE, Error, PruneOptions};
 
 /// Stops `paused` before its storage operation number `step`, and runs `meanwhile` there.
 /// Returns `None` if `paused` has fewer operations.
-async fn interleave<T>(
+pub async fn interleave<T>(
     storage: &Memory,
     step: i64,
     paused: impl Future<Output = T>,
@@ -127,6 +127,8 @@ async fn a_nearly_full_repository_is_repacked_over_several_runs() {
     namespace.delete("deleted").await.unwrap();
 
     *storage.capacity.lock().unwrap() = Some(91 * CHUNK);
+    // This frees only a pack with map nodes of the deleted backup.
+    assert_eq!(prune_twice(&namespace, false).await.deleted_packs, 1);
     assert!(matches!(namespace.prune(&no_grace()).await, Err(Error::Full(_))));
     assert_leases_released(&storage).await;
     *storage.capacity.lock().unwrap() = Some(104 * CHUNK);

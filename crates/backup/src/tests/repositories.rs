@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::fixtures::{Memory, assert_clean, back_up, disk, holds, key, prune_twice};
-use crate::{CHUNK_SIZE, Error, Key, Location, Repository, S3Location};
+use crate::{CHUNK_SIZE, Error, Format, Key, Location, Repository, S3Location};
 
 #[test]
 fn an_exported_key_survives_editors_but_not_typing_errors() {
@@ -47,9 +47,9 @@ async fn exercise(location: &Location) {
 
     let storage = location.storage().unwrap();
     assert!(!storage.put_new("config", "other".into()).await.unwrap());
-    let checksum = blake3::hash(b"novacron-backup 2").to_hex();
-    storage.put("config", format!("novacron-backup 2 {}\n", &checksum[..8]).into()).await.unwrap();
-    assert_eq!(Repository::create(location).await.unwrap_err(), Error::NewerFormat(2));
+    let checksum = blake3::hash(b"novacron-backup 3").to_hex();
+    storage.put("config", format!("novacron-backup 3 {}\n", &checksum[..8]).into()).await.unwrap();
+    assert_eq!(Repository::create(location).await.unwrap_err(), Error::NewerFormat(3));
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn an_unmounted_directory_is_not_an_empty_repository() {
 #[tokio::test]
 async fn the_checks_find_a_store_that_is_full_or_lists_nothing() {
     let memory = Arc::new(Memory::default());
-    let repository = Repository::create_on(memory.clone()).await.unwrap();
+    let repository = Repository::create_on(memory.clone(), Format::V2).await.unwrap();
     repository.check_writing().await.unwrap();
     repository.check_listing().await.unwrap();
 

@@ -121,7 +121,7 @@ impl Backups for SimHypervisor {
         let failed = |error: novacron_backup::Error| Error::unavailable(error.to_string());
         let config: DiskServerConfig =
             serde_json::from_slice(config).map_err(|error| Error::internal(error.to_string()))?;
-        let disk = config.open().await.map_err(failed)?;
+        let disk = config.open(novacron_backup::IndexCache::default()).await.map_err(failed)?;
         let data = disk.read_at(0, size_of::<u64>()).await.map_err(failed)?;
         let number = data.first_chunk().copied().map_or(0, u64::from_be_bytes);
         self.world.change_disk(&server_key(&volume.to_string()), |disk| disk.written = number);

@@ -121,6 +121,7 @@ impl SimNode {
                 simulated: true,
             },
             host_commands: None,
+            backup_cache_dir: None,
             work_runtime: None,
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),

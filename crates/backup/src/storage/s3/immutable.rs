@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::S3Location;
 use super::versions::{Retention, Version, VersionedBucket};
 use crate::error::optional;
-use crate::repository::{CONFIG, MARKS, SESSIONS, is_written_once, namespace_directory};
+use crate::repository::{CONFIG, INDEX, MARKS, SESSIONS, is_written_once, namespace_directory};
 use crate::storage::{Object, ObjectLock, Storage};
 use crate::{Error, Result};
 
@@ -155,10 +155,15 @@ impl Storage for ImmutableS3 {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        if !is_written_once(path) {
+        let result = if is_written_once(path) {
+            self.get_original(path, range).await
+        } else if namespace_directory(path) == Some(INDEX) {
+            self.bucket.plain.get(path, range).await
+        } else {
             return self.bucket.plain.get(path, range).await;
-        }
-        match self.get_original(path, range).await {
+        };
+
+        match result {
             // Anyone with the credentials can add and lock an object that the server refuses to
             // return, such as one under their own SSE-C key. It must not stop every restore.
             Err(error) if is_refusal(&error) && self.get_original(CONFIG, None).await.is_ok() => {
@@ -198,7 +203,7 @@ impl Storage for ImmutableS3 {
         }
         self.bucket.plain.delete(path).await?;
         // These names are not used again, and their versions would pile up.
-        if matches!(namespace_directory(path), Some(SESSIONS | MARKS)) {
+        if matches!(namespace_directory(path), Some(SESSIONS | MARKS | INDEX)) {
             self.discard(&self.versions(path).await.unwrap_or_default()).await;
         }
         Ok(())

@@ -27,13 +27,14 @@ enum Part {
     ChunkMap,
     Chunk,
     PackTable,
+    IndexSegment,
 }
 
 /// Gets the plain text of each part, and returns what to seal.
 type Change<'a> = &'a mut dyn FnMut(Part, Vec<u8>) -> Vec<u8>;
 
 /// The objects of the backup `a`, by directory and name.
-fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 2] {
+fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 3] {
     let cipher = Cipher::new(&key());
     let seal = |context: &[u8], plain: &[u8]| cipher.seal(context, &[plain]).unwrap();
     let first = vec![7; CHUNK];
@@ -47,6 +48,10 @@ fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 2] {
     let table = change(Part::PackTable, [row(0), row(1)].concat());
     let pack = [blobs.concat(), seal(format!("pack table {PACK}").as_bytes(), &table)].concat();
 
+    let size = (pack.len() as u32).to_le_bytes();
+    let segment = [&[PACK.len() as u8], PACK.as_bytes(), &size, &table].concat();
+    let segment = seal(b"index segment s", &change(Part::IndexSegment, segment));
+
     let manifest = json!({
         "id": "a", "time_ms": 1, "source_id": "vm-1", "source_name": "web", "metadata": [[1], 2],
         "disks": [{"name": "root", "size": DISK_SIZE, "chunks": 2, "parent": null}],
@@ -59,7 +64,7 @@ fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 2] {
     let map = [&0_u64.to_le_bytes()[..], &ids[0], &3_u64.to_le_bytes(), &ids[1]].concat();
     let sections = [section(0, &change(Part::ChunkMap, map)), section(1, b"abc")].concat();
     let backup = [&(header.len() as u32).to_le_bytes()[..], &header, &sections].concat();
-    [("packs", PACK, pack), ("backups", "a", backup)]
+    [("packs", PACK, pack), ("index", "s", segment), ("backups", "a", backup)]
 }
 
 /// Checks that a restore writes only inside the disk of this size.
@@ -114,7 +119,7 @@ async fn use_repository(objects: &[(&str, &str, Vec<u8>)]) -> Result<()> {
     results.into_iter().collect()
 }
 
-fn with_part(part: Part, input: &[u8]) -> [(&'static str, &'static str, Vec<u8>); 2] {
+fn with_part(part: Part, input: &[u8]) -> [(&'static str, &'static str, Vec<u8>); 3] {
     objects(&mut |each, plain| if each == part { input.to_vec() } else { plain })
 }
 
@@ -132,7 +137,7 @@ fn sample_of(part: Part) -> Vec<u8> {
 #[test]
 fn malformed_parts_are_read_or_reported() {
     let runtime = runtime();
-    for part in [Part::Manifest, Part::ChunkMap, Part::Chunk, Part::PackTable] {
+    for part in [Part::Manifest, Part::ChunkMap, Part::Chunk, Part::PackTable, Part::IndexSegment] {
         FUZZER.run(&[sample_of(part)], |input| {
             runtime.block_on(use_repository(&with_part(part, input))).is_ok()
         });
@@ -143,7 +148,11 @@ fn malformed_parts_are_read_or_reported() {
 fn damaged_objects_are_read_or_reported() {
     let runtime = runtime();
     let intact = objects(&mut |_, plain| plain);
-    for (position, (_, _, sample)) in intact.iter().enumerate() {
+    for (position, (directory, _, sample)) in intact.iter().enumerate() {
+        // A scan of the packs replaces a damaged segment, so nothing would be refused.
+        if *directory == "index" {
+            continue;
+        }
         FUZZER.run(&[sample], |input| {
             let mut objects = intact.clone();
             objects[position].2 = input.to_vec();

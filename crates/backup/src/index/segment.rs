@@ -1,0 +1,161 @@
+//! The stored index of format 2: immutable segments, each with copies of many packs' tables.
+
+use std::collections::BTreeSet;
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::run::SegmentSizes;
+use crate::key::random_name;
+use crate::pack::{self, PackRef, Row, list_packs, read_tables, session_of};
+use crate::parallel::in_parallel;
+use crate::repository::{INDEX, INDEX_MARKER};
+use crate::storage::TEMPORARY;
+use crate::{Error, Namespace, Result};
+
+/// A writer closes a segment with the table that takes it beyond this size.
+const SEGMENT_SIZE: usize = if cfg!(test) { 400 } else { 4 << 20 };
+const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+const PARALLEL_SEGMENTS: usize = 4;
+
+type Tables = Vec<(PackRef, Vec<Row>)>;
+
+pub(super) struct Segment {
+    pub name: String,
+    pub size: u64,
+    /// `None` if it is damaged, or was deleted after the listing.
+    pub tables: Option<Tables>,
+}
+
+/// Collects the tables of packs that are already stored.
+#[derive(Default)]
+pub(crate) struct SegmentWriter {
+    content: Vec<u8>,
+}
+
+impl SegmentWriter {
+    pub fn add(&mut self, pack: &PackRef, rows: &[Row]) {
+        self.content.put_u8(pack.name.len() as u8);
+        self.content.put_slice(pack.name.as_bytes());
+        self.content.put_u32_le(pack.size as u32);
+        self.content.put_slice(&pack::encode_rows(rows));
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.content.len() >= SEGMENT_SIZE
+    }
+
+    /// Stores a segment unless it would be empty, and returns its size.
+    pub async fn flush(&mut self, namespace: &Namespace) -> Result<u64> {
+        if self.content.is_empty() {
+            return Ok(0);
+        }
+
+        let name = random_name()?;
+        let content = std::mem::take(&mut self.content);
+        let sealed = namespace.cipher.seal(context(&name).as_bytes(), &[&content])?;
+        let size = sealed.len() as u64;
+        namespace.put_object(INDEX, &name, sealed.into()).await?;
+        Ok(size)
+    }
+
+    async fn write(&mut self, namespace: &Namespace, pack: &PackRef, rows: &[Row]) -> Result<()> {
+        self.add(pack, rows);
+        if self.is_full() {
+            self.flush(namespace).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The segments, and whether they cover the packs from before the repository's upgrade.
+pub(crate) async fn list(namespace: &Namespace) -> Result<(SegmentSizes, bool)> {
+    let objects = namespace.list_with_hidden(INDEX).await?;
+    let mut sizes: SegmentSizes =
+        objects.into_iter().map(|object| (object.name, object.size)).collect();
+
+    let is_complete = sizes.contains_key(INDEX_MARKER);
+    sizes.retain(|name, _| !name.starts_with('.') && !name.ends_with(TEMPORARY));
+    Ok((sizes, is_complete))
+}
+
+pub(super) fn read_all(
+    namespace: &Namespace,
+    segments: SegmentSizes,
+) -> BoxStream<'static, Result<Segment>> {
+    let namespace = namespace.clone();
+    let reads = segments.into_iter().map(move |(name, size)| read(namespace.clone(), name, size));
+    in_parallel(stream::iter(reads), PARALLEL_SEGMENTS)
+}
+
+async fn read(namespace: Namespace, name: String, size: u64) -> Result<Segment> {
+    let sealed = match namespace.get_object(INDEX, &name, Some(0..SEGMENT_BYTES_MAX)).await {
+        Err(Error::NotFound(_) | Error::Damaged(_)) => Bytes::new(),
+        other => other?,
+    };
+
+    let open = move || {
+        let content = namespace.cipher.open(context(&name).as_bytes(), &sealed);
+        Segment { name, size, tables: content.as_deref().and_then(decode) }
+    };
+    Ok(tokio::task::spawn_blocking(open).await?)
+}
+
+fn decode(mut content: &[u8]) -> Option<Tables> {
+    let mut tables = Vec::new();
+    while let Ok(name_length) = content.try_get_u8() {
+        let name = str::from_utf8(content.split_off(..usize::from(name_length))?).ok()?;
+        let pack = PackRef::new(name, content.try_get_u32_le().ok()?.into())?;
+        let rows = pack.decode_rows(content.split_off(..pack.rows_size()?)?)?;
+        tables.push((pack, rows));
+    }
+    Some(tables)
+}
+
+fn context(name: &str) -> String {
+    format!("index segment {name}")
+}
+
+/// Makes the stored index cover each pack once, in few segments. `writers` are the sessions that
+/// will add their own packs. Concurrent calls can only leave duplicates.
+pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -> Result<()> {
+    // Segments are listed first, so a pack of theirs that is not listed has been deleted.
+    let (listed, is_complete) = list(namespace).await?;
+    let mut uncovered: BTreeSet<PackRef> = list_packs(namespace).await?.into_iter().collect();
+
+    // A segment that is at least half full stays, so that the hosts need not download it again.
+    let mut writer = SegmentWriter::default();
+    let mut replaced = Vec::new();
+    let mut segments = read_all(namespace, listed);
+    while let Some(segment) = segments.try_next().await? {
+        let mut tables = segment.tables.unwrap_or_default();
+        tables.retain(|(pack, _)| uncovered.remove(pack));
+
+        let used = tables.iter().filter_map(|(pack, _)| Some(pack.name.len() + pack.rows_size()?));
+        if used.sum::<usize>() < SEGMENT_SIZE / 2 {
+            for (pack, rows) in &tables {
+                writer.write(namespace, pack, rows).await?;
+            }
+            replaced.push(segment.name);
+        }
+    }
+
+    uncovered.retain(|pack| !is_complete || !writers.contains(session_of(&pack.name)));
+    let mut tables = read_tables(namespace, uncovered.into_iter().collect());
+    while let Some((pack, table)) = tables.next().await {
+        match table {
+            Err(Error::NotFound(_) | Error::Damaged(_)) => {}
+            rows => writer.write(namespace, &pack, &rows?).await?,
+        }
+    }
+    writer.flush(namespace).await?;
+
+    if !is_complete {
+        namespace.put_object(INDEX, INDEX_MARKER, Bytes::new()).await?;
+    }
+    for name in replaced {
+        namespace.delete_object(INDEX, &name).await?;
+    }
+    Ok(())
+}
