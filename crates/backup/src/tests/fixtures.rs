@@ -69,6 +69,11 @@ impl Memory {
         self.objects().keys().filter(is_wanted).cloned().collect()
     }
 
+    /// The number of reads and listings with this part in their path, since the last call.
+    pub fn take_reads(&self, part: &str) -> usize {
+        self.reads.lock().unwrap().drain(..).filter(|path| path.contains(part)).count()
+    }
+
     /// The path of the pack with this sequence number.
     pub fn pack(&self, sequence: &str) -> String {
         let mut packs = self.paths("/packs/").into_iter();
