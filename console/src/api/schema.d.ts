@@ -13824,6 +13824,11 @@ export interface components {
             /** @description Why the repository could not be read or listed; absent if the check succeeded. */
             error?: components["schemas"]["Error"] | null;
             /**
+             * Format: int32
+             * @description The format that the storage had at the last successful check.
+             */
+            format_version?: number | null;
+            /**
              * Format: int64
              * @description The generation of the spec that was checked.
              */
@@ -13870,6 +13875,11 @@ export interface components {
         };
         /** @description Exactly one of `path` and `s3` is set. */
         RepositorySpec: {
+            /**
+             * Format: int32
+             * @description The format, 1 or 2, with which the repository is created or to which it is upgraded. Releases up to 0.3.0 cannot open format 2. If absent, a new repository gets the newest format that the cluster supports, and an existing one keeps its format.
+             */
+            format_version?: number | null;
             /** @description Accepts the storage with this ID, of 32 hexadecimal digits, at the location. Storage without an ID gets it. It is removed once a check has stored it in `status.check.id`. */
             id?: string | null;
             /** @description An absolute directory path. In a cluster, every node must mount the same directory there. */
@@ -13879,6 +13889,11 @@ export interface components {
         };
         /** @description Exactly one of `path` and `s3` is set. */
         RepositorySpecInput: {
+            /**
+             * Format: int32
+             * @description The format, 1 or 2, with which the repository is created or to which it is upgraded. Releases up to 0.3.0 cannot open format 2. If absent, a new repository gets the newest format that the cluster supports, and an existing one keeps its format.
+             */
+            format_version?: number | null;
             /** @description Accepts the storage with this ID, of 32 hexadecimal digits, at the location. Storage without an ID gets it. It is removed once a check has stored it in `status.check.id`. */
             id?: string | null;
             /** @description An absolute directory path. In a cluster, every node must mount the same directory there. */
@@ -13890,6 +13905,8 @@ export interface components {
         };
         /** @description Exactly one of `path` and `s3` is set. */
         RepositorySpecPatch: {
+            /** @description The format, 1 or 2, with which the repository is created or to which it is upgraded. Releases up to 0.3.0 cannot open format 2. If absent, a new repository gets the newest format that the cluster supports, and an existing one keeps its format. */
+            format_version?: (number | null) | null;
             /** @description Accepts the storage with this ID, of 32 hexadecimal digits, at the location. Storage without an ID gets it. It is removed once a check has stored it in `status.check.id`. */
             id?: (string | null) | null;
             /** @description An absolute directory path. In a cluster, every node must mount the same directory there. */

@@ -137,6 +137,8 @@ pub const RESTORE_UNDO: u32 = 6;
 pub const FOUND_SIZE: u32 = 6;
 /// Added the UIDs behind the names in snapshots, backups and versions of templates.
 pub const RECORDED_TARGETS: u32 = 6;
+/// Added backup repositories of format 2.
+pub const REPOSITORY_FORMAT: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -44,14 +44,19 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
         Some(last) if result.is_err() => last.succeeded_at.or(Some(repository.meta.created)),
         _ => result.is_ok().then(|| node.now()),
     };
-    let (found_id, write_error) = result.clone().unwrap_or_default();
+    let found = result.clone().unwrap_or_default();
     let check = RepositoryCheck {
         node: node.config.node.clone(),
         generation,
-        write_error: write_error.filter(|_| is_periodic),
-        id: found_id
+        write_error: found.write_error.filter(|_| is_periodic),
+        id: found
+            .id
             .or_else(|| last?.id.clone())
             .filter(|_| node.has_version(version::BACKUP_INTEGRITY)),
+        format_version: found
+            .format_version
+            .or(repository.format_version())
+            .filter(|_| node.has_version(version::REPOSITORY_FORMAT)),
         error: result.err(),
         succeeded_at: succeeded_at.filter(|_| is_periodic),
     };
@@ -63,20 +68,30 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
     check.error.map_or(Ok(()), Err)
 }
 
-/// Opens, reads and lists a repository. Returns its ID, and why it cannot be written, which does
-/// not keep it from serving restores.
-async fn probe(
-    node: &Node,
-    key: &Key,
-    repository: &Object<RepositoryKind>,
-) -> Result<(Option<String>, Option<Error>)> {
+/// What a successful check has found.
+#[derive(Clone, Default)]
+struct ProbeResult {
+    id: Option<String>,
+    format_version: Option<u32>,
+    /// A repository that cannot be written still serves restores.
+    write_error: Option<Error>,
+}
+
+/// Opens, reads and lists a repository, and upgrades it if its spec says so.
+async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> Result<ProbeResult> {
     let location = location(node, key, repository).await?;
     let last = repository.status.check.as_ref();
     let exists = last.is_some_and(|last| last.error.is_none() || last.succeeded_at.is_some());
+    let wanted =
+        repository.spec.format_version.map(Format::try_from).transpose().map_err(engine_error)?;
+
     let opened = if exists || repository.spec.id.is_some() {
         Repository::open(&location).await
     } else {
-        Repository::create_on(location.storage().map_err(engine_error)?, Format::V1).await
+        let newest =
+            if node.has_version(version::REPOSITORY_FORMAT) { Format::V2 } else { Format::V1 };
+        Repository::create_on(location.storage().map_err(engine_error)?, wanted.unwrap_or(newest))
+            .await
     };
     let mut opened = opened.map_err(engine_error)?;
     if (repository.spec.id.is_some() || repository.expected_id().is_none())
@@ -84,14 +99,21 @@ async fn probe(
     {
         tracing::debug!(%error, "cannot store the ID of a repository");
     }
-    let opened =
+    let mut opened =
         check_id(opened, repository).map_err(|error| Error::new(error.code, error.with_hint()))?;
+
     // A bucket that keeps versions would collect one with each periodic write.
     let is_known_writable = repository.status.state == RepositoryState::Ready
         && last.is_some_and(|last| last.write_error.is_none() && last.succeeded_at.is_some());
     let written = if is_known_writable { Ok(()) } else { opened.check_writing().await };
     opened.check_listing().await.map_err(engine_error)?;
-    Ok((opened.id().map(str::to_owned), written.err().map(engine_error)))
+
+    let upgraded = opened.upgrade(wanted.unwrap_or(opened.format())).await;
+    Ok(ProbeResult {
+        id: opened.id().map(str::to_owned),
+        format_version: Some(opened.format() as u32),
+        write_error: written.and(upgraded).err().map(engine_error),
+    })
 }
 
 fn check_id(opened: Repository, repository: &Object<RepositoryKind>) -> Result<Repository> {

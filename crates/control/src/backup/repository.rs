@@ -3,12 +3,14 @@
 
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::{
-    CHECK_INTERVAL, RepositorySpec, RepositoryState, RepositoryStatus, S3Bucket,
+    CHECK_INTERVAL, FORMAT_VERSION, RepositorySpec, RepositoryState, RepositoryStatus, S3Bucket,
 };
 use novacron_model::cluster::node::NodeState;
 use novacron_model::request::Draft;
 use novacron_model::storage::volume::Location;
-use novacron_model::{Error, Name, Node, Object, Repository, Result, Seconds, Secret, Time, key};
+use novacron_model::{
+    Error, Name, Node, Object, Repository, Result, Seconds, Secret, Time, Volume, key,
+};
 use novacron_store::{Precondition, Put, Snapshot, Txn, object, version};
 use serde_json::Value;
 
@@ -32,6 +34,7 @@ impl Resource for Repository {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut spec = draft.spec;
         check_spec(request, &mut spec, None)?;
+        check_format(request.state, &spec, None)?;
         check_location_unused(request.state, &spec, &meta.name)?;
         let repository = Object::<Self> { meta, spec, status: RepositoryStatus::default() };
         request.put_new(&mut txn, &repository, Vec::new())?;
@@ -47,6 +50,12 @@ impl Resource for Repository {
             check_new_location(request.state, old, &new.spec)?;
         }
         check_spec(request, &mut new.spec, Some(&old.spec))?;
+        if new.spec.format_version != old.spec.format_version {
+            check_format(request.state, &new.spec, Some(old.format_version().unwrap_or(1)))?;
+            if new.spec.format_version > old.format_version() {
+                check_not_served(request.state, old.name())?;
+            }
+        }
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -158,6 +167,49 @@ fn check_spec(
         }
         _ => Err(Error::invalid("spec", "a repository needs either a path or an S3 bucket")),
     }
+}
+
+/// `current` is the format of a repository that is being changed.
+fn check_format(state: &Snapshot, spec: &RepositorySpec, current: Option<u32>) -> Result<()> {
+    let Some(wanted) = spec.format_version else { return Ok(()) };
+    let field = "spec.format_version";
+    member::version::require(state, version::REPOSITORY_FORMAT, "a repository's format")?;
+    if !(1..=FORMAT_VERSION).contains(&wanted) {
+        return Err(Error::invalid(
+            field,
+            format!("the format must be from 1 to {FORMAT_VERSION}"),
+        ));
+    }
+
+    let is_immutable = spec.s3.as_ref().is_some_and(|s3| s3.immutable_for.is_some());
+    let message = match current {
+        Some(current) if wanted < current => "a repository cannot return to an older format",
+        Some(current) if wanted > current && is_immutable => {
+            "an immutable repository cannot be upgraded"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::conflict(message)
+        .at(field)
+        .hint("copy its backups to a new one; see `novacron backup sync --help`"))
+}
+
+/// The process that serves a backup to a guest outlives upgrades of NovaCron. One of an older release
+/// would not find the packs of the new format.
+fn check_not_served(state: &Snapshot, repository: &str) -> Result<()> {
+    for volume in object::list::<Volume>(state, None) {
+        if volume
+            .status
+            .served_restore()
+            .is_some_and(|source| source.repository.as_str() == repository)
+        {
+            let message =
+                format!("volume \"{}\" reads from repository \"{repository}\"", volume.name());
+            return Err(Error::conflict(message)
+                .hint("wait for its instant restore to complete, or detach its backup"));
+        }
+    }
+    Ok(())
 }
 
 fn check_immutability(state: &Snapshot, s3: &S3Bucket) -> Result<()> {

@@ -39,7 +39,10 @@ impl Kind for Repository {
         }),
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
-        fields: &[FieldRule::mutable("id").server_default()],
+        fields: &[
+            FieldRule::mutable("id").server_default(),
+            FieldRule::mutable("format_version").server_default(),
+        ],
         references: &[],
         agent: AgentWork::BackupActor,
     };
@@ -73,6 +76,11 @@ pub struct RepositorySpec {
     /// an ID gets it. It is removed once a check has stored it in `status.check.id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// The format, 1 or 2, with which the repository is created or to which it is upgraded. Releases
+    /// up to 0.3.0 cannot open format 2. If absent, a new repository gets the newest format that the
+    /// cluster supports, and an existing one keeps its format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format_version: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -153,12 +161,24 @@ pub struct RepositoryCheck {
     /// The ID that the storage had at the last successful check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// The format that the storage had at the last successful check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format_version: Option<u32>,
 }
+
+/// The newest format of a repository.
+pub const FORMAT_VERSION: u32 = 2;
 
 /// How often a ready repository is checked.
 pub const CHECK_INTERVAL: Seconds = Seconds(600);
 
 impl Object<Repository> {
+    /// The format of the storage, once it has been checked. A check from before cluster version 6
+    /// records none.
+    pub fn format_version(&self) -> Option<u32> {
+        self.status.check.as_ref()?.format_version
+    }
+
     /// The ID that the storage must have, once one is known.
     pub fn expected_id(&self) -> Option<&str> {
         self.spec.id.as_deref().or_else(|| self.status.check.as_ref()?.id.as_deref())

@@ -70,7 +70,7 @@ fn a_worker_pins_repairs_and_archives_and_prunes_nothing_unlisted() {
     site.run("volume archive web-root --repository vault");
     site.run("backup sync --from vault --to offsite");
     let stored = packs(&site.path("vault"));
-    let manifests = stored[0].parent().unwrap().with_file_name("backups");
+    let manifests = stored[0].ancestors().nth(2).unwrap().with_file_name("backups");
     let id = site.voter.json(&["backup", "show", "one"])["status"]["data"]["id"].take();
     fs::remove_file(manifests.join(id.as_str().unwrap())).unwrap();
     site.assert_refused("backup prune --repository vault --grace 0", "does not list backup");

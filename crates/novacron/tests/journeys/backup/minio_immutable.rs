@@ -136,7 +136,7 @@ fn space_is_freed_only_after_the_lock_has_ended() {
     daemon.run(&split_args("backup prune --grace 0"));
     let left = versions(&minio, "/namespaces/");
     let names: Vec<_> = left.iter().map(|[key, _]| key.rsplit('/').next().unwrap()).collect();
-    assert_eq!(names, [".listed", "created"]);
+    assert_eq!(names, [".listed", "created", ".complete"]);
 }
 
 #[test]

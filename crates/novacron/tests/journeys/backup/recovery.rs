@@ -22,7 +22,8 @@ pub fn create_vm(daemon: &Daemon, directory: &Path, more: &[&str]) -> Vec<u8> {
 pub fn packs(vault: &Path) -> Vec<PathBuf> {
     let namespaces = vault.join("namespaces");
     let packs = namespaces.join(&list_dir(&namespaces)[0]).join("packs");
-    list_dir(&packs).iter().map(|name| packs.join(name)).collect()
+    let entries = |dir: PathBuf| list_dir(&dir).into_iter().map(move |name| dir.join(name));
+    entries(packs).flat_map(entries).collect()
 }
 
 #[test]
