@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use novacron_model::backup::repository::RepositoryState;
+use novacron_model::backup::repository::{FORMAT_VERSION, RepositoryState};
 use novacron_model::{Object, Repository, Seconds};
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ use crate::series::resample::format_step;
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
-use crate::{certificate_file, prompt};
+use crate::{certificate_file, output, prompt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_MAX: u32 = 1800;
@@ -36,6 +36,7 @@ const NOUN: ResourceKind<Repository> = ResourceKind::new(&[
         let period = repository.spec.s3.as_ref().and_then(|s3| s3.immutable_for);
         text(&period.map(format_step))
     }),
+    Column::detail("Format", |repository| text(&repository.format_version())),
     Column::detail("ID", |repository| text(&repository.expected_id())),
     Column::AGE,
     Column::LABELS,
@@ -56,6 +57,14 @@ pub enum RepositoryCommand {
     },
     /// Change the location, the S3 settings or the labels of a repository
     Set(SetArgs),
+    /// Upgrade a repository to the newest format, which older releases cannot open
+    Upgrade {
+        /// Name of the repository
+        repository: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Disconnect repositories that no backup refers to; their data is kept
     Delete(DeleteArgs),
 }
@@ -72,6 +81,9 @@ pub struct CreateArgs {
     s3: Option<String>,
     #[command(flatten)]
     options: S3Args,
+    /// Format to create it with or upgrade it to; releases up to 0.3.0 open only format 1
+    #[arg(long, value_name = "VERSION")]
+    format_version: Option<u32>,
     #[command(flatten)]
     labels: LabelArgs,
 }
@@ -139,6 +151,7 @@ pub async fn run(session: &Session, command: RepositoryCommand) -> Result<()> {
         RepositoryCommand::List(args) => list::list(session, &NOUN, &args).await,
         RepositoryCommand::Show { repository } => session.show(&NOUN, &repository).await,
         RepositoryCommand::Set(args) => change(session, args).await,
+        RepositoryCommand::Upgrade { repository, yes } => upgrade(session, &repository, yes).await,
         RepositoryCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
 }
@@ -146,6 +159,7 @@ pub async fn run(session: &Session, command: RepositoryCommand) -> Result<()> {
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     let (name, mut spec) = (&args.repository, json!({}));
     put(&mut spec, "path", args.path);
+    put(&mut spec, "format_version", args.format_version);
     if args.s3.is_some() {
         spec["s3"] = args.options.spec(args.s3)?;
     }
@@ -178,6 +192,30 @@ async fn change(session: &Session, args: SetArgs) -> Result<()> {
         wait_for_check(session, name, hint).await?;
     }
     Ok(())
+}
+
+async fn upgrade(session: &Session, name: &str, yes: bool) -> Result<()> {
+    let shown = NOUN.display_name(name);
+    let value = session.read(&NOUN, name).await?;
+    if decode::<Object<Repository>>(&value)?.format_version() == Some(FORMAT_VERSION) {
+        return session.report(&format!("{shown} already has format {FORMAT_VERSION}"), &value);
+    }
+
+    output::note("clusters with release 0.3.0 or older, such as a standby, will lose access to it");
+    prompt::confirm(&format!("Upgrade {shown}? This cannot be undone."), yes)?;
+    let patch = json!({"format_version": FORMAT_VERSION});
+    set::patch(session, &NOUN, name, &LabelArgs::default(), patch).await?;
+
+    let hint = "the upgrade is retried at each check of the repository";
+    let value = wait_for_check(session, name, hint.to_owned()).await?;
+    let checked: Object<Repository> = decode(&value)?;
+    if checked.format_version() != Some(FORMAT_VERSION) {
+        let reason = checked.status.reason.unwrap_or_default();
+        return Err(Failure::failed(format!("{shown} was not upgraded: {reason}")).hint(hint));
+    }
+
+    let next = "each project's next prune builds its index";
+    session.report(&format!("{shown} upgraded to format {FORMAT_VERSION}; {next}"), &value)
 }
 
 /// Returns the repository once a node has opened it.

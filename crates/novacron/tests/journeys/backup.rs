@@ -7,6 +7,7 @@ mod disaster_recovery;
 mod disks;
 mod files;
 pub mod fixture;
+mod formats;
 mod kill_sweep;
 mod lost_cluster;
 mod minio;

@@ -196,6 +196,12 @@ fn a_released_backup_repository_is_restored_with_its_key() {
         daemon.run(&["group", "create", "web", "--policy", "anti-affinity"]);
         daemon.run(&["backup", "restore", "monday", "--as", "copy"]);
         assert_root_disk_is_kept(&daemon, "copy");
+
+        daemon.run(&["delete", "copy", "--yes", "--force", "--unprotect"]);
+        daemon.run(&["repository", "upgrade", "vault", "--yes"]);
+        daemon.run(&["backup", "prune", "--grace", "0s"]);
+        daemon.run(&["backup", "restore", "monday", "--as", "upgraded"]);
+        assert_root_disk_is_kept(&daemon, "upgraded");
     }
 }
 

@@ -1,0 +1,89 @@
+//! The upgrade of a repository, and what release 0.3.0 makes of both formats.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::fixture::{assert_same, back_up, rescan_reason, volume_content};
+use super::recovery::create_vm;
+use crate::identity::tenants::split_args;
+use crate::release::compatibility::V0_3;
+use crate::release::previous::binary_of;
+use crate::support::daemon::{Daemon, list_dir};
+
+/// Creates a repository of format 1, and a VM whose map has two nodes. Returns the disk's content.
+fn set_up(daemon: &Daemon, dir: &Path) -> Vec<u8> {
+    let create =
+        format!("repository create vault --format-version 1 --path {}/vault", dir.display());
+    daemon.run(&split_args(&create));
+
+    let content = create_vm(daemon, dir, &[]);
+    daemon.run(&split_args("volume resize web-root 130MiB"));
+    content
+}
+
+fn assert_restores(daemon: &Daemon, backup: &str, content: &[u8]) {
+    daemon.run(&["backup", "restore", backup, "--disk", "root", "--as", backup]);
+    assert_same(&volume_content(daemon, backup)[..content.len()], content, backup);
+}
+
+#[test]
+fn backups_stay_incremental_through_an_upgrade() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    let content = set_up(&daemon, dir.path());
+    back_up(&daemon, "before");
+
+    assert!(daemon.fails_with(2, &split_args("repository upgrade vault")).contains("standby"));
+    daemon.run(&split_args("backup attach before --to web"));
+    assert!(
+        daemon.fails_with(4, &split_args("repository upgrade vault --yes")).contains("reads from")
+    );
+    daemon.run(&split_args("backup detach web-backup"));
+
+    let upgraded = daemon.json(&split_args("repository upgrade vault --yes"));
+    assert_eq!(upgraded["status"]["check"]["format_version"], 2);
+    assert!(daemon.run(&split_args("repository upgrade vault")).contains("already"));
+
+    for name in ["unindexed", "indexed"] {
+        let data = back_up(&daemon, name);
+        assert_eq!(rescan_reason(&data), "");
+        assert!(data["stored"].as_u64().unwrap() < 4096, "{data}");
+        daemon.run(&split_args("backup prune --grace 0s"));
+    }
+
+    let cache = daemon.data().join("backup-cache");
+    assert_eq!(list_dir(&cache).len(), 1);
+    fs::remove_dir_all(cache).unwrap();
+    for name in ["before", "unindexed", "indexed"] {
+        assert_restores(&daemon, name, &content);
+    }
+
+    let namespaces = dir.path().join("vault/namespaces");
+    fs::remove_dir_all(namespaces.join(&list_dir(&namespaces)[0]).join("packs")).unwrap();
+    assert!(rescan_reason(&back_up(&daemon, "after-loss")).contains("damaged"));
+    daemon.run(&split_args("backup verify"));
+}
+
+#[test]
+fn release_0_3_restores_a_copy_in_format_1_and_is_shut_out_by_an_upgrade() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let content = set_up(&daemon, dir.path());
+    daemon.run(&["repository", "create", "new", "--path", &path("new")]);
+    daemon.run(&split_args("backup create web --name monday --repository new"));
+    daemon.run(&split_args("backup sync --from new --to vault"));
+    fs::write(path("key"), daemon.run(&split_args("backup key export"))).unwrap();
+
+    let mut standby = Daemon::stopped(&dir.path().join("standby"), &[])
+        .with_command(Command::new(binary_of(V0_3)));
+    standby.up();
+    standby.run(&["repository", "create", "vault", "--path", &path("vault")]);
+    standby.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
+    assert_restores(&standby, "monday", &content);
+
+    daemon.run(&split_args("repository upgrade vault --yes"));
+    let refused = standby.cli(&split_args("backup prune"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("format version 2"), "{refused:?}");
+}
