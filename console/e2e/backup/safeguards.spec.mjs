@@ -108,3 +108,17 @@ test('a repository is pruned', async () => {
     .getByText(/prune: .* in use/)
     .waitFor()
 })
+
+test('a repository is upgraded after a warning', async () => {
+  const location = path.join(server.data, 'legacy')
+  await server.cli('repository', 'create', 'legacy', '--path', location, '--format-version', '1')
+  await navigate(page, 'Backups', 'Repositories')
+  await click('More for legacy')
+  await page.getByRole('menuitem', { name: 'Upgrade the format' }).click()
+  await dialog().getByText('such as a standby').waitFor()
+  await saveScreenshot(page, 'upgrade-repository')
+  await click('Upgrade', dialog())
+
+  const check = async () => (await show('repository', 'show', 'legacy')).status.check
+  await until('format 2', async () => (await check()).format_version === 2)
+})

@@ -15,10 +15,12 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import {
+  FORMAT_VERSION,
   PruneRepositoryDialog,
   RepairDialog,
   RepositoryDialog,
   SyncDialog,
+  UpgradeRepositoryDialog,
 } from './RepositoryDialogs'
 import { startJob } from './requests'
 
@@ -110,6 +112,7 @@ function Actions({ repository }: { repository: Repository }) {
   const project = useProject()
   const system = useSystemRole()
   const { name } = repository.meta
+  const format = repository.status.check?.format_version ?? 1
   const job = (label: string, operation: Schemas['BackupOperation'], noun: string): RowAction => ({
     label,
     onSelect: () =>
@@ -139,6 +142,11 @@ function Actions({ repository }: { repository: Repository }) {
           label: 'Edit',
           dialog: (close) => <RepositoryDialog repository={repository} onClose={close} />,
         },
+        system &&
+          format < FORMAT_VERSION && {
+            label: 'Upgrade the format',
+            dialog: (close) => <UpgradeRepositoryDialog repository={repository} onClose={close} />,
+          },
         system && deleteAction(refOf('repository', repository)),
       ]}
     />

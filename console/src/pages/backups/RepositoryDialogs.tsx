@@ -1,4 +1,4 @@
-// The forms that create or edit a repository, prune it, copy its backups to another one, and repair them.
+// The forms that create, edit or upgrade a repository, prune it, copy its backups to another one, and repair them.
 import { createObject, patchSpec } from '../../api/objects'
 import type { Repository } from '../../api/types'
 import { commandLine } from '../../components/command'
@@ -152,6 +152,37 @@ export function RepositoryDialog({
             />
           )}
           {!repository && <CommandLine text={command} />}
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+/** The newest format of a repository. */
+export const FORMAT_VERSION = 2
+
+export function UpgradeRepositoryDialog({
+  repository,
+  onClose,
+}: {
+  repository: Repository
+  onClose: () => void
+}) {
+  const { name } = repository.meta
+  const submit = () => patchSpec('repository', repository, { format_version: FORMAT_VERSION })
+  return (
+    <FormDialog title={`Upgrade ${name}`} submit="Upgrade" onSubmit={submit} onClose={onClose}>
+      {() => (
+        <>
+          <p>
+            In format {FORMAT_VERSION}, backups and restores stay fast as the repository grows. All
+            backups are kept, and no data is uploaded again.
+          </p>
+          <p className="text-bad">
+            This cannot be undone. Clusters with release 0.3.0 or older, such as a standby, lose
+            access to the repository.
+          </p>
+          <CommandLine text={commandLine(['repository', 'upgrade', name], [])} />
         </>
       )}
     </FormDialog>
