@@ -173,20 +173,19 @@ fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) 
     ];
     for attachment in attachments.into_iter().flatten() {
         let vm_key = Key::from(key::object::<Vm>(Some(project), attachment.vm.as_str()));
-        // The snapshots of a stopped VM wait while a replicated volume's report is out of date.
-        if volume.status.replica_set.is_some() {
-            wake(node, &vm_key);
-        } else {
-            wake_vm_if_needed(node, &vm_key);
-        }
+        wake_vm_if_needed(node, &vm_key);
     }
 }
 
 fn wake_vm_if_needed(node: &Arc<Node>, object_key: &Key) {
     let state = node.store.snapshot();
     let Ok(Some(vm)) = object::by_key::<Vm>(&state, object_key.as_str()) else { return };
-    // A VM that failed because a disk was missing stays idle until the disk is ready.
-    if vm.status.state == VmState::Failed || !vm::is_idle(&vm) {
+
+    // An idle VM waits for its disks too, if it has failed without one or has snapshot work.
+    if !vm::is_idle(&vm)
+        || vm.status.state == VmState::Failed
+        || vm::observe::snapshots(&state, object_key, &vm).is_ok_and(|work| !work.is_empty())
+    {
         wake(node, object_key);
     }
 }

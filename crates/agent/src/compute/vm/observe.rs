@@ -46,7 +46,7 @@ pub(crate) fn handle(runtime: &Runtime) -> Option<Handle> {
 }
 
 /// Snapshots of a VM that are to be taken or deleted, oldest first.
-pub(super) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Vec<SnapshotWork>> {
+pub(crate) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Vec<SnapshotWork>> {
     let project = project_of(key)?;
     let prefix = format!("{}{}.", key::prefix::<VmSnapshot>(Some(project)), vm.name());
     let mut found: Vec<(novacron_model::Time, SnapshotWork)> = Vec::new();

@@ -170,3 +170,28 @@ fn a_lost_snapshot_stops_no_guest_and_is_marked_by_the_next_daemon() {
     assert_eq!(daemon.json(&split_args("snapshot show web intact"))["status"]["state"], "ready");
     run(&daemon, "snapshot delete web lost --yes");
 }
+
+#[test]
+fn a_snapshot_that_waits_for_a_clone_is_taken_when_the_clone_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    let gate = dir.path().join("gate");
+    let script = format!(
+        "#!/bin/sh\nwhile [ -e {} ]; do sleep 0.05; done\nPATH='{path}' exec qemu-img \"$@\"\n",
+        gate.display()
+    );
+    std::fs::write(dir.path().join("qemu-img"), script).unwrap();
+    run_on_host("chmod", &["+x", dir.path().join("qemu-img").to_str().unwrap()]);
+
+    let path = format!("{}:{path}", dir.path().display());
+    let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]).env("PATH", &path);
+    daemon.up();
+    run(&daemon, CREATE_VM);
+
+    std::fs::write(&gate, "").unwrap();
+    run(&daemon, "clone web copy --no-wait");
+    let task = run(&daemon, "snapshot create web before --no-wait");
+    std::fs::remove_file(&gate).unwrap();
+
+    run(&daemon, &format!("task wait {} --timeout 30s", task.trim()));
+}
