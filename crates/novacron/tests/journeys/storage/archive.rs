@@ -32,7 +32,7 @@ fn a_stopped_vm_is_archived_by_a_policy_and_recalled_by_its_start() {
     let mut disk = ShadowDisk::launch(&daemon, "qcow2", &[]);
     disk.write(&daemon, 100, 3000, Some("archived"));
     let checksum = daemon.sh("web", "md5sum /dev/vda");
-    assert!(daemon.fails_with(4, &["volume", "archive", "data"]).contains("in use"));
+    assert!(daemon.fails_with(4, &["volume", "archive", "data"]).contains("is running"));
     daemon.run(&["stop", "web"]);
     let policy = "tiering policy create old --apply --step 2s --min-stay 0s --archive-to vault \
                   --archive-after 1s";
