@@ -89,6 +89,19 @@ fn a_clock_that_steps_back_repeats_no_run_and_one_that_was_ahead_skips_none() {
 }
 
 #[test]
+fn a_backup_from_a_fast_clock_does_not_displace_a_later_one() {
+    let mut site = site(&["db"], &json!({"keep": {"last": 2}}));
+    restart_at(&mut site, "2027-01-25T12:00:00Z");
+    run_days(&mut site, 17..=17);
+
+    restart_at(&mut site, "2027-01-26T12:00:00Z");
+    assert_eq!(backups(&site), ["17T02:00", "25T12:00", "26T12:00"]);
+
+    run_days(&mut site, 27..=27);
+    assert_eq!(backups(&site), ["26T12:00", "27T02:00"]);
+}
+
+#[test]
 fn a_paused_policy_neither_runs_nor_catches_up() {
     let mut site = site(&["db"], &json!({"paused": true}));
     restart_at(&mut site, "2027-01-20T12:00:00Z");

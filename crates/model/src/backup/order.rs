@@ -1,5 +1,7 @@
 //! The order of a VM's backups, also if some were taken under a wrong clock.
 
+use std::collections::BTreeMap;
+
 use uuid::Uuid;
 
 use super::BackupData;
@@ -35,6 +37,30 @@ pub fn newest<'a>(
         newest = rest.remove(next);
     }
     Some(newest)
+}
+
+/// Those of the last `count` backups that come after one with a later time. A comparison of times
+/// would take them for older than they are.
+pub fn last_with_earlier_time(
+    mut backups: Vec<&BackupData>,
+    count: u32,
+    now: Time,
+) -> Vec<&BackupData> {
+    let times: BTreeMap<Uuid, Time> = backups.iter().map(|data| (data.id, data.taken)).collect();
+    let follows_later_time =
+        |data: &&BackupData| data.predecessors.iter().any(|id| times.get(id) > Some(&data.taken));
+    if !backups.iter().any(follows_later_time) {
+        return Vec::new();
+    }
+
+    let mut last = Vec::new();
+    for _ in 0..count {
+        let Some(next) = newest(backups.iter().copied(), now) else { break };
+        backups.retain(|data| data.id != next.id);
+        last.push(next);
+    }
+    last.retain(follows_later_time);
+    last
 }
 
 #[cfg(test)]

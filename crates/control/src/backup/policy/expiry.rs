@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::backup::boot_test::BootTestState;
+use novacron_model::backup::order;
 use novacron_model::backup::policy::{PolicyRun, RetentionDecision};
 use novacron_model::{Backup, Level, Name, Object, Result, Seconds, Time};
 use novacron_store::Txn;
@@ -135,8 +136,8 @@ impl PolicyPass<'_> {
         original.filter(|original| original.meta.deleting.is_none()).map(|_| ORIGINAL_KEPT)
     }
 
-    /// The rules that keep each time. Damaged backups do not displace intact ones. The backup that
-    /// was taken last stays whatever its clock showed, as does the newest that has booted.
+    /// The rules that keep each time. Damaged backups do not displace intact ones. The backups that
+    /// were taken last stay whatever their clocks showed, as does the newest that has booted.
     fn apply_rules(
         &self,
         backups: &[&Object<Backup>],
@@ -146,6 +147,13 @@ impl PolicyPass<'_> {
         let intact = backups.iter().copied().filter_map(usable_since).collect();
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;
         kept.extend(spec.keep.select(&spec.schedule, &intact, now)?);
+
+        let usable = backups.iter().filter(|backup| usable_since(backup).is_some());
+        let usable = usable.filter_map(|backup| backup.status.data.as_ref()).collect();
+        for data in order::last_with_earlier_time(usable, spec.keep.last, now) {
+            kept.entry(data.taken).or_insert_with(|| vec!["last"]);
+        }
+
         let mut booted = backups.to_vec();
         booted.retain(|backup| {
             backup.status.boot_test.as_ref().is_some_and(|test| test.state == BootTestState::Passed)
