@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use novacron_backup::{BackupOutcome, BackupRequest, DiskInput, Manifest, Namespace};
 use novacron_driver::backup::{Backups, Capture, CaptureDisk};
-use novacron_driver::{Handle, while_frozen};
+use novacron_driver::{Boot, Handle, while_frozen};
 use novacron_model::backup::{BackupData, BackupDisk, VmDefinition};
-use novacron_model::storage::image::ImageKind;
 use novacron_model::storage::snapshot::Consistency;
 use novacron_model::task::step;
-use novacron_model::{Backup, Bytes, Error, Image, Name, Object, Repository, Result, Time, Vm};
+use novacron_model::{Backup, Bytes, Error, Name, Object, Repository, Result, Time, Vm};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
@@ -20,8 +19,8 @@ use crate::backup::bitmaps::{Base, BitmapName, Bitmaps};
 use crate::backup::disks::{self, SourceDisk};
 use crate::backup::metadata::{DEFINITION, FIRMWARE, Metadata};
 use crate::backup::{current, engine_error, run_while, transfer, with_progress};
-use crate::compute::vm::{firmware, snapshot};
-use crate::node::{Node, project_of};
+use crate::compute::vm::{firmware, machine, snapshot};
+use crate::node::Node;
 
 /// How long after its NBD server has closed a guest's process may still exist.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
@@ -181,7 +180,8 @@ impl Attempt<'_> {
         loop {
             let parts = disks.iter().zip(&bases).zip(&inputs);
             let described = parts.map(|((disk, base), input)| describe(disk, *base, input));
-            let request = self.request(attempt, captured, described.collect(), inputs.clone())?;
+            let request =
+                self.request(attempt, captured, described.collect(), inputs.clone()).await?;
             let transfer = transfer(self.backup.spec.bandwidth);
             let measure = || (transfer.progress.done(), transfer.progress.total());
             let work = self.namespace.backup(request, &transfer);
@@ -211,7 +211,7 @@ impl Attempt<'_> {
         engine_error(error)
     }
 
-    fn request(
+    async fn request(
         &self,
         attempt: Uuid,
         captured: &Captured,
@@ -219,7 +219,7 @@ impl Attempt<'_> {
         disks: Vec<DiskInput>,
     ) -> Result<BackupRequest> {
         let (backup, vm) = (self.backup, self.vm);
-        let definition = self.definition(&described)?;
+        let definition = self.definition(&described).await;
         let crash_reason = captured.consistent.as_ref().err().map(|error| error.message.clone());
         let data = BackupData {
             id: backup.meta.uid,
@@ -261,8 +261,7 @@ impl Attempt<'_> {
         })
     }
 
-    fn definition(&self, disks: &[BackupDisk]) -> Result<VmDefinition> {
-        let (state, project) = (self.node.store.snapshot(), Some(project_of(self.vm_key)?));
+    async fn definition(&self, disks: &[BackupDisk]) -> VmDefinition {
         let mut spec = self.vm.spec.clone();
         // Attached backups and excluded disks are left out.
         for disk in &self.vm.spec.disks {
@@ -274,14 +273,16 @@ impl Attempt<'_> {
         if let Some(cloud_init) = &mut spec.cloud_init {
             cloud_init.password = None;
         }
-        if let Some(name) = &spec.image {
-            let image = object::get::<Image>(&state, project, name.as_str())?;
-            let content = image.and_then(|image| image.status.content);
-            if content.is_none_or(|content| content.kind != ImageKind::Bundle) {
-                spec.image = None;
-            }
+
+        // A restore needs the image only for its kernel: the disks are in the backup. The name
+        // stays if the image cannot be read now, which is no reason to fail the backup.
+        let boot =
+            machine::boot(self.node, &self.node.store.snapshot(), self.vm_key, self.vm).await;
+        if matches!(boot, Ok(Boot::Firmware)) {
+            spec.image = None;
         }
-        Ok(VmDefinition { spec, labels: self.vm.meta.labels.clone() })
+
+        VmDefinition { spec, labels: self.vm.meta.labels.clone() }
     }
 }
 

@@ -354,7 +354,13 @@ pub(super) async fn disk_source(
     pool.volumes().source(volume.meta.uid, volume.spec.format).await
 }
 
-async fn boot(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Boot> {
+/// Whether the VM boots through its firmware, or the kernel of its image.
+pub(crate) async fn boot(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Boot> {
     let Some(name) = &vm.spec.image else { return Ok(Boot::Firmware) };
     let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name.as_str())? else {
         // A disk's image may be gone once its volume no longer needs it.

@@ -169,7 +169,10 @@ fn resolve_boot_image(
     let Some(image) = &spec.image else { return Ok(()) };
     let found = reference::image(state, txn, project, &Name::new(image.as_str())?, "spec.image");
     found.map(drop).map_err(|error| {
-        error.hint("the VM boots the kernel of this image; import the image, then restore again")
+        error.hint(
+            "import the image, then restore again; unless the VM boots the image's kernel, any \
+             disk image of that name will do",
+        )
     })
 }
 

@@ -92,3 +92,25 @@ fn damage_names_its_backups_and_never_reaches_the_original_disk() {
     assert_eq!(packs(&vault), Vec::<PathBuf>::new());
     daemon.run(&["repository", "delete", "vault", "--yes"]);
 }
+
+#[test]
+fn a_vm_from_a_template_is_restored_on_a_cluster_without_the_template() {
+    let outside = tempfile::tempdir().unwrap();
+    let vault = outside.path().join("vault");
+    let key = outside.path().join("key");
+
+    let old = Daemon::start();
+    create_repository(&old, &vault);
+    let content = create_vm(&old, outside.path(), &[]);
+    old.run(&["template", "create", "golden", "--from", "web"]);
+    old.run(&["template", "launch", "golden", "app", "--no-start"]);
+    old.run(&["backup", "create", "app", "--name", "one"]);
+    fs::write(&key, old.run(&["backup", "key", "export"])).unwrap();
+    drop(old);
+
+    let new = Daemon::start();
+    create_repository(&new, &vault);
+    new.run(&["backup", "key", "import", key.to_str().unwrap(), "--repository", "vault"]);
+    new.run(&["backup", "restore", "one"]);
+    assert_same(&volume_content(&new, "app-root"), &content, "on the new cluster");
+}
