@@ -82,7 +82,7 @@ impl Model {
 
         let new_backups = self.add_copies(before, after, effects);
         self.check_backups(site, after, &new_backups)?;
-        for volume in &after.volumes {
+        for volume in after.volumes.iter().filter(|volume| !view::holds_memory(volume)) {
             let new = effects.new_volumes.get(after.disk_name(volume));
             let is_usable = ["ready", "archived"].contains(&view::state(volume));
             if self.seen.insert(uid(volume)) && (is_usable || effects.is_certain) {

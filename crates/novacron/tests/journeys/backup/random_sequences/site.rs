@@ -148,7 +148,8 @@ impl Site {
         tasks
     }
 
-    fn settle(&self) -> Result<(), String> {
+    /// Waits for the work that goes on after the command `line`.
+    fn settle(&self, line: &str) -> Result<(), String> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         // A recall has no task if an attachment has started it, or if an attempt has failed.
         let is_recalled = |volume: &Value| {
@@ -161,9 +162,16 @@ impl Site {
         let is_retried = |volume: &Value| {
             volume["status"]["restoring"]["mode"] == "in_place" && view::state(volume) == "ready"
         };
-        let restore =
-            || self.list("volumes").into_iter().find(|each| is_recalled(each) || is_retried(each));
-        while let Some(work) = self.running_tasks().pop().or_else(restore) {
+        // An unused volume is created again on the node of its first VM, also without a task.
+        let is_created_again = |volume: &Value| {
+            view::state(volume) == "creating"
+                && line.starts_with(&format!("volume attach {} ", view::name(volume)))
+        };
+        let is_busy =
+            |volume: &Value| is_recalled(volume) || is_retried(volume) || is_created_again(volume);
+
+        let busy_volume = || self.list("volumes").into_iter().find(is_busy);
+        while let Some(work) = self.running_tasks().pop().or_else(busy_volume) {
             if Instant::now() > deadline {
                 return Err(format!("this does not end: {work}\n{}", self.daemon.log()));
             }

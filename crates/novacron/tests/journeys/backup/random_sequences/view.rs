@@ -96,6 +96,11 @@ pub fn is_encrypted(volume: &Value) -> bool {
     volume["spec"]["encrypted"] == true
 }
 
+/// Whether the volume is the saved memory of a snapshot, and not a disk.
+pub fn holds_memory(volume: &Value) -> bool {
+    volume["meta"]["annotations"]["novacron/memory-of"].is_string()
+}
+
 pub fn is_protected(vm: &Value) -> bool {
     vm["spec"]["protected"] == true
 }

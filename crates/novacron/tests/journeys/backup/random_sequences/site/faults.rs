@@ -26,7 +26,7 @@ impl Site {
         let succeeded = self.finish(child, fault, line);
 
         self.repair(fault);
-        self.settle()?;
+        self.settle(line)?;
         if steps_clock {
             self.step_clock("");
         }
@@ -46,7 +46,7 @@ impl Site {
 
         let first = self.finish(first, Fault::None, lines[0]);
         let second = self.finish(second, Fault::None, lines[1]);
-        self.settle()?;
+        self.settle(line)?;
         Ok(if lines[0] == line { first } else { second })
     }
 
