@@ -38,6 +38,7 @@ mod start_order;
 mod stopped;
 pub(crate) mod storage_migration;
 mod tuning;
+mod unresponsive;
 pub mod view;
 
 #[cfg(test)]

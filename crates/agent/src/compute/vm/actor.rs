@@ -28,7 +28,7 @@ use super::start_order::{POLL_INTERVAL, StartOrder};
 use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
-use super::{bridges, cpu, initial_runtime, io_recovery, lease, platform, tuning};
+use super::{bridges, cpu, initial_runtime, io_recovery, lease, platform, tuning, unresponsive};
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::cluster::lease::LeaseState;
@@ -68,8 +68,10 @@ struct Actor {
 }
 
 /// The observations of one reconcile pass.
+#[derive(Default)]
 struct Observations {
     guest: Option<Guest>,
+    unresponsive: Option<Handle>,
     exit_message: Option<String>,
     unready: Vec<Unready>,
     snapshots: Vec<SnapshotWork>,
@@ -79,6 +81,13 @@ struct Observations {
     lease: GuestLease,
     lease_expired: bool,
     io_recovery: IoRecovery,
+}
+
+impl Observations {
+    /// The live process, whether it answers or not.
+    fn handle(&self) -> Option<&Handle> {
+        self.guest.as_ref().map(|guest| &guest.handle).or(self.unresponsive.as_ref())
+    }
 }
 
 /// The loop's next action after one pass.
@@ -163,6 +172,7 @@ impl Actor {
             return Ok(Next::Wait(Some(time)));
         }
         let Decision { runtime, then } = decide(&view);
+        self.local_state.pressed = unresponsive::stop_timer(&view);
         // Only the node that owns the VM reports its status.
         let skip_report =
             matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_placed_here();
@@ -178,7 +188,7 @@ impl Actor {
             let has_guest = observations.guest.is_some();
             return Ok(self.next_without_effect(&then, predecessor.is_some(), has_guest));
         };
-        let handle = observations.guest.as_ref().map(|guest| &guest.handle);
+        let handle = observations.handle();
         let (vm, lease) = (&vm, observations.lease);
         let context = EffectContext {
             node: &node,
@@ -226,6 +236,9 @@ impl Actor {
         let process = observe::guest(&self.node, vm, known.clone()).await?;
         let (guest, exit_message) = match process {
             ProcessState::Live(guest) => (Some(*guest), None),
+            ProcessState::Unresponsive(handle) => {
+                return Ok(Observations { unresponsive: Some(handle), ..Observations::default() });
+            }
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
         let exited = known.or(stored).filter(|_| guest.is_none());
@@ -263,6 +276,7 @@ impl Actor {
         };
         Ok(Observations {
             guest,
+            unresponsive: None,
             exit_message,
             unready,
             snapshots,
@@ -375,6 +389,7 @@ impl Actor {
             vm,
             runtime,
             guest: observations.guest.as_ref(),
+            unresponsive: observations.unresponsive.as_ref(),
             exit_message: observations.exit_message.as_deref(),
             unready: &observations.unready,
             snapshots: &observations.snapshots,
@@ -493,6 +508,11 @@ impl Actor {
         if rolls_back {
             let migration = key::section(key.as_str(), "migration");
             txn.preconditions.push(report::unchanged(state, &migration));
+        }
+        if matches!(then, Step::Do(Effect::Destroy)) {
+            // The stop may have been withdrawn while a slow hypervisor was queried.
+            txn.preconditions.push(Precondition::At(key.clone(), vm.meta.revision));
+            txn.preconditions.push(stop_guests::unchanged(node, state));
         }
         if starts || attaches {
             // From this commit on, the guest counts as using its disks, which protects them. A

@@ -11,19 +11,20 @@
 //! the pending action. [`Hypervisor::find`](novacron_driver::Hypervisor::find) covers the gap
 //! between a start and the report of its handle.
 
-use novacron_driver::Phase;
+use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::{Exit, ExitCause, Run, Runtime, VmState};
 use novacron_model::{Object, Time, Vm};
 
 use super::view::{Decision, Effect, Guest, Step, View};
-use super::{migration, policy, running, stopped};
+use super::{migration, policy, running, stopped, unresponsive};
 
 pub fn decide(view: &View<'_>) -> Decision {
+    if let Some(handle) = view.unresponsive {
+        return unresponsive::decide(view, handle);
+    }
+
     let placement = view.vm.status.placement.clone().unwrap_or_default();
-    let is_older = |guest: &Guest| {
-        let still_valid = view.is_placed_here() && placement.owns_epoch(guest.handle.epoch);
-        guest.handle.epoch < placement.epoch && !still_valid
-    };
+    let is_older = |guest: &Guest| is_superseded(view, &guest.handle);
     if view.guest.is_some_and(is_older) && !migration::is_serving_memory(view) {
         return unchanged(view, destroy());
     }
@@ -38,6 +39,13 @@ pub fn decide(view: &View<'_>) -> Decision {
         Some(guest) => with_guest(view, guest),
         None => stopped::decide(view),
     }
+}
+
+/// Whether the VM has been placed again since this process started.
+pub(super) fn is_superseded(view: &View<'_>, handle: &Handle) -> bool {
+    let placement = view.vm.status.placement.clone().unwrap_or_default();
+    let still_valid = view.is_placed_here() && placement.owns_epoch(handle.epoch);
+    handle.epoch < placement.epoch && !still_valid
 }
 
 /// Whether a VM is idle until its objects change: it has no guest and no pending work. Idle VMs
@@ -139,6 +147,6 @@ pub(super) fn unchanged(view: &View<'_>, then: Step) -> Decision {
     Decision { runtime: view.runtime.clone(), then }
 }
 
-fn destroy() -> Step {
+pub(super) fn destroy() -> Step {
     Step::Do(Effect::Destroy)
 }

@@ -3,7 +3,7 @@
 use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::Runtime;
 use novacron_model::storage::snapshot::SnapshotState;
-use novacron_model::{Object, Result, Snapshot as VmSnapshot, Vm, key};
+use novacron_model::{Code, Object, Result, Snapshot as VmSnapshot, Vm, key};
 use novacron_store::{Key, Snapshot, object};
 
 use super::view::{Guest, SnapshotWork};
@@ -12,6 +12,7 @@ use crate::node::{Node, project_of};
 /// A VM's live process, or the known details of its exit.
 pub(super) enum ProcessState {
     Live(Box<Guest>),
+    Unresponsive(Handle),
     Gone { exit_message: Option<String> },
 }
 
@@ -22,22 +23,36 @@ pub(super) async fn guest(
     vm: &Object<Vm>,
     known: Option<Handle>,
 ) -> Result<ProcessState> {
-    let (driver, uid) = (node.driver(vm), vm.meta.uid);
+    let uid = vm.meta.uid;
     let mut exit_message = None;
     if let Some(handle) = known.filter(|handle| handle.uid == uid) {
-        let observed = driver.observe(&handle).await?;
-        if observed.phase != Phase::Absent {
-            return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
+        match process_state(node, vm, handle).await? {
+            ProcessState::Gone { exit_message: message } => exit_message = message,
+            found => return Ok(found),
         }
-        exit_message = observed.reason;
     }
-    if let Some(handle) = driver.find(uid).await? {
-        let observed = driver.observe(&handle).await?;
-        if observed.phase != Phase::Absent {
-            return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
+
+    if let Some(handle) = node.driver(vm).find(uid).await? {
+        match process_state(node, vm, handle).await? {
+            ProcessState::Gone { .. } => {}
+            found => return Ok(found),
         }
     }
     Ok(ProcessState::Gone { exit_message })
+}
+
+async fn process_state(node: &Node, vm: &Object<Vm>, handle: Handle) -> Result<ProcessState> {
+    match node.driver(vm).observe(&handle).await {
+        Ok(observed) if observed.phase == Phase::Absent => {
+            Ok(ProcessState::Gone { exit_message: observed.reason })
+        }
+        Ok(observed) => Ok(ProcessState::Live(Box::new(Guest { handle, observed }))),
+        Err(error) if error.code == Code::Timeout => {
+            tracing::warn!(vm = vm.name(), %error, "the hypervisor does not answer");
+            Ok(ProcessState::Unresponsive(handle))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// The stored handle of a VM's process.

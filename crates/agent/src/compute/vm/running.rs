@@ -194,7 +194,7 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
         return Decision { runtime, then: Step::Wait(None) };
     }
     let then = match pressed {
-        None if guest.observed.phase != Phase::Running
+        _ if guest.observed.phase != Phase::Running
             && view.local_state.woken != Some(stop_request) =>
         {
             Step::Do(Effect::Resume)
@@ -209,7 +209,7 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
 }
 
 /// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
-fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOptions {
+pub fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOptions {
     let own = view.vm.status.orders.stop;
     match view.hold.map(|hold| hold.stop) {
         None => own,
@@ -246,7 +246,7 @@ fn give_up(
 }
 
 /// Records that the request failed and will not be retried.
-fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
+pub fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
     let orders = &view.vm.status.orders;
     let (action, order) = match why {
         StopReason::Spec => (Action::Stop, 0),

@@ -110,7 +110,8 @@ impl StartOrder {
 
 /// What this VM is about to do together with the node's other guests.
 fn direction(view: &View<'_>) -> Option<Direction> {
-    match (view.hold, view.guest) {
+    let process = view.guest.map(|guest| &guest.handle).or(view.unresponsive);
+    match (view.hold, process) {
         // In a shutdown of the cluster, the leader keeps the order across all nodes.
         (Some(hold), Some(_)) if !hold.is_cluster_wide() => Some(Direction::Stop(hold.number)),
         (None, None) if view.vm.spec.run != Run::Stopped => {

@@ -3,6 +3,7 @@
 mod hotplug_order;
 mod leases;
 mod migrations;
+mod unresponsive;
 
 use std::time::Duration;
 
@@ -56,6 +57,7 @@ impl Fixture {
             vm: &self.vm,
             runtime: &self.runtime,
             guest: self.guest.as_ref(),
+            unresponsive: None,
             exit_message: None,
             unready: &self.unready,
             snapshots: &self.snapshots,

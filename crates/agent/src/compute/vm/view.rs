@@ -27,6 +27,8 @@ pub struct View<'a> {
     pub runtime: &'a Runtime,
     /// The live process, if there is one.
     pub guest: Option<&'a Guest>,
+    /// A live process that does not answer. Nothing else is observed then, and `guest` is absent.
+    pub unresponsive: Option<&'a Handle>,
     /// The driver's exit message for a process that is gone.
     pub exit_message: Option<&'a str>,
     /// Disks and media of the spec that are not ready, in order.

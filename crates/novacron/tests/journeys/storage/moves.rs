@@ -206,6 +206,25 @@ fn a_kill_at_any_step_leaves_one_whole_copy() {
 }
 
 #[test]
+fn a_forced_stop_ends_a_move_that_waits_for_a_hung_qemu() {
+    let daemon = started();
+    let source = Undeletable::new(files(&daemon, "fast").remove(0));
+    let task = start_move(&daemon, "default", "3MiB");
+    daemon.until(&VOLUME, "the switch", |volume| volume["spec"]["pool"] == "default");
+    writer::wait_for_writes(&daemon);
+
+    signal(pid_of(&daemon.vm("web")), Signal::STOP);
+    drop(source);
+    daemon.run(&["stop", "web", "--force", "--timeout", "0s", "--yes"]);
+    assert_eq!(outcome(&daemon, &task)["state"], "succeeded");
+    assert_one_copy(&daemon);
+
+    daemon.run(&["start", "web"]);
+    writer::wait_for_writes(&daemon);
+    writer::verify(&daemon);
+}
+
+#[test]
 fn a_vm_migrates_after_its_disk_has_moved() {
     let (_dir, [a, _b, _c]) = three_voters();
     create_pool(&a, "fast", &[]);

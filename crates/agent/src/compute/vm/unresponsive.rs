@@ -1,0 +1,70 @@
+//! Decisions about a guest whose hypervisor process does not answer. Pure.
+//!
+//! The process may only be waiting for its storage, so it is never killed just for not answering.
+//! A forced stop or a deletion kills it without waiting for an answer.
+
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_model::compute::vm::{ExitCause, VmState};
+use novacron_model::{Code, Error};
+
+use super::decide::{destroy, end_run, enter, is_superseded, unchanged};
+use super::migration::is_serving_memory;
+use super::observe;
+use super::running::{StopReason, effective_stop_options, fail, pressed_now, stop_wanted};
+use super::view::{Decision, PowerButtonPress, Step, View};
+
+const REASON: &str = "the hypervisor is not responding";
+const HINT: &str = "check the storage of the VM's disks, or stop it with force";
+
+/// The delay can be short, because each query waits for its own timeout.
+const ASK_AGAIN: Step = Step::Wait(Some(Duration::from_secs(1)));
+
+pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
+    if is_superseded(view, handle) && !is_serving_memory(view) {
+        return unchanged(view, destroy());
+    }
+    if !view.is_placed_here() {
+        return unchanged(view, ASK_AGAIN);
+    }
+
+    let is_reported = observe::handle(view.runtime).as_ref() == Some(handle);
+    let run_is_over = is_reported && view.runtime.started.is_none();
+    if run_is_over || view.vm.meta.deleting.is_some() {
+        return unchanged(view, destroy());
+    }
+
+    let mut runtime = view.runtime.clone();
+    runtime.reason = Some(format!("{REASON}; {HINT}"));
+    let Some(why) = stop_wanted(view) else { return Decision { runtime, then: ASK_AGAIN } };
+
+    // The process gets as long to recover as the guest would get to shut down.
+    let options = effective_stop_options(view, why);
+    let waited = view.uptime.saturating_sub(pressed_now(view).first);
+    if waited < Duration::from_secs(options.timeout.0) {
+        return Decision { runtime, then: ASK_AGAIN };
+    }
+
+    // A restore cuts the power only after its checks.
+    if options.force && why != StopReason::Restore {
+        end_run(&mut runtime, view, ExitCause::Requested, Some(REASON.to_owned()));
+        return Decision { runtime, then: destroy() };
+    }
+
+    fail(&mut runtime, view, why, Error::new(Code::Timeout, REASON).hint(HINT));
+    if runtime.state == VmState::Stopping {
+        enter(&mut runtime, VmState::Running, Some(REASON.to_owned()), view.now);
+    }
+    Decision { runtime, then: ASK_AGAIN }
+}
+
+/// A stop's timeout runs from the first press of the power button. For a process that cannot take
+/// the press, it runs from when the request is seen.
+pub fn stop_timer(view: &View<'_>) -> Option<PowerButtonPress> {
+    if view.unresponsive.is_some() && stop_wanted(view).is_some() {
+        Some(pressed_now(view))
+    } else {
+        view.local_state.pressed
+    }
+}
