@@ -105,12 +105,17 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
 
     let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn::new();
+    let mut orders = RequestCounters { before_restore: None, ..orders.clone() };
     if is_live(vm) && runtime.has_failed_restore() {
         let mut undone = vm.clone();
         undone.spec.cdroms.clone_from(&before.hardware.cdroms);
         undone.spec.revert_to(&before.hardware);
         if vm.spec.run == Run::Running {
             undone.spec.run = before.desired_state;
+            // If that asks for a stop, it must not inherit the restore's right to cut the power.
+            if runtime.done.restart >= orders.restart {
+                orders.stop = StopOptions::default();
+            }
         }
 
         // If the old spec no longer fits, the new one stays, like any other change of a live VM.
@@ -126,7 +131,6 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
     }
 
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    let orders = RequestCounters { before_restore: None, ..orders.clone() };
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, ORDERS));
     replace_orders(&mut txn, state, &vm_key, &orders)?;
     Ok(Some(txn))
