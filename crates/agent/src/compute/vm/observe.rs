@@ -1,13 +1,19 @@
 //! Gathers an actor's observations before it decides: the live process and pending snapshot work.
 
+use std::time::Duration;
+
 use novacron_driver::{Handle, Phase};
-use novacron_model::compute::vm::Runtime;
+use novacron_model::compute::vm::{MigrationStep, Runtime};
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{Code, Object, Result, Snapshot as VmSnapshot, Vm, key};
 use novacron_store::{Key, Snapshot, object};
 
 use super::view::{Guest, SnapshotWork};
 use crate::node::{Node, project_of};
+
+/// How long the target of a pre-copy migration may take to answer. QEMU deadlocks if a multifd
+/// stream ends between two packets, and the source's guest may be paused until that is noticed.
+const INCOMING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A VM's live process, or the known details of its exit.
 pub(super) enum ProcessState {
@@ -42,7 +48,22 @@ pub(super) async fn guest(
 }
 
 async fn process_state(node: &Node, vm: &Object<Vm>, handle: Handle) -> Result<ProcessState> {
-    match node.driver(vm).observe(&handle).await {
+    // The driver has its own limits for a post-copy target, which waits for pages.
+    let is_incoming = vm.status.migration.as_ref().is_some_and(|migration| {
+        migration.to == node.config.node
+            && migration.step != MigrationStep::Resume
+            && !migration.method.post_copy
+    });
+
+    let observed = tokio::select! {
+        biased;
+        observed = node.driver(vm).observe(&handle) => observed,
+        () = tokio::time::sleep(INCOMING_TIMEOUT), if is_incoming => {
+            return Ok(ProcessState::Unresponsive(handle.clone()));
+        }
+    };
+
+    match observed {
         Ok(observed) if observed.phase == Phase::Absent => {
             Ok(ProcessState::Gone { exit_message: observed.reason })
         }

@@ -1,12 +1,12 @@
 //! Decisions about a guest whose hypervisor process does not answer. Pure.
 //!
 //! The process may only be waiting for its storage, so it is never killed just for not answering.
-//! A forced stop or a deletion kills it without waiting for an answer.
+//! A forced stop, a deletion, a new placement or the rollback of an incoming migration kills it.
 
 use std::time::Duration;
 
 use novacron_driver::Handle;
-use novacron_model::compute::vm::{ExitCause, VmState};
+use novacron_model::compute::vm::{ExitCause, MigrationStep, VmState};
 use novacron_model::{Code, Error};
 
 use super::decide::{destroy, end_run, enter, is_superseded, unchanged};
@@ -19,14 +19,15 @@ const REASON: &str = "the hypervisor is not responding";
 const HINT: &str = "check the storage of the VM's disks, or stop it with force";
 
 /// The delay can be short, because each query waits for its own timeout.
-const ASK_AGAIN: Step = Step::Wait(Some(Duration::from_secs(1)));
+const ASK_AGAIN: Step = Step::Wait(Some(Duration::from_millis(100)));
 
 pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
     if is_superseded(view, handle) && !is_serving_memory(view) {
         return unchanged(view, destroy());
     }
     if !view.is_placed_here() {
-        return unchanged(view, ASK_AGAIN);
+        let then = if is_target_of_rollback(view) { destroy() } else { ASK_AGAIN };
+        return unchanged(view, then);
     }
 
     let is_reported = observe::handle(view.runtime).as_ref() == Some(handle);
@@ -57,6 +58,14 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
         enter(&mut runtime, VmState::Running, Some(REASON.to_owned()), view.now);
     }
     Decision { runtime, then: ASK_AGAIN }
+}
+
+/// The source of a failed migration waits until the target's process is gone.
+fn is_target_of_rollback(view: &View<'_>) -> bool {
+    view.vm.status.migration.as_ref().is_some_and(|migration| {
+        migration.to.as_str() == view.node
+            && matches!(migration.step, MigrationStep::Undo | MigrationStep::Release)
+    })
 }
 
 /// A stop's timeout runs from the first press of the power button. For a process that cannot take

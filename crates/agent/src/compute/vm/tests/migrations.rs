@@ -270,3 +270,15 @@ fn a_process_that_serves_memory_outlives_its_lease_and_never_runs_again() {
     fixture.vm.status.migration = None;
     assert_eq!(fixture.step(), Step::Do(Effect::Destroy));
 }
+
+#[test]
+fn a_target_that_does_not_answer_is_killed_only_for_a_rollback() {
+    let incoming = handle(4);
+    let step_at = |step| {
+        let fixture = on_target(step, None);
+        decide(&View { unresponsive: Some(&incoming), ..fixture.view() }).then
+    };
+
+    assert!(matches!(step_at(MigrationStep::Copy), Step::Wait(Some(_))));
+    assert_eq!(step_at(MigrationStep::Undo), destroy());
+}
