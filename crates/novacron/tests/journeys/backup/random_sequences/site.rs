@@ -162,18 +162,24 @@ impl Site {
         let is_retried = |volume: &Value| {
             volume["status"]["restoring"]["mode"] == "in_place" && view::state(volume) == "ready"
         };
-        // An unused volume is created again on the node of its first VM, also without a task.
-        let is_created_again = |volume: &Value| {
-            view::state(volume) == "creating"
-                && line.starts_with(&format!("volume attach {} ", view::name(volume)))
+        // A stopped VM takes a disk at once. Its node then creates the volume, if it is new or
+        // was unused on another node.
+        let is_being_added = |volume: &Value| {
+            let name = view::name(volume);
+            let added_disk = line.split_once("--disk-name ").map(|(_, disk)| disk);
+            let is_added = line.starts_with(&format!("volume attach {name} "))
+                || added_disk.is_some_and(|disk| name.ends_with(disk));
+            is_added && view::state(volume) == "creating"
         };
         let is_busy =
-            |volume: &Value| is_recalled(volume) || is_retried(volume) || is_created_again(volume);
+            |volume: &Value| is_recalled(volume) || is_retried(volume) || is_being_added(volume);
 
         let busy_volume = || self.list("volumes").into_iter().find(is_busy);
         while let Some(work) = self.running_tasks().pop().or_else(busy_volume) {
             if Instant::now() > deadline {
-                return Err(format!("this does not end: {work}\n{}", self.daemon.log()));
+                let daemons = [&self.daemon].into_iter().chain(&self.second_node);
+                let logs: String = daemons.map(Daemon::log).collect();
+                return Err(format!("this does not end: {work}\n{logs}"));
             }
             std::thread::sleep(Duration::from_millis(10));
         }
