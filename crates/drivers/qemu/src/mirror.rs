@@ -56,6 +56,13 @@ impl Guest {
 
     async fn start_mirror_job(&self, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
+
+        // A daemon that died between `blockdev-add` and `blockdev-mirror` has left a block node
+        // without a job, which no rollback notices.
+        if self.block_nodes().await?.iter().any(|found| found["node-name"] == name) {
+            self.call("blockdev-del", json!({"node-name": name})).await?;
+        }
+
         let server = json!({"type": "fd", "str": socket});
         let export = crate::disk_move::initial_name(node);
         let nbd_node =

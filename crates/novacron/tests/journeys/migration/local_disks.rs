@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::cluster::membership::three_voters;
@@ -13,6 +14,7 @@ use crate::migration::live::{
     assert_counts_beyond, assert_still_counting, node_of, processes, ticks,
 };
 use crate::support::daemon::{Daemon, eventually, list_dir, run_on_host, state_of};
+use crate::support::qmp::Qmp;
 
 /// A boot sector that writes each tick to its disk and then prints it on the serial console.
 const TALLY: &[u8] = include_bytes!("tally/tally.bin");
@@ -166,4 +168,19 @@ fn a_disk_ends_up_on_one_node_whichever_daemon_dies_during_migration() {
         assert_disk_only_on(&nodes, position, &what);
     }
     assert_disk_has_ticks(dir.path(), &nodes[2], stop_vm(&nodes[2]), "in the end");
+}
+
+#[test]
+fn the_mirror_node_of_an_interrupted_migration_does_not_fail_the_next() {
+    let (dir, mut nodes) = cluster_with_writer();
+    let vm = nodes[0].vm("web");
+
+    nodes[0].kill();
+    let leftover = json!({"driver": "null-co", "node-name": "mirror-disk0"});
+    Qmp::of(&nodes[0], &vm).call("blockdev-add", &leftover);
+    nodes[0].up();
+
+    nodes[0].run(&["migrate", "web", "--to", "b"]);
+    let last = stop_vm(&nodes[1]);
+    assert_disk_has_ticks(dir.path(), &nodes[1], last, "after the migration");
 }
