@@ -86,6 +86,14 @@ pub(crate) fn of_volume(
         if matches!(task.spec.action, Action::Archive | Action::Recall) {
             return crate::storage::archive::evaluate_task(task, volume);
         }
+        // A restored state can have a task from before the volume was archived.
+        let needs_data =
+            matches!(task.spec.action, Action::Create | Action::Resize | Action::RotateKey);
+        if needs_data && volume.status.is_archived() {
+            let message = format!("volume \"{}\" was archived meanwhile", volume.name());
+            let hint = "what remains to be done continues when the volume is recalled";
+            return Verdict::Cancelled(Some(Error::conflict(message).hint(hint)));
+        }
         if volume.status.location.is_none()
             && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)
         {

@@ -1,5 +1,6 @@
 //! Archiving and recalling volumes, with the node's reports written by the test.
 
+use novacron_control::Resource;
 use novacron_control::backup::secrets;
 use novacron_control::compute::vm;
 use novacron_control::rename::rename;
@@ -8,6 +9,7 @@ use novacron_model::backup::job::LISTED;
 use novacron_model::storage::archive::RecallRequest;
 use novacron_model::storage::archive::{ArchivePhase, ArchiveRequest, PROGRESS};
 use novacron_model::storage::volume::VolumeState;
+use novacron_model::storage::volume_search::{REQUESTED_AT, RESULT};
 use novacron_model::{
     Backup, BackupJob, BackupKey, Bytes, Error, Name, Node, Pool, Repository, Result, Snapshot,
     Volume, key,
@@ -241,4 +243,27 @@ fn a_vm_is_renamed_after_its_archived_volume_was_detached() {
 
     let kind = novacron_model::KindId::Vm;
     world.submit(|request| rename(request, kind, "web", &Name::new("shop")?)).unwrap();
+}
+
+#[test]
+fn a_resize_in_a_restored_state_ends_when_its_volume_is_found_in_an_archive() {
+    let mut later = Site::new(&["web"]).world;
+    let archiving = start(&mut later).unwrap();
+    report(&mut later, archiving, "stored", None);
+    let archive = later.get::<Volume>(VOLUME).status.archive;
+
+    let mut restored = Site::new(&["web"]).world;
+    let volume = restored.get::<Volume>(VOLUME);
+    let mut larger = volume.clone();
+    larger.spec.size = Bytes::gib(2);
+    let resize = restored.submit(|request| Volume::update(request, &volume, larger)).unwrap();
+
+    let volume_key = restored.key::<Volume>(VOLUME);
+    let found =
+        json!({"pool": "default", "format": "qcow2", "independent": true, "archive": archive});
+    restored.report(&volume_key, REQUESTED_AT, &json!(volume.meta.created));
+    restored.report(&volume_key, RESULT, &json!({"found": found}));
+    restored.run_control_loop();
+
+    assert_eq!(restored.outcome(resize), "cancelled: volume \"web-root\" was archived meanwhile");
 }
