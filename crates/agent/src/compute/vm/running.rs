@@ -7,7 +7,7 @@ use novacron_driver::{Phase, Stop};
 use novacron_model::compute::vm::VmState;
 use novacron_model::compute::vm::{ExitCause, Failure, NicState, Run, Runtime, StopOptions};
 use novacron_model::task::Action;
-use novacron_model::{Code, Error};
+use novacron_model::{Code, Error, Seconds};
 
 use super::decide::{end_run, enter};
 use super::view::{Decision, Effect, Guest, Nic, PowerButtonPress, Step, View};
@@ -210,7 +210,13 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
 
 /// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
 pub fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOptions {
-    let own = view.vm.status.orders.stop;
+    // Saved memory replaces the guest, so it needs no shutdown.
+    let orders = &view.vm.status.orders;
+    if why == StopReason::Restore && orders.restore_guest.is_some() {
+        return StopOptions { timeout: Seconds(0), force: true };
+    }
+
+    let own = orders.stop;
     match view.hold.map(|hold| hold.stop) {
         None => own,
         Some(stop) if why == StopReason::Hold => stop,

@@ -752,3 +752,16 @@ fn detached_nic_is_reattached_if_its_bridge_exists() {
     fixture.nics = Vec::new();
     assert_eq!(fixture.decide().runtime.nics, fixture.runtime.nics);
 }
+
+#[test]
+fn only_a_restore_of_memory_cuts_the_power_and_not_a_restart_after_its_refusal() {
+    let mut fixture = running();
+    fixture.vm.status.orders.restart = 1;
+    fixture.vm.status.orders.restore = 1;
+    fixture.vm.status.orders.restore_guest = Some(Box::new(fixture.vm.spec.hardware()));
+    fixture.local_state.checked_restore = 1;
+    assert_eq!(fixture.step(), destroy());
+
+    fixture.runtime.done.restore = 1;
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
+}

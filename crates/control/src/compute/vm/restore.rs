@@ -59,8 +59,13 @@ pub fn restore(
     if with_memory {
         check_node_allows_start(request, vm)?;
         orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
-        orders.stop = POWER_OFF;
         new.spec.run = Run::Running;
+
+        // Only older nodes need this. A stop or a restart that follows a refused restore would
+        // inherit it.
+        if version::active(request.state.state()) < version::RESTORE_UNDO {
+            orders.stop = POWER_OFF;
+        }
     }
     if is_live(vm)
         && new.spec != vm.spec
@@ -105,17 +110,12 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
 
     let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn::new();
-    let mut orders = RequestCounters { before_restore: None, ..orders.clone() };
     if is_live(vm) && runtime.has_failed_restore() {
         let mut undone = vm.clone();
         undone.spec.cdroms.clone_from(&before.hardware.cdroms);
         undone.spec.revert_to(&before.hardware);
         if vm.spec.run == Run::Running {
             undone.spec.run = before.desired_state;
-            // If that asks for a stop, it must not inherit the restore's right to cut the power.
-            if runtime.done.restart >= orders.restart {
-                orders.stop = StopOptions::default();
-            }
         }
 
         // If the old spec no longer fits, the new one stays, like any other change of a live VM.
@@ -131,6 +131,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
     }
 
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    let orders = RequestCounters { before_restore: None, ..orders.clone() };
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, ORDERS));
     replace_orders(&mut txn, state, &vm_key, &orders)?;
     Ok(Some(txn))
