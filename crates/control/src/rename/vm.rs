@@ -119,6 +119,17 @@ pub(super) fn rename_snapshot(
 /// Requires that nothing is in progress on a VM, now or at commit. Returns its snapshots.
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
     changes.txn.merge(conflict::admit_vm(changes.state, Operation::Rename, vm)?);
+
+    // An archived volume watches its VM by name, in order to be recalled at a start.
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let volume = object::get::<Volume>(changes.state, Some(changes.project), name.as_str())?;
+        if volume.is_some_and(|volume| volume.status.is_archived()) {
+            let message = format!("volume \"{name}\" of VM \"{}\" is archived", vm.name());
+            let hint = format!("recall it first: `novacron volume recall {name}`");
+            return Err(Error::conflict(message).hint(hint));
+        }
+    }
+
     changes.require_no_waiters(vm)?;
     let (state, uid) = (changes.state, vm.meta.uid.to_string());
     if let Some(left) = vm.status.left.first() {

@@ -11,8 +11,8 @@ use novacron_model::storage::archive::{ArchivePhase, ArchiveRequest, PROGRESS};
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::storage::volume_search::{REQUESTED_AT, RESULT};
 use novacron_model::{
-    Backup, BackupJob, BackupKey, Bytes, Error, Name, Node, Pool, Repository, Result, Snapshot,
-    Volume, key,
+    Backup, BackupJob, BackupKey, Bytes, Error, KindId, Name, Node, Pool, Repository, Result,
+    Snapshot, Volume, key,
 };
 use novacron_store::{Txn, object};
 use serde_json::json;
@@ -56,6 +56,7 @@ fn starting_its_vm_recalls_an_archived_volume() {
         world.create::<Backup>("one", json!({"vm": "web", "repository": "vault"})),
         world.set::<Volume>(VOLUME, &json!({"size": 2_u64 << 30})).map(|()| None),
         start(&mut world),
+        world.submit(|request| rename(request, KindId::Vm, "web", &Name::new("shop")?)),
     ] {
         assert!(error_text(refused).contains("is archived"));
     }
@@ -241,7 +242,7 @@ fn a_vm_is_renamed_after_its_archived_volume_was_detached() {
     world.vm_action("web", |request, web| vm::detach(request, web, &body)).unwrap();
     world.run_event_driven();
 
-    let kind = novacron_model::KindId::Vm;
+    let kind = KindId::Vm;
     world.submit(|request| rename(request, kind, "web", &Name::new("shop")?)).unwrap();
 }
 
