@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod catalogue;
 pub mod checksum;
+pub mod cluster_size;
 pub mod disk_source;
 pub mod encryption;
 pub mod image;

@@ -151,7 +151,14 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
         (Raw, Bytes(1 << 60), None),
     ];
     for (format, size, base) in cases {
-        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base, key: None };
+        let wanted = VolumeRequest {
+            uid: Uuid::now_v7(),
+            format,
+            size,
+            base,
+            key: None,
+            cluster_size: None,
+        };
         let error = pool.ensure_volume(&wanted).await.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
         assert!(pool.volume(wanted.uid, format).await.is_err());
@@ -195,6 +202,7 @@ pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
             size,
             base: Some(base.clone()),
             key: None,
+            cluster_size: None,
         };
         let content = read(&ensure(&pool, &wanted).await);
         assert_eq!(content.len() as u64, expected.0);
@@ -211,6 +219,7 @@ pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
         size: Bytes(0),
         base: Some(base),
         key: None,
+        cluster_size: None,
     };
     let path = ensure(&pool, &wanted).await;
     assert_eq!(pool.delete_image(id).await, Ok(()));
@@ -227,6 +236,7 @@ pub async fn export_is_standalone(fixture: &dyn Fixture) {
             size: Bytes(0),
             base: Some(base.clone()),
             key: None,
+            cluster_size: None,
         };
         let volume = wanted.uid;
         let backing = (format == Qcow2).then(|| base.clone());
@@ -259,7 +269,14 @@ pub async fn usage_is_reported(fixture: &dyn Fixture) {
 const IMAGE_SIZE: Bytes = Bytes(4 * 512);
 
 fn empty(format: DiskFormat) -> VolumeRequest {
-    VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(1), base: None, key: None }
+    VolumeRequest {
+        uid: Uuid::now_v7(),
+        format,
+        size: Bytes::mib(1),
+        base: None,
+        key: None,
+        cluster_size: None,
+    }
 }
 
 /// A published raw image of [`IMAGE_SIZE`].

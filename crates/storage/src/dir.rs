@@ -36,7 +36,7 @@ use uuid::Uuid;
 
 use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir, sync_tree};
 use self::marker::SharedPoolMember;
-use super::qemu_img::{DiskCopy, Format, Layers};
+use super::qemu_img::{DiskCopy, Layers};
 use super::{
     BackingImage, Claim, CopySource, ExportRequest, Exported, FileStream, Percent, QemuImg,
     ReceiveMode, Usage, VolumeRequest, io_error, qcow2,
@@ -176,43 +176,34 @@ impl DirPool {
     /// Fills the file at `path`, which does not exist.
     async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
         let size = volume_size(wanted)?;
-        let (format, over) = (wanted.format, self.backing_of(wanted).cloned());
-        let base = wanted.base.as_ref().filter(|_| over.is_none());
-        let converted = base.filter(|_| wanted.key.is_none());
-        if let Some(base) = converted {
-            let from = (base.path.as_path(), base.format.into());
-            let to = (path, Format::from(format));
-            self.inner.qemu_img.convert(from, to, size, &mut |_| ()).await?;
-            self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await?;
-        }
-        let (source, key) = (DiskSource::File(path.to_owned()), wanted.key.clone());
-        let disk = DiskLayers { source, format, backing: None, key: key.clone() };
-        let (copied, path) = (converted.is_some(), path.to_owned());
-        let volumes = self.inner.path.join("volumes");
+        let geometry = wanted.geometry(size);
+        let format = wanted.format;
+        let backing = match self.backing_of(wanted) {
+            Some(base) => {
+                Some((relative(&self.inner.path.join("volumes"), &base.path)?, base.format))
+            }
+            None => None,
+        };
+        let base_to_copy = wanted.base.as_ref().filter(|_| backing.is_none());
+
+        let key = wanted.key.clone();
+        let source = DiskSource::File(path.to_owned());
+        let path = path.to_owned();
         blocking(move || {
             let mut options = OpenOptions::new();
             let file = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
             let file = file.map_err(io_error::at(&path, "create"))?;
+            let backing = backing.as_ref().map(|(name, format)| (name.as_str(), *format));
             let written = match format {
-                _ if copied => Ok(()),
                 DiskFormat::Raw => file.set_len(size.0),
-                DiskFormat::Qcow2 => match &over {
-                    None => qcow2::create_with_key(&file, size, None, key.as_ref()),
-                    Some(base) => {
-                        let name = relative(&volumes, &base.path)?;
-                        qcow2::create_with_key(
-                            &file,
-                            size,
-                            Some((&name, base.format)),
-                            key.as_ref(),
-                        )
-                    }
-                },
+                DiskFormat::Qcow2 => qcow2::create_with_key(&file, geometry, backing, key.as_ref()),
             };
             written.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "write"))
         })
         .await?;
-        let Some(base) = base.filter(|_| !copied) else { return Ok(()) };
+
+        let Some(base) = base_to_copy else { return Ok(()) };
+        let disk = DiskLayers { source, format, backing: None, key: wanted.key.clone() };
         let copy =
             DiskCopy { from: &base.layers(), to: &disk, size, bandwidth: None, bitmaps: false };
         self.inner.qemu_img.write_disk(copy, &mut |_| ()).await

@@ -31,6 +31,7 @@ use std::path::PathBuf;
 
 use futures::stream::BoxStream;
 use novacron_model::Result;
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
@@ -56,6 +57,15 @@ pub struct VolumeRequest {
     pub base: Option<BackingImage>,
     /// Present if the volume is encrypted. It must then be qcow2.
     pub key: Option<VolumeKey>,
+    /// Of a qcow2 volume. QEMU's default if absent.
+    pub cluster_size: Option<Bytes>,
+}
+
+impl VolumeRequest {
+    /// The geometry of the volume, whose size has turned out to be `size`.
+    fn geometry(&self, size: Bytes) -> qcow2::Geometry {
+        qcow2::Geometry { size, cluster_size: self.cluster_size.unwrap_or(cluster_size::MIN) }
+    }
 }
 
 /// The source of a copy: a volume in the same pool and of the same format.

@@ -13,7 +13,7 @@ mod header;
 pub mod luks;
 mod snapshot_size;
 
-pub use create::{SIZE_MAX, create, create_with_key};
+pub use create::{Geometry, SIZE_MAX, create, create_with_key};
 pub use discard_active::discard_active;
 pub use header::{Extension, Header, MAGIC, check_names};
 pub use snapshot_size::{snapshot_names, snapshot_size};

@@ -129,7 +129,7 @@ impl PoolVolumeRequest {
 impl From<&PoolVolumeRequest> for VolumeRequest {
     fn from(volume: &PoolVolumeRequest) -> Self {
         let PoolVolumeRequest { uid, size, format, image, key } = volume.clone();
-        Self { uid, format, size, base: image, key }
+        Self { uid, format, size, base: image, key, cluster_size: None }
     }
 }
 

@@ -28,7 +28,9 @@ pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
         let size = test.disk_sizes.get(number).filter(|_| drive.backing.is_none());
         let size = size.ok_or_else(|| Error::internal("a drive cannot take an overlay"))?;
         let path = directory.join(format!("{number}.qcow2"));
-        let create = |file| qcow2::create_with_key(&file, *size, None, drive.key.as_ref());
+        let create = |file| {
+            qcow2::create_with_key(&file, qcow2::Geometry::new(*size), None, drive.key.as_ref())
+        };
         File::create(&path).and_then(create).map_err(failed)?;
         let original = std::mem::replace(&mut drive.source, DiskSource::File(path));
         drive.backing = Some((original, drive.format));

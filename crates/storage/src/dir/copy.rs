@@ -8,8 +8,8 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use novacron_model::Result;
 use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Result};
 use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
@@ -37,7 +37,8 @@ impl DirPool {
         let size = wanted.size.max(original_size);
         let keys = [original.key.as_ref(), wanted.key.as_ref()];
         // A reflink would share the master key, and keep the key of the original.
-        if original.snapshot.is_none() && keys == [None, None] && reflink(&from, path).await? {
+        let may_reflink = original.snapshot.is_none() && keys == [None, None];
+        if may_reflink && reflink(&from, path, wanted.geometry(size).cluster_size).await? {
             return self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await;
         }
         // A raw volume already contains its image's content.
@@ -104,14 +105,18 @@ impl DirPool {
 }
 
 /// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
-async fn reflink(from: &BackingImage, to: &Path) -> Result<bool> {
+async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<bool> {
     let (from, to) = (from.clone(), to.to_owned());
     blocking(move || {
         let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
-        if from.format == DiskFormat::Qcow2 && qcow2::Header::read(&source)?.snapshots > 0 {
-            // The copy would contain internal snapshots that do not belong to its VM.
-            return Ok(false);
+        if from.format == DiskFormat::Qcow2 {
+            // The copy must not contain internal snapshots that do not belong to its VM.
+            let header = qcow2::Header::read(&source)?;
+            if header.snapshots > 0 || header.cluster_size != cluster_size {
+                return Ok(false);
+            }
         }
+
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(0o600).open(&to);
         let file = file.map_err(io_error::at(&to, "create"))?;

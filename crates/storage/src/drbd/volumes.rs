@@ -77,7 +77,9 @@ impl DrbdPool {
             return Ok(None);
         }
         let key = wanted.key.clone();
-        on_device(&path, move |path| device::create_incomplete(path, size, key.as_ref())).await?;
+        let geometry = wanted.geometry(size);
+        on_device(&path, move |path| device::create_incomplete(path, geometry, key.as_ref()))
+            .await?;
         Ok(Some(path))
     }
 

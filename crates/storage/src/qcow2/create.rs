@@ -9,39 +9,62 @@ use std::fs::File;
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::FileExt;
 
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 
+use super::header::EXTENDED_L2;
 use super::{MAGIC, extension, luks};
 
 /// Larger disks would need an L1 table of more than 4 MiB.
 pub const SIZE_MAX: Bytes = Bytes(256 << 40);
 
-const CLUSTER_BITS: u32 = 16;
-const CLUSTER: u64 = 1 << CLUSTER_BITS;
-/// The bytes of virtual disk that one L1 entry covers.
-const PER_L1_ENTRY: u64 = CLUSTER * (CLUSTER / 8);
-/// Clusters that one refcount block of 16-bit counts covers.
-const PER_REFCOUNT_BLOCK: u64 = CLUSTER / 2;
 const CRYPT_LUKS: u32 = 2;
 const HEADER_LENGTH: u32 = 104;
 /// Limit of the format.
 const BACKING_NAME_MAX: usize = 1023;
 
+/// The sizes that determine the tables of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Geometry {
+    /// As the guest sees it.
+    pub size: Bytes,
+    pub cluster_size: Bytes,
+}
+
+impl Geometry {
+    /// With QEMU's default cluster size.
+    pub fn new(size: Bytes) -> Self {
+        Self { size, cluster_size: cluster_size::MIN }
+    }
+
+    /// Subclusters keep a small write from filling the whole of a large cluster.
+    fn has_subclusters(self) -> bool {
+        self.cluster_size > cluster_size::MIN
+    }
+
+    fn l1_entries(self) -> u64 {
+        let l2_entry_bytes = if self.has_subclusters() { 16 } else { 8 };
+        let l2_entries = self.cluster_size.0 / l2_entry_bytes;
+        self.size.0.div_ceil(l2_entries * self.cluster_size.0)
+    }
+}
+
 /// Writes into an empty file. `size` is a multiple of 512; a relative `backing` name is relative
 /// to the file's own folder.
 pub fn create(file: &File, size: Bytes, backing: Option<(&str, DiskFormat)>) -> Result<()> {
-    create_with_key(file, size, backing, None)
+    create_with_key(file, Geometry::new(size), backing, None)
 }
 
 /// Like [`create`]. With a key, the disk is encrypted.
 pub fn create_with_key(
     file: &File,
-    size: Bytes,
+    geometry: Geometry,
     backing: Option<(&str, DiskFormat)>,
     key: Option<&VolumeKey>,
 ) -> Result<()> {
+    let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
     let bad = |message: &str| Error::new(ErrorKind::InvalidInput, message);
     if size > SIZE_MAX || !size.0.is_multiple_of(512) {
         return Err(bad("not a size for a qcow2 disk"));
@@ -49,28 +72,29 @@ pub fn create_with_key(
     if backing.is_some_and(|(name, _)| name.len() > BACKING_NAME_MAX) {
         return Err(bad("the backing file's path is longer than qcow2 can hold"));
     }
-    let l1_entries = size.0.div_ceil(PER_L1_ENTRY);
-    let mut clusters = 3 + (l1_entries * 8).div_ceil(CLUSTER);
-    let luks_at = key.map(|_| clusters * CLUSTER);
+
+    let mut clusters = 3 + (geometry.l1_entries() * 8).div_ceil(cluster);
+    let luks_at = key.map(|_| clusters * cluster);
     if let Some(key) = key {
-        luks::format(file, clusters * CLUSTER, key)?;
-        clusters += luks::LENGTH.div_ceil(CLUSTER);
+        luks::format(file, clusters * cluster, key)?;
+        clusters += luks::LENGTH.div_ceil(cluster);
     }
-    debug_assert!(clusters <= PER_REFCOUNT_BLOCK);
+    debug_assert!(clusters <= cluster / 2, "one block of 16-bit refcounts covers the clusters");
 
     let counts = 1_u16.to_be_bytes().repeat(usize::try_from(clusters).map_err(Error::other)?);
-    file.write_all_at(&header(size, l1_entries, backing, luks_at), 0)?;
-    file.write_all_at(&(2 * CLUSTER).to_be_bytes(), CLUSTER)?;
-    file.write_all_at(&counts, 2 * CLUSTER)?;
-    file.set_len(clusters * CLUSTER)
+    file.write_all_at(&header(geometry, backing, luks_at), 0)?;
+    file.write_all_at(&(2 * cluster).to_be_bytes(), cluster)?;
+    file.write_all_at(&counts, 2 * cluster)?;
+    file.set_len(clusters * cluster)
 }
 
 fn header(
-    size: Bytes,
-    l1_entries: u64,
+    geometry: Geometry,
     backing: Option<(&str, DiskFormat)>,
     luks_at: Option<u64>,
 ) -> Vec<u8> {
+    let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
+    let incompatible_features = if geometry.has_subclusters() { EXTENDED_L2 } else { 0 };
     let extensions = extensions(backing.map(|(_, format)| format), luks_at);
     let name = backing.map_or("", |(name, _)| name).as_bytes();
     let name_at = if name.is_empty() { 0 } else { HEADER_LENGTH as usize + extensions.len() };
@@ -80,15 +104,16 @@ fn header(
     out.extend(3_u32.to_be_bytes()); // version
     out.extend((name_at as u64).to_be_bytes());
     out.extend(u32::try_from(name.len()).unwrap_or(0).to_be_bytes());
-    out.extend(CLUSTER_BITS.to_be_bytes());
+    out.extend(cluster.ilog2().to_be_bytes());
     out.extend(size.0.to_be_bytes());
     out.extend(luks_at.map_or(0, |_| CRYPT_LUKS).to_be_bytes());
-    out.extend(u32::try_from(l1_entries).unwrap_or(0).to_be_bytes());
-    out.extend((3 * CLUSTER).to_be_bytes()); // L1 table
-    out.extend(CLUSTER.to_be_bytes()); // refcount table
+    out.extend(u32::try_from(geometry.l1_entries()).unwrap_or(0).to_be_bytes());
+    out.extend((3 * cluster).to_be_bytes()); // L1 table
+    out.extend(cluster.to_be_bytes()); // refcount table
     out.extend(1_u32.to_be_bytes()); // its clusters
     out.extend([0; 4 + 8]); // no snapshots
-    out.extend([0; 3 * 8]); // no features
+    out.extend(incompatible_features.to_be_bytes());
+    out.extend([0; 2 * 8]); // no compatible or autoclear features
     out.extend(4_u32.to_be_bytes()); // counts of 2^4 bits
     out.extend(HEADER_LENGTH.to_be_bytes());
     out.extend(extensions);

@@ -11,8 +11,8 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::units::Bytes;
 use rustix::fs::{Advice, MemfdFlags};
 
-use super::MAGIC;
 use super::snapshot_size::{u32_at, u64_at};
+use super::{Geometry, MAGIC};
 use crate::dir::blocking;
 use crate::io_error;
 
@@ -71,15 +71,21 @@ fn write_durably(path: &Path, bytes: &[u8], offset: usize) -> Result<()> {
 
 /// The virtual size of the device's image; `None` if it has no complete one.
 pub fn virtual_size(path: &Path) -> Result<Option<Bytes>> {
+    Ok(geometry(path)?.map(|geometry| geometry.size))
+}
+
+/// The geometry of the image in a device or file; `None` if it has no complete one.
+pub fn geometry(path: &Path) -> Result<Option<Geometry>> {
     let header = first_sector(&open(path)?)?;
     let is_complete = header[..4] == MAGIC && header[INCOMPLETE_AT] & INCOMPLETE == 0;
-    Ok(is_complete.then(|| Bytes(u64_at(&header, 24))))
+    let cluster_size = Bytes(1 << u32_at(&header, 20).clamp(9, 21));
+    Ok(is_complete.then(|| Geometry { size: Bytes(u64_at(&header, 24)), cluster_size }))
 }
 
 /// Writes an empty image, which does not count until [`mark_complete`].
-pub fn create_incomplete(path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
+pub fn create_incomplete(path: &Path, geometry: Geometry, key: Option<&VolumeKey>) -> Result<()> {
     let mut staged = File::from(rustix::fs::memfd_create("qcow2", MemfdFlags::CLOEXEC)?);
-    super::create_with_key(&staged, size, None, key)?;
+    super::create_with_key(&staged, geometry, None, key)?;
     let mut image = Vec::new();
     staged.read_to_end(&mut image)?;
     image[INCOMPLETE_AT] |= INCOMPLETE;
@@ -148,7 +154,7 @@ mod tests {
         let path = device.path();
         device.as_file().set_len(64 << 20).unwrap();
         assert_eq!(virtual_size(path).unwrap(), None);
-        create_incomplete(path, Bytes::mib(16), None).unwrap();
+        create_incomplete(path, Geometry::new(Bytes::mib(16)), None).unwrap();
         run("qemu-io", &["-f", "qcow2", "-c", "write 0 16M"], path);
         // QEMU rewrites the header for this.
         run("qemu-img", &["amend", "-o", "lazy_refcounts=off,compat=v3"], path);

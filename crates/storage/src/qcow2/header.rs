@@ -27,13 +27,14 @@ const DIRTY: u64 = 1 << 0;
 const CORRUPT: u64 = 1 << 1;
 const DATA_FILE: u64 = 1 << 2;
 const COMPRESSION: u64 = 1 << 3;
-const EXTENDED_L2: u64 = 1 << 4;
+pub(super) const EXTENDED_L2: u64 = 1 << 4;
 
 /// The relevant fields of a header that was checked for consistency with itself and the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     pub version: u32,
     pub virtual_size: Bytes,
+    pub cluster_size: Bytes,
     /// It was not closed properly; its reference counts may be wrong.
     pub dirty: bool,
     /// QEMU has found its tables damaged.
@@ -86,6 +87,7 @@ impl Header {
         Ok(Self {
             version,
             virtual_size: Bytes(fields.u64(24)),
+            cluster_size: Bytes(1 << fields.u32(20)),
             dirty: incompatible & DIRTY != 0,
             corrupt: incompatible & CORRUPT != 0,
             snapshots: fields.u32(60),

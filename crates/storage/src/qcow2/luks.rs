@@ -270,7 +270,13 @@ mod tests {
     fn qemu_opens_the_disk_with_exactly_the_keys_in_its_header() {
         let disk = tempfile::NamedTempFile::new().unwrap();
         let (path, mut current) = (disk.path(), generate().unwrap());
-        super::super::create_with_key(disk.as_file(), Bytes::mib(8), None, Some(&current)).unwrap();
+        super::super::create_with_key(
+            disk.as_file(),
+            crate::qcow2::Geometry::new(Bytes::mib(8)),
+            None,
+            Some(&current),
+        )
+        .unwrap();
         assert!(qemu_io(path, &current, "write -P 0x5a 0 1M"));
         assert!(!std::fs::read(path).unwrap().windows(16).any(|bytes| bytes == [0x5a; 16]));
         let opens = |key: &VolumeKey| qemu_io(path, key, "read -P 0x5a 0 1M");
@@ -294,7 +300,13 @@ mod tests {
     fn a_damaged_header_is_an_error() {
         let (disk, key) = (tempfile::NamedTempFile::new().unwrap(), generate().unwrap());
         let file = disk.as_file();
-        super::super::create_with_key(file, Bytes::mib(8), None, Some(&key)).unwrap();
+        super::super::create_with_key(
+            file,
+            crate::qcow2::Geometry::new(Bytes::mib(8)),
+            None,
+            Some(&key),
+        )
+        .unwrap();
         let start = find(file).unwrap();
         let fields = [0, DIGEST_ITERATIONS, FIRST_SLOT + 4].map(|field| start + field as u64);
         for offset in [100, 104, 112, 116, 124].into_iter().chain(fields) {

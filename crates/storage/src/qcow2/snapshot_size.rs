@@ -9,11 +9,12 @@ use std::os::unix::fs::FileExt;
 
 use novacron_model::units::Bytes;
 
-use super::header::{L1_BYTES_MAX, MAGIC, SNAPSHOTS_MAX};
+use super::header::{EXTENDED_L2, L1_BYTES_MAX, MAGIC, SNAPSHOTS_MAX};
 
 /// The bits of an L1 or L2 entry that hold the offset of the table or cluster.
 const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
+const SUBCLUSTERS: u64 = 32;
 /// Fixed part of an entry of the snapshot table.
 const ENTRY: usize = 40;
 /// Longer names are cut. Our own are UUIDs.
@@ -35,13 +36,27 @@ pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     if tables.clone().count() as u64 > super::device::length(file)? >> bits {
         return Err(ErrorKind::InvalidData.into());
     }
-    let mut clusters = 0;
+
+    let is_extended = u32_at(&header, 4) > 2 && u64_at(&header, 72) & EXTENDED_L2 != 0;
+    let mut subclusters = 0;
     for table in tables {
         let table = read_table(file, table, 1 << bits)?;
-        let allocated = |entry: &u64| entry & (OFFSET | COMPRESSED) != 0;
-        clusters += numbers(&table).filter(allocated).count() as u64;
+        let entries = table.chunks_exact(if is_extended { 16 } else { 8 });
+        subclusters += entries.map(allocated_subclusters).sum::<u64>();
     }
-    Ok(Some(Bytes(clusters << bits)))
+    Ok(Some(Bytes(subclusters * ((1 << bits) / SUBCLUSTERS))))
+}
+
+/// The last four bytes of an extended L2 entry have a bit for each allocated subcluster.
+fn allocated_subclusters(entry: &[u8]) -> u64 {
+    let descriptor = u64_at(entry, 0);
+    if descriptor & (OFFSET | COMPRESSED) == 0 {
+        0
+    } else if entry.len() == 8 || descriptor & COMPRESSED != 0 {
+        SUBCLUSTERS
+    } else {
+        u32_at(entry, 12).count_ones().into()
+    }
 }
 
 pub fn snapshot_names(file: &File) -> io::Result<Vec<String>> {
@@ -49,8 +64,8 @@ pub fn snapshot_names(file: &File) -> io::Result<Vec<String>> {
     Ok(snapshots.into_iter().map(|snapshot| snapshot.name).collect())
 }
 
-fn read_header(file: &File) -> io::Result<[u8; 72]> {
-    let mut header = [0; 72];
+fn read_header(file: &File) -> io::Result<[u8; 80]> {
+    let mut header = [0; 80];
     file.read_exact_at(&mut header, 0)?;
     let is_valid = header[..4] == MAGIC
         && (9..=21).contains(&u32_at(&header, 20))
@@ -120,6 +135,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+    use crate::qcow2::{Geometry, create_with_key};
 
     fn run(program: &str, args: &[&str], disk: &Path) {
         let done = Command::new(program).args(args).arg(disk).output().unwrap();
@@ -128,22 +144,30 @@ mod tests {
 
     #[test]
     fn snapshot_size_counts_earlier_writes() {
+        for kib in [64, 128, 2048] {
+            check_snapshot_sizes(Bytes(kib << 10));
+        }
+    }
+
+    fn check_snapshot_sizes(cluster_size: Bytes) {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("disk");
         let file = File::create_new(&disk).unwrap();
-        super::super::create(&file, Bytes::gib(2), None).unwrap();
+        let geometry = Geometry { size: Bytes::gib(300), cluster_size };
+        create_with_key(&file, geometry, None, None).unwrap();
         let write = |what: &str| run("qemu-io", &["-f", "qcow2", "-c", what], &disk);
         let take = |name: &str| run("qemu-img", &["snapshot", "-c", name], &disk);
 
         take("empty");
         write("write 0 10M");
         write("write -z -u 20M 5M");
-        // In the second L2 table.
-        write("write 1G 64k");
+        // In another L2 table.
+        write("write 299G 64k");
         take("a-longer-name");
         write("write 0 20M");
         take("last");
         write("discard 0 20M");
+        run("qemu-img", &["check"], &disk);
 
         let file = File::open(&disk).unwrap();
         let snapshot_size = |name: &str| snapshot_size(&file, name).unwrap();

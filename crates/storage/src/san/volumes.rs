@@ -1,7 +1,7 @@
 //! The volumes of a SAN pool: qcow2 images, whose snapshots and dirty bitmaps are inside them.
 //!
-//! A new image refers to no cluster until it has written all of it, so it never shows what a
-//! deleted volume has left in its extents.
+//! A new image refers to no cluster or subcluster until it has written all of it, so it never shows
+//! what a deleted volume has left in its extents.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -130,6 +130,7 @@ impl SanPool {
             migration_owner::read(&self.state_dir, uid)?.map(|task| format!("{INCOMING}{task}")),
         );
         let new_name = name.clone();
+        let geometry = wanted.geometry(size);
         let plan = move |layout: &Layout| {
             let least = resting_size(Bytes(0), size).round_up(layout.extent.0);
             if layout.free < least {
@@ -151,7 +152,7 @@ impl SanPool {
         let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
         let path = mapping.path();
         let file = on_device(&path, move |path| {
-            device::create_incomplete(path, size, key.as_ref())?;
+            device::create_incomplete(path, geometry, key.as_ref())?;
             device::mark_complete(path)?;
             File::open(path)
         });

@@ -27,7 +27,14 @@ const PATIENCE: Duration = Duration::from_mins(2);
 const WHILE: Duration = Duration::from_secs(6);
 
 fn request(size: Bytes) -> VolumeRequest {
-    VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size, base: None, key: None }
+    VolumeRequest {
+        uid: Uuid::now_v7(),
+        format: Qcow2,
+        size,
+        base: None,
+        key: None,
+        cluster_size: None,
+    }
 }
 
 async fn create(cluster: &Cluster, pool: &SanPool, node: &'static str) -> Uuid {

@@ -17,8 +17,14 @@ const TAG: Uuid = Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0001);
 
 /// An 8 MiB qcow2 volume backed by `base`, with 1 MiB of sevens at 1 MiB, followed by zeros.
 async fn written(fixture: &TestPool, base: Option<BackingImage>) -> VolumeRequest {
-    let wanted =
-        VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base, key: None };
+    let wanted = VolumeRequest {
+        uid: Uuid::now_v7(),
+        format: Qcow2,
+        size: Bytes::mib(8),
+        base,
+        key: None,
+        cluster_size: None,
+    };
     let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
     write(&path, &["write -P 7 1M 1M", "write -z 2M 512k"]);
     wanted
@@ -162,6 +168,7 @@ async fn inner_shared_blocks() {
             size: Bytes::mib(64),
             base: None,
             key: None,
+            cluster_size: None,
         };
         let from = pool.ensure_volume(&of).await.unwrap();
         let pattern = ["-f", format.as_str(), "-c", "write -P 7 0 32M", from.to_str().unwrap()];
@@ -186,6 +193,7 @@ async fn inner_shared_blocks() {
         size: Bytes::mib(8),
         base: None,
         key: None,
+        cluster_size: None,
     };
     let from = pool.ensure_volume(&of).await.unwrap();
     qemu_img(&["snapshot", "-c", &TAG.to_string(), from.to_str().unwrap()]);

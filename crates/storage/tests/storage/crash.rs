@@ -90,6 +90,7 @@ async fn inner_busy_pool() {
                 size: Bytes::mib(1),
                 base: base.clone(),
                 key: None,
+                cluster_size: None,
             };
             pool.ensure_volume(&wanted).await.unwrap();
             let original = CopySource { uid: wanted.uid, snapshot: None, key: None };

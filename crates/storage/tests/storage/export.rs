@@ -34,6 +34,7 @@ async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, Export
         size: Bytes(0),
         base: Some(base.clone()),
         key: None,
+        cluster_size: None,
     };
     let path = pool.ensure_volume(&wanted).await.unwrap();
     let (volume, backing) = (wanted.uid, Some(base));

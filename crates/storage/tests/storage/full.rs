@@ -69,7 +69,14 @@ async fn inner_full_pool() {
     // Three quarters are used: a raw copy does not fit, an overlay does.
     let image = import(noise(3 << 20)).await.unwrap();
     let uid = Uuid::now_v7();
-    let copy = VolumeRequest { uid, format: Raw, size: Bytes(0), base: image.disk, key: None };
+    let copy = VolumeRequest {
+        uid,
+        format: Raw,
+        size: Bytes(0),
+        base: image.disk,
+        key: None,
+        cluster_size: None,
+    };
     fs::write(path.join("ballast"), noise(3 << 20)).unwrap();
     assert_full(pool.ensure_volume(&copy).await);
     assert!(names(&path.join("volumes")).is_empty() && names(&path.join("incoming")).is_empty());
@@ -115,8 +122,14 @@ async fn inner_new_pool() {
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     assert_eq!(pool.usage().await.unwrap().free, Bytes(0));
     let base: Option<BackingImage> = None;
-    let wanted =
-        VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::gib(1), base, key: None };
+    let wanted = VolumeRequest {
+        uid: Uuid::now_v7(),
+        format: Qcow2,
+        size: Bytes::gib(1),
+        base,
+        key: None,
+        cluster_size: None,
+    };
     assert_full(pool.ensure_volume(&wanted).await);
 }
 

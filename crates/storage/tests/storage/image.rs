@@ -162,6 +162,7 @@ async fn raw_image_can_back_volumes() {
             size,
             base: files.disk.clone(),
             key: None,
+            cluster_size: None,
         };
         let volume = fixture.pool.ensure_volume(&wanted).await.unwrap();
         let out = fixture.dir.path().join("volume");

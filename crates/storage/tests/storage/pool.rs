@@ -27,7 +27,7 @@ impl Fixture for Directory {
 novacron_storage::pool_contract!(Directory(tempfile::tempdir().unwrap()));
 
 fn wanted(format: DiskFormat, size: Bytes, base: Option<BackingImage>) -> VolumeRequest {
-    VolumeRequest { uid: Uuid::now_v7(), format, size, base, key: None }
+    VolumeRequest { uid: Uuid::now_v7(), format, size, base, key: None, cluster_size: None }
 }
 
 /// An image of 3 MiB with noise in it, published in the pool.

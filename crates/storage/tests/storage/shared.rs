@@ -80,8 +80,14 @@ async fn only_the_marked_directory_is_the_pool() {
     fs::rename(path, &aside).unwrap();
     fs::create_dir(path).unwrap();
     assert!(pool.usage().await.unwrap_err().message.contains("marker file is missing"));
-    let wanted =
-        VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None, key: None };
+    let wanted = VolumeRequest {
+        uid: POOL,
+        format: Raw,
+        size: Bytes::mib(1),
+        base: None,
+        key: None,
+        cluster_size: None,
+    };
     assert!(pool.ensure_volume(&wanted).await.is_err());
     assert_eq!(names(path), Vec::<String>::new());
     fs::remove_dir(path).unwrap();
@@ -113,8 +119,14 @@ async fn node_cleans_only_its_own_staging_area() {
 #[tokio::test]
 async fn first_node_to_create_volume_wins() {
     let (_dir, a, b) = two().await;
-    let wanted =
-        VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None, key: None };
+    let wanted = VolumeRequest {
+        uid: POOL,
+        format: Raw,
+        size: Bytes::mib(1),
+        base: None,
+        key: None,
+        cluster_size: None,
+    };
     // Node b is still staging when node a publishes the volume.
     let late = b.staging(Uuid::now_v7());
     fs::create_dir(&late).unwrap();
@@ -130,8 +142,14 @@ async fn first_node_to_create_volume_wins() {
 #[tokio::test]
 async fn claim_with_stale_epoch_is_rejected() {
     let (dir, a, b) = two().await;
-    let wanted =
-        VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None, key: None };
+    let wanted = VolumeRequest {
+        uid: POOL,
+        format: Raw,
+        size: Bytes::mib(1),
+        base: None,
+        key: None,
+        cluster_size: None,
+    };
     a.ensure_volume(&wanted).await.unwrap();
     let of = |vm: u128, epoch| Claim { vm: Uuid::from_u128(vm), epoch };
     let folder = dir.path().join("epochs").join(POOL.to_string());
@@ -168,7 +186,14 @@ async fn shared_volume_is_backed_only_by_image_in_same_pool() {
     let (_, here) = image(&a).await;
     let make = async |base: &BackingImage| {
         let (uid, base) = (Uuid::now_v7(), Some(base.clone()));
-        let wanted = VolumeRequest { uid, format: Qcow2, size: Bytes::mib(9), base, key: None };
+        let wanted = VolumeRequest {
+            uid,
+            format: Qcow2,
+            size: Bytes::mib(9),
+            base,
+            key: None,
+            cluster_size: None,
+        };
         (uid, a.ensure_volume(&wanted).await.unwrap())
     };
     let (_, over) = make(&here).await;
@@ -190,8 +215,14 @@ async fn shared_volume_is_backed_only_by_image_in_same_pool() {
 #[tokio::test]
 async fn deleted_pool_releases_directory_once_empty() {
     let (dir, a, b) = two().await;
-    let wanted =
-        VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None, key: None };
+    let wanted = VolumeRequest {
+        uid: POOL,
+        format: Raw,
+        size: Bytes::mib(1),
+        base: None,
+        key: None,
+        cluster_size: None,
+    };
     a.ensure_volume(&wanted).await.unwrap();
     a.release_pool().await.unwrap();
     assert!(b.volume(wanted.uid, Raw).await.is_ok());

@@ -119,7 +119,7 @@ impl Guest {
             // A daemon that died here left a file that QEMU may have open.
             let _ = fs::remove_file(&path);
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-            qcow2::create_with_key(&file, Bytes(size), None, key)?;
+            qcow2::create_with_key(&file, qcow2::Geometry::new(Bytes(size)), None, key)?;
             file.set_len(limit)
         };
         create().map_err(|error| io_failed("create", &path, &error))?;

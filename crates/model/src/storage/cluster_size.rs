@@ -1,0 +1,40 @@
+//! The cluster size of qcow2 volumes.
+//!
+//! QEMU pauses a guest while it changes the refcount of every cluster for a snapshot, so large
+//! volumes get large clusters. Decision 38 has the trade-off.
+
+use crate::{Bytes, Error, Result};
+
+/// QEMU's default, and that of a volume whose spec names none.
+pub const MIN: Bytes = Bytes(64 << 10);
+/// The limit of the format.
+pub const MAX: Bytes = Bytes::mib(2);
+
+/// A new volume has at most this many clusters, as far as [`MAX`] allows.
+const DEFAULT_CLUSTERS: u64 = 1 << 19;
+/// About how many clusters QEMU adds to or removes from a snapshot per second.
+pub const SNAPSHOT_CLUSTERS_PER_SECOND: u64 = 1 << 20;
+
+/// The cluster size for a new volume of this size.
+pub fn recommended(size: Bytes) -> Bytes {
+    Bytes(size.0.div_ceil(DEFAULT_CLUSTERS).next_power_of_two()).clamp(MIN, MAX)
+}
+
+pub fn check(cluster_size: Bytes, field: &str) -> Result<()> {
+    if cluster_size.0.is_power_of_two() && (MIN..=MAX).contains(&cluster_size) {
+        return Ok(());
+    }
+    let message = format!("the cluster size must be a power of two from {MIN} to {MAX}");
+    Err(Error::invalid(field, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clusters_grow_with_the_volume() {
+        let kib = [0, 32, 33, 500, 1024, 65_536].map(|gib| recommended(Bytes::gib(gib)).0 >> 10);
+        assert_eq!(kib, [64, 64, 128, 1024, 2048, 2048]);
+    }
+}
