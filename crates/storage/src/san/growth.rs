@@ -4,8 +4,10 @@
 //! makes it grow, so a writer has that much room while LVM works. One that still reaches the end
 //! gets `ENOSPC`, on which QEMU pauses its guest.
 
+use std::path::Path;
 use std::time::Duration;
 
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::replication::full_image_size;
 use novacron_model::{Bytes, Code, Error, Result};
 use tokio::time::Instant;
@@ -15,28 +17,32 @@ use super::SanPool;
 use super::group::Change;
 use super::layout::{EVICTED, HOLDER, Holder, Layout, LogicalVolume};
 use super::mapping::{Mapping, SECTOR};
+use crate::qcow2::Geometry;
 use crate::qcow2::device::{self, on_device};
 
 const MARGIN_MIN: Bytes = Bytes::mib(64);
 const MARGIN_MAX: Bytes = Bytes::gib(1);
+/// A small write can take a whole cluster, so the upper limit is at least this many of them.
+const MARGIN_CLUSTERS: u64 = 4096;
 /// Between those limits, the margin is this part of the virtual size.
 const MARGIN_DIVISOR: u64 = 8;
 /// A large volume grows by this part of its size, which keeps the number of its segments low.
 const GROWTH_DIVISOR: u64 = 32;
 /// The threshold is read whenever this much has been written anywhere.
-const CHECK_INTERVAL: Bytes = Bytes::mib(32);
+const CHECK_INTERVAL: Bytes = Bytes::mib(8);
 /// The time until a volume that could not grow tries again.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a volume must have been closed before it is trimmed.
 pub(super) const TRIM_DELAY: Duration = Duration::from_mins(1);
 
-pub(super) fn margin(virtual_size: Bytes) -> Bytes {
-    Bytes(virtual_size.0 / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX)
+fn margin(geometry: Geometry) -> Bytes {
+    let limit = MARGIN_MAX.max(Bytes(MARGIN_CLUSTERS * geometry.cluster_size.0));
+    Bytes(geometry.size.0 / MARGIN_DIVISOR).clamp(MARGIN_MIN, limit)
 }
 
 /// The size for an image that ends here, and that nothing is about to fill.
-pub(super) fn resting_size(image_end: Bytes, virtual_size: Bytes) -> Bytes {
-    Bytes(image_end.0 + 2 * margin(virtual_size).0)
+pub(super) fn resting_size(image_end: Bytes, geometry: Geometry) -> Bytes {
+    Bytes(image_end.0 + 2 * margin(geometry).0)
 }
 
 /// The size with room for `wanted` more bytes. It takes at most half of the free space, which
@@ -57,15 +63,16 @@ fn held<'a>(layout: &'a Layout, id: &str, own: &Holder) -> Result<&'a LogicalVol
     })
 }
 
-async fn virtual_size(mapping: &Mapping) -> Result<Bytes> {
-    Ok(on_device(&mapping.path(), device::virtual_size).await?.unwrap_or_default())
+/// A device without an image counts as an empty disk.
+pub(super) async fn geometry(device: &Path) -> Result<Geometry> {
+    Ok(on_device(device, device::geometry).await?.unwrap_or(Geometry::new(Bytes(0))))
 }
 
 impl SanPool {
     /// An image that reaches into the margin gets no threshold, which counts as a crossed one.
     pub(super) async fn set_threshold(&self, mapping: &Mapping) -> Result<()> {
         mapping.clear_threshold().await?;
-        let margin = margin(virtual_size(mapping).await?);
+        let margin = margin(geometry(&mapping.path()).await?);
         let end = on_device(&mapping.path(), device::image_end).await?;
         if end.0 + margin.0 > mapping.size().0 {
             return Ok(());
@@ -115,7 +122,7 @@ impl SanPool {
             Some(threshold) if !threshold.is_crossed => return Ok(false),
             Some(threshold) => threshold.margin,
             None if mapping.is_partial() && !mapping.is_open().await? => return Ok(false),
-            None => margin(virtual_size(mapping).await?),
+            None => margin(geometry(&mapping.path()).await?),
         };
         let mapped = mapping.size();
         let wanted = Bytes(mapped.0 + margin.0.max(mapped.0 / GROWTH_DIVISOR));
@@ -151,8 +158,12 @@ impl SanPool {
         let mapping = self.hold(uid).await?;
         local.touch();
         let end = on_device(&mapping.path(), device::image_end).await?;
-        let filled = Bytes(end.0 + full_image_size(data).0);
-        let wanted = Bytes(filled.0 + margin(virtual_size(&mapping).await?).0);
+
+        // Each piece of scattered data may take a cluster of its own.
+        let geometry = geometry(&mapping.path()).await?;
+        let pieces = data.0.div_ceil(cluster_size::MIN.0);
+        let allocated = Bytes(pieces * geometry.cluster_size.0).min(geometry.size).max(data);
+        let wanted = Bytes(end.0 + full_image_size(allocated).0 + margin(geometry).0);
         if wanted <= mapping.size() {
             return Ok(());
         }
@@ -183,10 +194,10 @@ impl SanPool {
         let extent = layout.extent;
         drop(layout);
         let written = mapping.sectors_written();
-        let virtual_size = device::required_size(&mapping.path()).await?;
-        let resting =
-            resting_size(on_device(&mapping.path(), device::image_end).await?, virtual_size);
-        if volume.size().0 <= resting.0 + margin(virtual_size).0 {
+        device::required_size(&mapping.path()).await?;
+        let geometry = geometry(&mapping.path()).await?;
+        let resting = resting_size(on_device(&mapping.path(), device::image_end).await?, geometry);
+        if volume.size().0 <= resting.0 + margin(geometry).0 {
             return Ok(());
         }
         let size = resting.round_up(extent.0);
@@ -211,7 +222,10 @@ mod tests {
     fn a_new_volume_takes_a_quarter_of_its_size_within_limits() {
         let sizes = [Bytes::mib(8), Bytes::gib(4), Bytes::gib(100), Bytes::gib(100_000)];
         let expected = [Bytes::mib(128), Bytes::gib(1), Bytes::gib(2), Bytes::gib(2)];
-        assert_eq!(sizes.map(|size| resting_size(Bytes(0), size)), expected);
+        assert_eq!(sizes.map(|size| resting_size(Bytes(0), Geometry::new(size))), expected);
+
+        let large = Geometry { size: Bytes::gib(1024), cluster_size: cluster_size::MAX };
+        assert_eq!(resting_size(Bytes(0), large), Bytes::gib(16));
     }
 
     #[test]

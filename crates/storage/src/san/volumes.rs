@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::SanPool;
 use super::access::missing;
 use super::group::Change;
-use super::growth::{full, reserved_size, resting_size};
+use super::growth::{full, geometry, reserved_size, resting_size};
 use super::layout::{self, CLAIM, DELETED, HOLDER, INCOMING, Layout, READY, RECORD};
 use super::mapping::Mapping;
 use crate::dir::{migration_owner, records, volume_size};
@@ -91,7 +91,14 @@ impl SanPool {
         let (from, _open) = self.open_device(original.uid).await?;
         let size = wanted.size.max(device::required_size(&from).await?);
         let data = on_device(&from, device::image_end).await?;
-        let Some(partial) = self.begin(wanted, size, Content::About(data)).await? else {
+
+        // With larger clusters, scattered data takes more space than in the original.
+        let content =
+            match wanted.geometry(size).cluster_size.0 / geometry(&from).await?.cluster_size.0 {
+                0 | 1 => Content::About(data),
+                growth => Content::AtMost(Bytes(data.0 * growth).min(full_image_size(size))),
+            };
+        let Some(partial) = self.begin(wanted, size, content).await? else {
             return Ok(());
         };
         let to = partial.mapping.path();
@@ -132,7 +139,7 @@ impl SanPool {
         let new_name = name.clone();
         let geometry = wanted.geometry(size);
         let plan = move |layout: &Layout| {
-            let least = resting_size(Bytes(0), size).round_up(layout.extent.0);
+            let least = resting_size(Bytes(0), geometry).round_up(layout.extent.0);
             if layout.free < least {
                 return Err(full());
             }
