@@ -5,9 +5,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use novacron_driver::Drive;
+use novacron_model::Bytes;
 use novacron_model::compute::profile::ProfileSpec;
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_storage::qcow2::device::geometry;
 use serde_json::{Value, json};
+
+/// The limit of a qcow2 disk's L2 cache. QEMU allocates no more than the disk needs, and frees idle
+/// entries. It covers 2 TiB of the smallest clusters, and 32 TiB of the largest.
+const L2_CACHE_MAX: Bytes = Bytes::mib(256);
 
 /// The I/O mode of one disk. The default uses the host's page cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -15,6 +23,8 @@ pub(super) struct DiskIo {
     /// Bypasses the host's page cache.
     pub direct: bool,
     pub io_uring: bool,
+    /// Present for a qcow2 disk whose header could be read.
+    pub cluster_size: Option<Bytes>,
 }
 
 impl DiskIo {
@@ -25,12 +35,23 @@ impl DiskIo {
         let is_device = matches!(drive.source, DiskSource::Block(_));
         let direct = drive.shared || is_device || tuning.is_some_and(|tuning| tuning.direct_io);
         let io_uring = tuning.is_some_and(|tuning| tuning.io_uring);
-        let Some(path) = drive.source.path() else { return Self { direct, io_uring: false } };
-        Self { direct: direct && supports_direct(path), io_uring }
+        let Some(path) = drive.source.path() else { return Self { direct, ..Self::default() } };
+
+        // QEMU reports an unreadable header.
+        let cluster_size = match drive.format {
+            DiskFormat::Qcow2 => geometry(path).ok().flatten().map(|found| found.cluster_size),
+            DiskFormat::Raw => None,
+        };
+        Self { direct: direct && supports_direct(path), io_uring, cluster_size }
     }
 
     /// Adds the options to a disk's block node.
     pub fn apply(self, mut block: Value) -> Value {
+        if let Some(cluster_size) = self.cluster_size {
+            // A flush writes each changed entry whole, which by default is a cluster.
+            block["l2-cache-entry-size"] = json!(cluster_size.min(cluster_size::MIN).0);
+            block["l2-cache-size"] = json!(L2_CACHE_MAX.0);
+        }
         if self.io_uring {
             block["file"]["aio"] = json!("io_uring");
         }
@@ -59,10 +80,10 @@ mod tests {
     #[test]
     fn direct_io_does_not_extend_to_the_backing_image() {
         let block =
-            DiskIo { direct: true, io_uring: false }.apply(json!({"file": {}, "backing": {}}));
+            DiskIo { direct: true, ..DiskIo::default() }.apply(json!({"file": {}, "backing": {}}));
         assert_eq!(block["file"]["cache"]["direct"], true);
         assert_eq!(block["backing"]["cache"]["direct"], false);
-        let raw = DiskIo { direct: true, io_uring: false }.apply(json!({"file": {}}));
+        let raw = DiskIo { direct: true, ..DiskIo::default() }.apply(json!({"file": {}}));
         assert!(raw.get("backing").is_none());
     }
 
