@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod catalogue;
+pub(crate) mod cluster_size;
 pub mod encryption;
 pub mod image;
 pub(crate) mod image_prefetch;

@@ -310,6 +310,9 @@ pub struct BackupDisk {
     pub size: Bytes,
     /// The format that the volume had.
     pub format: DiskFormat,
+    /// The cluster size that the volume had, if its spec named one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_size: Option<Bytes>,
     /// The pool that the volume was in.
     pub pool: Name,
     /// The I/O limits that the volume had, if any.

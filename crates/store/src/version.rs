@@ -139,6 +139,8 @@ pub const FOUND_SIZE: u32 = 6;
 pub const RECORDED_TARGETS: u32 = 6;
 /// Added backup repositories of format 2.
 pub const REPOSITORY_FORMAT: u32 = 6;
+/// Added the cluster size of volumes, and the file size limit that a volume exceeds.
+pub const LARGE_VOLUMES: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

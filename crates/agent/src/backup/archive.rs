@@ -49,6 +49,7 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         limits: None,
         encrypted: manifest.metadata[ENCRYPTED] == true,
         rescan_reason: Some("it is an archive".to_owned()),
+        cluster_size: None,
     };
     found.name = Name::new(format!("{:.55}-archive", manifest.source_name)).ok()?;
     found.spec.vm = Name::new(manifest.source_name.as_str()).ok()?;

@@ -112,6 +112,7 @@ pub struct PoolVolumeRequest {
     pub uid: Uuid,
     pub size: Bytes,
     pub format: DiskFormat,
+    pub cluster_size: Option<Bytes>,
     /// The base image's file, which provides the initial content.
     pub image: Option<BackingImage>,
     /// Present if the volume is encrypted.
@@ -128,8 +129,8 @@ impl PoolVolumeRequest {
 
 impl From<&PoolVolumeRequest> for VolumeRequest {
     fn from(volume: &PoolVolumeRequest) -> Self {
-        let PoolVolumeRequest { uid, size, format, image, key } = volume.clone();
-        Self { uid, format, size, base: image, key, cluster_size: None }
+        let PoolVolumeRequest { uid, size, format, cluster_size, image, key } = volume.clone();
+        Self { uid, format, size, base: image, key, cluster_size }
     }
 }
 

@@ -269,7 +269,8 @@ async fn ensure(
             Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
         };
         let key = volume_key::ensure(node, slot.object_key(), volume).await?;
-        let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image, key };
+        let VolumeSpec { size, cluster_size, .. } = volume.spec;
+        let request = PoolVolumeRequest { uid, size, format, cluster_size, image, key };
         if volume.spec.source.is_none() {
             restore::announce(node, slot.object_key(), volume).await?;
             node.progress.step(uid, step::MAKE_DISK);

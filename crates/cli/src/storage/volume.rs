@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::replica;
 use super::volume_move::{MoveArgs, move_to_pool};
-use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size};
+use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size, typed};
 use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::compute::vm;
@@ -36,6 +36,7 @@ pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
     Column::detail("Limits", limits),
     Column::number("Used", |volume| size(volume.status.data.as_ref().map(|data| data.used))),
     Column::new("Format", |volume| text(&volume.spec.format)),
+    Column::detail("Cluster size", |volume| size(volume.spec.cluster_size)),
     Column::detail("Encrypted", |volume| text(&volume.spec.is_encrypted())),
     Column::detail("Key created", |volume| {
         seconds(volume.status.encryption.as_ref().map(|encryption| encryption.key_created_at))
@@ -202,6 +203,9 @@ pub struct CreateArgs {
     /// Disk format; raw in LVM and RBD pools, qcow2 in replicated and SAN pools [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
+    /// qcow2 cluster size, 64KiB to 2MiB; larger ones make snapshots faster [default: by size]
+    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    cluster_size: Option<Bytes>,
     /// Encrypt the volume with LUKS [default: that of the pool or project]
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]
@@ -228,6 +232,9 @@ pub struct CloneArgs {
     /// Larger size for the copy (40GiB)
     #[arg(long, value_name = "SIZE", value_parser = storage_size)]
     size: Option<Bytes>,
+    /// qcow2 cluster size, 64KiB to 2MiB [default: the original's]
+    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    cluster_size: Option<Bytes>,
     /// Encrypt the copy with a key of its own [default: like the original, the pool or the project]
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]
@@ -346,6 +353,7 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     put(&mut spec, "pool", args.pool.as_deref());
     put(&mut spec, "format", args.format.map(DiskFormat::api_name));
     put(&mut spec, "encrypted", args.encrypted);
+    put(&mut spec, "cluster_size", args.cluster_size.map(|size| size.0));
     args.limits.put(&mut spec);
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }
@@ -357,6 +365,7 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     // A clone inherits the pool and format of its source.
     let mut spec = json!({"source": source, "pool": from.pool, "format": from.format});
     put(&mut spec, "encrypted", args.encrypted);
+    put(&mut spec, "cluster_size", args.cluster_size.map(|size| size.0));
     put(&mut spec, "size", args.size.map(|size| size.0));
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }

@@ -26,6 +26,7 @@ use crate::admission::{
 use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::index::{self, Row, row};
+use crate::storage::cluster_size;
 use crate::storage::{unused_volume, volume};
 use crate::task;
 
@@ -225,6 +226,9 @@ impl RestoreSource<'_> {
             image_disk: None,
             source: None,
             limits: disk.limits,
+            cluster_size: disk
+                .cluster_size
+                .filter(|_| cluster_size::is_supported(request.state, format)),
             // A default of the pool or project must not prevent a restore into a raw volume.
             encrypted: (disk.encrypted || format == DiskFormat::Raw).then_some(disk.encrypted),
         };

@@ -163,7 +163,8 @@ pub(crate) fn fill_size(
     let Some(disk) = image.and_then(|image| size_from(&image, &volume.spec, "spec").ok()) else {
         return Ok(None);
     };
-    let spec = VolumeSpec { size: disk.max(min_size), ..volume.spec.clone() };
+    let mut spec = VolumeSpec { size: disk.max(min_size), ..volume.spec.clone() };
+    spec.cluster_size = super::cluster_size::resolve(state, &spec, "spec.cluster_size")?;
     replace_spec(state, project, volume, spec).map(Some)
 }
 

@@ -22,8 +22,8 @@ use crate::storage::pending_image::{self, SourceState, is_awaited};
 use crate::storage::replication::ReplicatedVolume;
 use crate::storage::snapshot::memory;
 use crate::storage::{
-    catalogue, replication, storage_placement, unused_volume, volume_copy, volume_move,
-    volume_search,
+    catalogue, cluster_size, replication, storage_placement, unused_volume, volume_copy,
+    volume_move, volume_search,
 };
 use crate::{reference, task};
 
@@ -65,6 +65,8 @@ impl Resource for Volume {
         if old.spec.is_encrypted() == new.spec.is_encrypted() {
             new.spec.encrypted = old.spec.encrypted;
         }
+        // A client that does not know the field leaves it out.
+        new.spec.cluster_size = new.spec.cluster_size.or(old.spec.cluster_size);
         check_immutable(old, &new)?;
         let mut txn = Txn::new();
         if old.spec.size != new.spec.size {
@@ -163,6 +165,7 @@ pub(crate) fn resolve_spec(
     spec.format = pool.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(spec.format);
     super::encryption::resolve(request.state, project, spec, path)?;
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
+    let mut is_size_known = true;
     if let Some(name) = &spec.image {
         let image = reference::ready_or_pending_image(
             request,
@@ -172,16 +175,21 @@ pub(crate) fn resolve_spec(
             &format!("{path}.image"),
         )?;
         rows.push(row(index::IMAGE, &image.meta.uid));
-        if !is_awaited(&image) {
+        if is_awaited(&image) {
+            is_size_known = spec.size != Bytes(0);
+        } else {
             spec.size = size_from(&image, spec, path)?;
-        } else if spec.size == Bytes(0) {
-            return Ok(rows);
         }
     } else if spec.image_disk.is_some() {
         let message = "image_disk requires an image";
         return Err(Error::invalid(format!("{path}.image_disk"), message));
     }
-    check_size(spec.size, path)?;
+
+    if is_size_known {
+        check_size(spec.size, path)?;
+    }
+    spec.cluster_size =
+        cluster_size::resolve(request.state, spec, &format!("{path}.cluster_size"))?;
     Ok(rows)
 }
 

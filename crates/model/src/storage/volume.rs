@@ -71,6 +71,9 @@ impl Kind for Volume {
             FieldRule::new("format", Mutability::ByVerbs(&["move"]))
                 .server_default()
                 .hint(CHANGE_HINT),
+            FieldRule::new("cluster_size", Mutability::ByVerbs(&["move"]))
+                .server_default()
+                .hint("run `novacron volume move {name} --pool POOL --cluster-size 2MiB`"),
             FieldRule::immutable("image").hint(CHANGE_HINT),
             FieldRule::immutable("source").hint(CHANGE_HINT),
             FieldRule::immutable("image_disk").hint(CHANGE_HINT),
@@ -149,6 +152,11 @@ pub struct VolumeSpec {
     /// of an encrypted volume, and if the pool or the project has `encrypt_volumes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
+    /// The qcow2 cluster size, a power of two from 64 KiB to 2 MiB. Larger clusters shorten the pause
+    /// of a snapshot, and slow the first writes after it. Defaults to that of the source, or to one
+    /// that suits the size. An existing volume without it has 64 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_size: Option<Bytes>,
 }
 
 /// I/O limits for reads and writes combined.

@@ -32,6 +32,7 @@ pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()
         limits: None,
         image_disk: None,
         encrypted: None,
+        cluster_size: None,
     };
     ensure::<Volume>(&user, "data", volume).await?;
     let vms = [("web", Run::Running, 8080), ("db", Run::Running, 5432), ("build", Run::Stopped, 0)];

@@ -293,6 +293,7 @@ fn describe(disk: &SourceDisk, base: Base, input: &DiskInput) -> BackupDisk {
         volume_uid: disk.volume.meta.uid,
         size: Bytes(input.source.size()),
         format: spec.format,
+        cluster_size: spec.cluster_size,
         pool: spec.pool.clone(),
         limits: spec.limits,
         encrypted: spec.is_encrypted(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use novacron_model::compute::vm::{LeftoverFile, MigratingDisk, Migration};
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::storage::volume::DiskFormat;
+use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm, Volume, key};
 use novacron_storage::ReceiveMode;
 use novacron_store::{Key, Snapshot, object};
@@ -185,7 +185,8 @@ async fn volume_request(
     let current = volume.status.data.as_ref().and_then(|data| data.size);
     let size = current.unwrap_or(volume.spec.size);
     let key = crate::storage::volume_key::open(node, key, &volume).await?;
-    Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format: volume.spec.format, image, key }))
+    let VolumeSpec { format, cluster_size, .. } = volume.spec;
+    Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format, cluster_size, image, key }))
 }
 
 fn volume(state: &Snapshot, key: &Key, disk: &MigratingDisk) -> Result<Object<Volume>> {

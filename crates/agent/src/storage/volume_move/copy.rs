@@ -103,7 +103,14 @@ impl Mover<'_> {
         };
         let size = grow(node, &state, self.volume, live, self.volume.spec.size).await?;
         let (image, key) = (image.filter(|_| moving.backed), source.key.clone());
-        let request = PoolVolumeRequest { uid, size, format: moving.to_format, image, key };
+        let request = PoolVolumeRequest {
+            uid,
+            size,
+            format: moving.to_format,
+            image,
+            key,
+            cluster_size: None,
+        };
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         let is_same_file = matches!(source.source, DiskSource::File(_))
             && !to_spec.kind.is_block()

@@ -39,11 +39,16 @@ pub fn check(state: &Snapshot, node: &Name, supported: u32) -> Result<()> {
 /// Rejects a feature that older binaries would misread, while one could still be or become a
 /// member.
 pub fn require(state: &Snapshot, version: u32, feature: &str) -> Result<()> {
-    if active(state.state()) >= version || object::list::<Member>(state, None).is_empty() {
+    if is_active(state, version) {
         return Ok(());
     }
     Err(Error::conflict(format!("{feature} requires cluster version {version}"))
         .hint("upgrade every node, then run `novacron cluster activate`"))
+}
+
+/// Whether [`require`] accepts the version.
+pub fn is_active(state: &Snapshot, version: u32) -> bool {
+    active(state.state()) >= version || object::list::<Member>(state, None).is_empty()
 }
 
 /// Records the version that a member supports. The transaction is empty if it is unchanged.

@@ -236,5 +236,6 @@ fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec>
         source: None,
         limits: None,
         encrypted: disk.encrypted,
+        cluster_size: None,
     })
 }

@@ -49,6 +49,7 @@ pub(super) fn create_volume(
         source: None,
         limits: None,
         encrypted: Some(false),
+        cluster_size: None,
     };
     let rows = volume::resolve_spec(request, txn, &project, &mut spec, FIELD)?;
     let draft = DraftMeta {

@@ -61,6 +61,8 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
             format!("a copy must have the format of its source: {}", original.format.as_str());
         return Err(Error::invalid(format!("{path}.format"), message));
     }
+    spec.cluster_size = spec.cluster_size.or(original.cluster_size);
+
     let other_disk = spec.image_disk.is_some() && spec.image_disk != original.image_disk;
     if other_disk || spec.image.is_some() && spec.image != original.image {
         let message = "a copy inherits the image of its source; omit the image";

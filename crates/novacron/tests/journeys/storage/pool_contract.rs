@@ -86,6 +86,7 @@ impl Subject {
             format: self.format,
             image: None,
             key: None,
+            cluster_size: None,
         }
     }
 

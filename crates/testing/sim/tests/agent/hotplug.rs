@@ -33,6 +33,7 @@ async fn fixture() -> (Fixture, Uuid) {
         source: None,
         limits: None,
         encrypted: None,
+        cluster_size: None,
     };
     fixture.user.create::<Volume>("data", spec).await.unwrap();
     fixture

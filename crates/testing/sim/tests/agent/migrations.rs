@@ -537,7 +537,14 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
     target_pool
         .volumes()
-        .ensure_volume(&PoolVolumeRequest { uid, size, format, image: None, key: None })
+        .ensure_volume(&PoolVolumeRequest {
+            uid,
+            size,
+            format,
+            image: None,
+            key: None,
+            cluster_size: None,
+        })
         .await
         .unwrap();
     let task = fixture.migrate("n2").await;
