@@ -5,7 +5,7 @@ use novacron_model::Bytes;
 use serde_json::json;
 
 use super::volume::{DiskFormat, NOUN};
-use crate::args::{WaitArgs, bandwidth, put};
+use crate::args::{WaitArgs, bandwidth, put, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
@@ -25,6 +25,9 @@ pub struct MoveArgs {
     /// Format in a directory pool [default: unchanged; qcow2 from an LVM or RBD pool]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
+    /// Convert a volume without snapshots to this qcow2 cluster size, 64KiB to 2MiB
+    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    cluster_size: Option<Bytes>,
     /// Move even if the next backup must then read the whole volume
     #[arg(long)]
     reset_change_tracking: bool,
@@ -36,6 +39,7 @@ pub(super) async fn move_to_pool(session: &Session, args: &MoveArgs) -> Result<(
     let mut body = json!({"pool": args.pool, "reset_change_tracking": args.reset_change_tracking});
     put(&mut body, "bandwidth", args.bandwidth.map(|limit| limit.0).filter(|limit| *limit > 0));
     put(&mut body, "format", args.format.map(DiskFormat::api_name));
+    put(&mut body, "cluster_size", args.cluster_size.map(|size| size.0));
     let path = NOUN.path(&session.project, &args.name);
     let response = session.client.call(ApiRequest::post(format!("{path}/move"), &body)).await?;
     let message = format!("{} moved to pool \"{}\"", NOUN.display_name(&args.name), args.pool);

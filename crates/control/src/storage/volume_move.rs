@@ -125,6 +125,7 @@ fn switch_pool(
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     let mut moved = volume.clone();
     (moved.spec.pool, moved.spec.format) = (moving.to.clone(), moving.to_format);
+    moved.spec.cluster_size = moving.to_cluster_size;
     let mut index = vec![project_row(project), row(index::POOL, &moving.to)];
     if moving.backed {
         let old = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();

@@ -3,6 +3,7 @@
 //! QEMU pauses a guest while it changes the refcount of every cluster for a snapshot, so large
 //! volumes get large clusters. Decision 38 has the trade-off.
 
+use super::volume::{DiskFormat, VolumeSpec};
 use crate::{Bytes, Error, Result};
 
 /// QEMU's default, and that of a volume whose spec names none.
@@ -26,6 +27,13 @@ pub fn check(cluster_size: Bytes, field: &str) -> Result<()> {
     }
     let message = format!("the cluster size must be a power of two from {MIN} to {MAX}");
     Err(Error::invalid(field, message))
+}
+
+impl VolumeSpec {
+    /// The cluster size of the volume's disk, unless that is raw.
+    pub fn qcow2_cluster_size(&self) -> Option<Bytes> {
+        (self.format == DiskFormat::Qcow2).then(|| self.cluster_size.unwrap_or(MIN))
+    }
 }
 
 #[cfg(test)]

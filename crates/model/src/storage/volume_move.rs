@@ -35,6 +35,9 @@ pub struct MoveRequest {
     /// an LVM or RBD pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<DiskFormat>,
+    /// Converts a qcow2 volume without snapshots to this cluster size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_size: Option<Bytes>,
     /// Allows a move that loses the dirty bitmaps, so that the next backup reads the whole volume.
     #[serde(default)]
     pub reset_change_tracking: bool,
@@ -42,7 +45,13 @@ pub struct MoveRequest {
 
 impl MoveRequest {
     pub fn to(pool: Name) -> Self {
-        Self { pool, bandwidth: None, format: None, reset_change_tracking: false }
+        Self {
+            pool,
+            bandwidth: None,
+            format: None,
+            cluster_size: None,
+            reset_change_tracking: false,
+        }
     }
 }
 
@@ -61,6 +70,9 @@ pub struct VolumeMove {
     pub from_format: DiskFormat,
     /// The volume's format in the target pool.
     pub to_format: DiskFormat,
+    /// The volume's cluster size in the target pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_cluster_size: Option<Bytes>,
     /// The target is backed by the volume's image. Otherwise it becomes independent of the image.
     #[serde(default)]
     pub backed: bool,

@@ -109,12 +109,13 @@ impl Mover<'_> {
             format: moving.to_format,
             image,
             key,
-            cluster_size: None,
+            cluster_size: moving.to_cluster_size,
         };
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         let is_same_file = matches!(source.source, DiskSource::File(_))
             && !to_spec.kind.is_block()
             && moving.from_format == moving.to_format
+            && self.volume.spec.cluster_size == moving.to_cluster_size
             && source.backing.is_some() == moving.backed;
         if live.is_none() {
             self.check_bitmaps_move(&source).await?;

@@ -2,7 +2,7 @@
 
 use novacron_model::compute::vm::Ha;
 use novacron_model::storage::pool::PoolKind;
-use novacron_model::storage::volume::DiskFormat;
+use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
 use novacron_model::storage::volume_move::{MoveRequest, VolumeMove};
 use novacron_model::{Bytes, Code, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, Volume};
 use novacron_store::version::POOL_BACKENDS;
@@ -15,7 +15,7 @@ use crate::compute::vm;
 use crate::conflict::{self, Operation};
 use crate::index;
 use crate::storage::volume::{check_ready, not_ready};
-use crate::storage::volume_copy;
+use crate::storage::{cluster_size, volume_copy};
 
 const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
 const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
@@ -36,12 +36,7 @@ pub(super) fn resolve(
     let node = check_volume(volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
-    if to.spec.kind == PoolKind::Drbd && volume.status.replica_placement.is_some() {
-        let message = format!("volume \"{}\" still has copies in a replicated pool", volume.name());
-        return Err(Error::conflict(message).at("pool").hint(
-            "move it to a pool of another kind first, and wait until its copies are deleted",
-        ));
-    }
+    check_no_replicas(volume, &to)?;
     let owner = volume_copy::attached_vm(state, &project, volume)?;
     let snapshot = match &owner {
         Some(owner) => {
@@ -81,6 +76,13 @@ pub(super) fn resolve(
         to: wanted.pool.clone(),
         from_format,
         to_format,
+        to_cluster_size: target_cluster_size(
+            state,
+            volume,
+            wanted,
+            to_format,
+            snapshot.as_deref(),
+        )?,
         backed,
         snapshots: snapshot.is_some(),
         bandwidth: wanted.bandwidth,
@@ -88,6 +90,16 @@ pub(super) fn resolve(
         cancelled: false,
     };
     Ok((planned, no_conflict))
+}
+
+fn check_no_replicas(volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
+    if to.spec.kind != PoolKind::Drbd || volume.status.replica_placement.is_none() {
+        return Ok(());
+    }
+    let message = format!("volume \"{}\" still has copies in a replicated pool", volume.name());
+    Err(Error::conflict(message)
+        .at("pool")
+        .hint("move it to a pool of another kind first, and wait until its copies are deleted"))
 }
 
 fn check_stays_encrypted(volume: &Object<Volume>, format: DiskFormat) -> Result<()> {
@@ -171,9 +183,13 @@ fn check_snapshots_move(
     } else {
         return Ok(());
     };
+    Err(would_lose(volume, snapshot, reason).at("pool"))
+}
+
+fn would_lose(volume: &Object<Volume>, snapshot: &str, reason: &str) -> Error {
     let message =
         format!("volume \"{}\" would lose snapshot \"{snapshot}\": {reason}", volume.name());
-    Err(Error::conflict(message).at("pool").hint("delete the VM's snapshots first"))
+    Error::conflict(message).hint("delete the VM's snapshots first")
 }
 
 fn target_format(
@@ -192,6 +208,29 @@ fn target_format(
         (None, None) => volume.spec.format,
     };
     check_stays_encrypted(volume, format).map(|()| format)
+}
+
+/// A qcow2 volume keeps its cluster size unless the request names another.
+fn target_cluster_size(
+    state: &StateSnapshot,
+    volume: &Object<Volume>,
+    wanted: &MoveRequest,
+    format: DiskFormat,
+    snapshot: Option<&str>,
+) -> Result<Option<Bytes>> {
+    let current = volume.spec.qcow2_cluster_size();
+    if format == volume.spec.format && wanted.cluster_size.or(current) == current {
+        return Ok(volume.spec.cluster_size);
+    }
+
+    if let Some(snapshot) = snapshot {
+        let reason = "snapshots cannot be converted to another cluster size";
+        return Err(would_lose(volume, snapshot, reason).at("cluster_size"));
+    }
+
+    let cluster_size = wanted.cluster_size;
+    let target = VolumeSpec { format, cluster_size, source: None, ..volume.spec.clone() };
+    cluster_size::resolve(state, &target, "cluster_size")
 }
 
 fn check_space(pool: &Object<Pool>, node: &Name, needed: Bytes) -> Result<()> {
