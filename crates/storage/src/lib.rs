@@ -16,6 +16,7 @@ mod disk_info;
 pub mod drbd;
 pub mod early_sync;
 pub mod export;
+mod file_limit;
 mod guest_agent;
 pub mod image;
 pub mod io_error;
@@ -42,6 +43,7 @@ pub use dir::DirPool;
 pub use dir::marker::SharedPoolMember;
 pub use disk_info::DiskInfo;
 pub use export::{ExportRequest, Exported};
+pub use file_limit::max_file_size;
 pub use qemu_img::QemuImg;
 
 /// The desired state of a volume.

@@ -7,10 +7,13 @@ use novacron_base::Backoff;
 use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::replication::full_image_size;
 use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec, VolumeState};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume, key};
 use novacron_storage::BackingImage;
+use novacron_storage::max_file_size;
+use novacron_store::version;
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -205,6 +208,7 @@ async fn create_volume(
                 limit_error: None,
                 error: Some(error),
                 observed_generation: generation,
+                max_file_size: None,
             };
             (data, if again { Next::Retry } else { Next::Idle })
         }
@@ -298,11 +302,31 @@ async fn ensure(
         size,
         grow_error,
         limit_error: limited.err(),
+        max_file_size: exceeded_file_limit(state, pool.as_ref(), volume).await?,
         ready: Some(old.and_then(|old| old.ready).unwrap_or_else(|| node.now())),
         used: pool.volumes().volume_used(uid).await?,
         error: None,
         observed_generation: volume.meta.generation,
     })))
+}
+
+/// The file size limit of the pool's file system, if the full volume would exceed it.
+async fn exceeded_file_limit(
+    state: &Snapshot,
+    pool: &dyn super::pool::Pool,
+    volume: &Object<Volume>,
+) -> Result<Option<Bytes>> {
+    // A raw file has its full size from the start.
+    let VolumeSpec { size, format, .. } = volume.spec;
+    if format == DiskFormat::Raw || version::active(state.state()) < version::LARGE_VOLUMES {
+        return Ok(None);
+    }
+
+    let DiskSource::File(path) = pool.volumes().source(volume.meta.uid, format).await? else {
+        return Ok(None);
+    };
+    // A warning is no reason to fail the volume.
+    Ok(max_file_size(path).await.ok().filter(|limit| *limit < full_image_size(size)))
 }
 
 /// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If

@@ -29,6 +29,7 @@ pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
     Column::NAME,
     Column::new("State", |volume| text(&volume.status.state)),
     Column::detail("Reason", |volume| text(&volume.status.reason)),
+    Column::detail("Warnings", |volume| volume.status.warnings.join("\n")),
     Column::number("Size", |volume| size(volume.spec.size)),
     Column::detail("Current size", |volume| {
         size(volume.status.data.as_ref().and_then(|data| data.size))
@@ -313,7 +314,11 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
             limits.put(&mut spec);
             set::set(session, &NOUN, &name, &labels, spec).await
         }
-        VolumeCommand::Resize(args) => resize(session, &args).await,
+        VolumeCommand::Resize(args) => {
+            resize(session, &args).await?;
+            print_warnings(session, &args.name).await;
+            Ok(())
+        }
         VolumeCommand::Move(args) => move_to_pool(session, &args).await,
         VolumeCommand::MoveReplica(args) => replica::move_replica(session, &args).await,
         VolumeCommand::Promote(args) => replica::promote(session, &args).await,
@@ -355,7 +360,17 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     put(&mut spec, "encrypted", args.encrypted);
     put(&mut spec, "cluster_size", args.cluster_size.map(|size| size.0));
     args.limits.put(&mut spec);
-    standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
+    standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await?;
+    print_warnings(session, &args.name).await;
+    Ok(())
+}
+
+/// Prints a volume's warnings, if the user may read it.
+async fn print_warnings(session: &Session, name: &str) {
+    let Ok(volume) = session.get(&NOUN, name).await else { return };
+    for warning in &volume.status.warnings {
+        output::note(format!("warning: {}: {warning}", NOUN.display_name(name)));
+    }
 }
 
 async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {

@@ -95,6 +95,7 @@ pub fn work_on_volume(world: &mut World, volume: &Object<Volume>) -> bool {
         error: None,
         limit_error: None,
         observed_generation: volume.meta.generation,
+        max_file_size: None,
     };
     world.report(&volume_key, "data", &data);
     true

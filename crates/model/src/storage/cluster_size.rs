@@ -15,6 +15,8 @@ pub const MAX: Bytes = Bytes::mib(2);
 const DEFAULT_CLUSTERS: u64 = 1 << 19;
 /// About how many clusters QEMU adds to or removes from a snapshot per second.
 pub const SNAPSHOT_CLUSTERS_PER_SECOND: u64 = 1 << 20;
+/// The expected pause from which a volume has a warning.
+const WARNING_SECONDS: u64 = 3;
 
 /// The cluster size for a new volume of this size.
 pub fn recommended(size: Bytes) -> Bytes {
@@ -33,6 +35,27 @@ impl VolumeSpec {
     /// The cluster size of the volume's disk, unless that is raw.
     pub fn qcow2_cluster_size(&self) -> Option<Bytes> {
         (self.format == DiskFormat::Qcow2).then(|| self.cluster_size.unwrap_or(MIN))
+    }
+
+    /// The warning for a volume whose snapshots can pause its guest noticeably.
+    pub(super) fn snapshot_warning(&self) -> Option<String> {
+        let cluster_size = self.qcow2_cluster_size()?;
+        let seconds = self.size.0.checked_div(cluster_size.0)? / SNAPSHOT_CLUSTERS_PER_SECOND;
+        if seconds < WARNING_SECONDS {
+            return None;
+        }
+
+        let pause = format!(
+            "when the volume is full, creating or deleting a snapshot pauses its guest for about \
+             {seconds} s"
+        );
+        let better = recommended(self.size);
+        if better <= cluster_size {
+            return Some(pause);
+        }
+        Some(format!(
+            "{pause}; to shorten that, move it to another pool with a cluster size of {better}"
+        ))
     }
 }
 

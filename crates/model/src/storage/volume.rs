@@ -93,6 +93,9 @@ impl Kind for Volume {
     type Status = VolumeStatus;
 
     fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
+        let file_size_warning = status.data.as_ref().and_then(VolumeData::file_size_warning);
+        status.warnings = file_size_warning.into_iter().chain(spec.snapshot_warning()).collect();
+
         status.replicas = status.summarize_replicas();
         status.verification = status.replica_set.as_ref().and_then(|set| set.verification);
         (status.state, status.reason) = match &status.data {
@@ -214,6 +217,9 @@ pub struct VolumeStatus {
     /// Explains the state, such as an error, or a move, restore or archive in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Derived: problems that the volume will cause as it fills.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// What the pool reports of the volume. Writer: the agent of `data.node`.
     #[serde(default)]
     pub data: Option<VolumeData>,
@@ -316,6 +322,9 @@ pub struct VolumeData {
     /// Current guest-visible size; absent if written by a version that could not resize volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
+    /// The largest file that the pool's file system allows, if the full volume would exceed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_file_size: Option<Bytes>,
     /// Why the last resize failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grow_error: Option<Error>,
@@ -331,6 +340,14 @@ pub struct VolumeData {
 }
 
 impl VolumeData {
+    fn file_size_warning(&self) -> Option<String> {
+        Some(format!(
+            "the pool's file system limits a file to {}, so the guest is paused when it has written \
+             that much; move the volume to a pool on XFS or on block storage",
+            self.max_file_size?
+        ))
+    }
+
     /// Whether the disk is known to be smaller than `size`.
     pub fn is_short_of(&self, size: Bytes) -> bool {
         self.grow_error.is_some() || self.size.is_some_and(|now| now < size)
