@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use novacron_base::Backoff;
 use novacron_base::process::Process;
 use novacron_model::compute::vm::GuestAgent;
-use novacron_model::{Code, Error, Result};
+use novacron_model::{Bytes, Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::sync::{broadcast, watch};
@@ -28,13 +28,20 @@ use novacron_driver::{GuestEvent, Handle, Observed, Phase, not_running};
 
 /// How long a call waits for the QMP connection. QEMU serves it before the guest's first
 /// instruction; the long timeout is for overloaded hosts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const RECONNECT_FIRST: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(5);
 /// A counter that makes the names of passed descriptors unique.
 static NEXT_SOCKET: AtomicU64 = AtomicU64::new(0);
 /// How long guest agent information is cached.
 const AGENT_FRESH: Duration = Duration::from_mins(1);
+
+/// How long QEMU may take to allocate memory. It touches every page first if they are huge pages, or
+/// if the guest has a host device.
+pub(super) fn allocation_time(memory: Bytes) -> Duration {
+    const BYTES_PER_SECOND: Bytes = Bytes::mib(512);
+    Duration::from_secs(memory.0 / BYTES_PER_SECOND.0)
+}
 
 pub(super) struct Guest {
     pub handle: Handle,
@@ -155,8 +162,18 @@ impl Guest {
 
     /// Waits for the QMP connection and runs a command.
     pub async fn call(&self, command: &str, arguments: Value) -> Result<Value> {
+        self.call_slow(command, arguments, Duration::ZERO).await
+    }
+
+    /// See [`Qmp::call_slow`].
+    pub async fn call_slow(
+        &self,
+        command: &str,
+        arguments: Value,
+        extra_time: Duration,
+    ) -> Result<Value> {
         let qmp = self.qmp().await?;
-        qmp.call(command, arguments).await.map_err(|error| self.qmp_error(&error))
+        qmp.call_slow(command, arguments, extra_time).await.map_err(|error| self.qmp_error(&error))
     }
 
     pub async fn qmp(&self) -> Result<Arc<Qmp>> {

@@ -92,7 +92,9 @@ impl Qmp {
         match tokio::time::timeout(time_limit, greeted).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(QmpError::Closed),
-            Err(_) => return Err(qmp.timeout("a connection")),
+            Err(_) => {
+                return Err(QmpError::Timeout { command: "a connection".to_owned(), time_limit });
+            }
         }
         qmp.call("qmp_capabilities", Value::Null).await?;
         Ok((qmp, receiver))
@@ -100,7 +102,18 @@ impl Qmp {
 
     /// `arguments`: an object, or null for none.
     pub async fn call(&self, command: &str, arguments: Value) -> Result<Value, QmpError> {
-        self.call_with(command, arguments, None).await
+        self.call_slow(command, arguments, Duration::ZERO).await
+    }
+
+    /// Runs a command whose work may take `extra_time`. One that times out may still complete; QEMU
+    /// then answers later commands after it.
+    pub async fn call_slow(
+        &self,
+        command: &str,
+        arguments: Value,
+        extra_time: Duration,
+    ) -> Result<Value, QmpError> {
+        self.call_with(command, arguments, None, self.time_limit + extra_time).await
     }
 
     /// Runs a command and passes a file descriptor with it.
@@ -110,7 +123,7 @@ impl Qmp {
         arguments: Value,
         fd: BorrowedFd<'_>,
     ) -> Result<Value, QmpError> {
-        self.call_with(command, arguments, Some(fd)).await
+        self.call_with(command, arguments, Some(fd), self.time_limit).await
     }
 
     pub async fn closed(&self) {
@@ -122,6 +135,7 @@ impl Qmp {
         command: &str,
         arguments: Value,
         fd: Option<BorrowedFd<'_>>,
+        time_limit: Duration,
     ) -> Result<Value, QmpError> {
         let span = novacron_trace::Span::child(format_args!("qmp: {command}"));
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
@@ -140,16 +154,12 @@ impl Qmp {
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }
         };
-        span.finish(match tokio::time::timeout(self.time_limit, exchange).await {
-            Err(_) => Err(self.timeout(command)),
+        span.finish(match tokio::time::timeout(time_limit, exchange).await {
+            Err(_) => Err(QmpError::Timeout { command: command.to_owned(), time_limit }),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(value))) => Ok(value),
             Ok(Ok(Err(text))) => Err(QmpError::Refused { command: command.to_owned(), text }),
         })
-    }
-
-    fn timeout(&self, command: &str) -> QmpError {
-        QmpError::Timeout { command: command.to_owned(), time_limit: self.time_limit }
     }
 
     async fn send(&self, mut line: &[u8], mut fd: Option<BorrowedFd<'_>>) -> io::Result<()> {

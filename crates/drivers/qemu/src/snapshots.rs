@@ -1,8 +1,11 @@
 //! The `snapshots` capability: internal qcow2 snapshots, taken by QEMU for a live guest and by
 //! `qemu-img` for a stopped one. A snapshot's name is its tag.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use novacron_base::tool::{self, Kill, Limit};
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
 use serde_json::{Value, json};
@@ -123,11 +126,13 @@ impl Guest {
         let nodes = self.block_nodes().await?;
         let mut actions = Vec::new();
         let mut done = 0;
+        let mut time = Duration::ZERO;
         for drive in drives {
             let node = self.node_of(&nodes, drive)?;
             if node_has_snapshot(node, tag) {
                 done += 1;
             }
+            time += snapshot_time(node);
             actions.push(json!({
                 "type": "blockdev-snapshot-internal-sync",
                 "data": {"device": node["node-name"], "name": tag.to_string()},
@@ -140,7 +145,7 @@ impl Guest {
         for drive in drives {
             self.delete_snapshot(drive, tag).await?;
         }
-        let taken = self.call("transaction", json!({"actions": actions})).await;
+        let taken = self.call_slow("transaction", json!({"actions": actions}), time).await;
         taken.map(drop).map_err(|error| {
             match drives.first().and_then(|drive| drive.source.path()) {
                 Some(path) if io_error::is_no_space(&error.message) => io_error::full(path),
@@ -156,7 +161,9 @@ impl Guest {
             return Ok(());
         }
         let arguments = json!({"device": node["node-name"], "name": tag.to_string()});
-        self.call("blockdev-snapshot-delete-internal-sync", arguments).await.map(drop)
+        self.call_slow("blockdev-snapshot-delete-internal-sync", arguments, snapshot_time(node))
+            .await
+            .map(drop)
     }
 
     pub(super) async fn block_nodes(&self) -> Result<Vec<Value>> {
@@ -174,6 +181,16 @@ impl Guest {
             ))
         })
     }
+}
+
+/// How long creating or deleting a snapshot of a block node may take on slow storage.
+fn snapshot_time(node: &Value) -> Duration {
+    const SLOWDOWN: u64 = 32;
+
+    let size = node["image"]["virtual-size"].as_u64().unwrap_or(0);
+    let cluster_size = node["image"]["cluster-size"].as_u64().unwrap_or(0);
+    let clusters = size / cluster_size.max(cluster_size::MIN.0);
+    Duration::from_secs(clusters * SLOWDOWN / cluster_size::SNAPSHOT_CLUSTERS_PER_SECOND)
 }
 
 /// Whether a block node's image has the snapshot.

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::compute::host_device::DeviceBus;
@@ -12,6 +13,7 @@ use novacron_model::{Error, Result};
 
 use super::command::host_devices::{ClaimedDevice, needs_extra_ports};
 use super::disk_io::DiskIo;
+use super::guest::{CONNECT_TIMEOUT, allocation_time};
 use super::run_dir::{AGENT, Marker, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
@@ -78,7 +80,9 @@ impl Shared {
         }
         let configure = async {
             let span = novacron_trace::Span::child("qmp: connect");
-            span.finish(guest.qmp().await)?;
+            let dimms = machine.slots.iter().flat_map(|slots| slots.layout.dimms.iter().copied());
+            let allocation: Duration = dimms.chain([machine.memory]).map(allocation_time).sum();
+            span.finish(guest.qmp_within(CONNECT_TIMEOUT + allocation).await)?;
             if let Some(affinity) = &machine.affinity {
                 guest.set_affinity(affinity).await?;
             }

@@ -6,7 +6,7 @@ use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use crate::command::slots::{dimm_ids, dimm_options};
-use crate::guest::Guest;
+use crate::guest::{Guest, allocation_time};
 
 /// A hot-plugged memory module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +70,9 @@ impl Guest {
         }
         for (slot, size) in wanted.iter().enumerate().skip(kept) {
             let dimm = dimm_options(machine, slot, *size);
-            self.call("object-add", dimm.backend).await?;
-            if let Err(error) = self.call("device_add", dimm.device).await {
+            let allocation = allocation_time(*size);
+            self.call_slow("object-add", dimm.backend, allocation).await?;
+            if let Err(error) = self.call_slow("device_add", dimm.device, allocation).await {
                 self.remove_dimm(slot).await?;
                 return Err(error);
             }
