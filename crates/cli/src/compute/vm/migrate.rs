@@ -27,7 +27,7 @@ pub struct MigrateArgs {
     /// Maximum downtime of the guest [default: 300ms]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Millis>)]
     max_downtime: Option<Millis>,
-    /// Roll back the migration if it takes longer than this [default: 10m, plus time for disks]
+    /// Roll back the migration if it takes longer than this [default: 10m, or more for a large VM]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     deadline: Option<Seconds>,
     /// Live migration method [default: auto]

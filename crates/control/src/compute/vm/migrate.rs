@@ -5,8 +5,8 @@
 
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::migration::{
-    DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, Migration, MigrationMethod, MigrationMode,
-    MigrationStep,
+    DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, MEMORY_PER_SECOND, Migration, MigrationMethod,
+    MigrationMode, MigrationStep,
 };
 use novacron_model::compute::vm::platform::POST_COPY_PREEMPT;
 use novacron_model::compute::vm::{CellShare, Cpu, NumaPolicy, Placement, Run, VmState};
@@ -288,14 +288,20 @@ impl MigrationLimits<'_> {
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
     }
 
-    /// The requested deadline, or a default that grows with the amount of disk data.
-    fn deadline(&self, state: &StateSnapshot, to: &Object<Node>) -> Result<Seconds> {
+    /// The requested deadline, or a default that grows with the memory and the disk data.
+    fn deadline(&self, state: &StateSnapshot, to: &Object<Node>, memory: Bytes) -> Result<Seconds> {
         let mut longer = storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
         for replicated in self.constraints.copies_missing_on(to.name()) {
             let rate = replicated.pool(state)?.spec.replication.unwrap_or_default().resync_rate;
             longer += replicated.set.device_size.0 / rate.min(DISKS_PER_SECOND).0.max(1);
         }
-        Ok(self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer)))
+
+        let rate = self
+            .body
+            .bandwidth
+            .map_or(MEMORY_PER_SECOND, |limit| Bytes(limit.0 / 2).min(MEMORY_PER_SECOND));
+        let for_memory = if self.live { memory.0 / rate.0.max(1) } else { 0 };
+        Ok(self.body.deadline.unwrap_or(Seconds(DEADLINE.0.max(for_memory) + longer)))
     }
 }
 
@@ -339,7 +345,7 @@ fn start_migration(
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
-        deadline: limits.deadline(state, to)?,
+        deadline: limits.deadline(state, to, share.memory)?,
         mode,
         bandwidth: body.bandwidth.filter(|_| *live),
         split: false,

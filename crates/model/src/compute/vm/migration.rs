@@ -35,6 +35,8 @@ pub const LEFT: &str = "left";
 pub const MAX_DOWNTIME_MS: u64 = 300;
 /// Default migration timeout.
 pub const DEADLINE: Seconds = Seconds(600);
+/// The default timeout is at least one second per this much memory: two passes at 1 Gbit/s.
+pub const MEMORY_PER_SECOND: Bytes = Bytes::mib(50);
 /// Storage migration extends the timeout by one second per this many bytes.
 pub const DISKS_PER_SECOND: Bytes = Bytes::mib(10);
 /// Downtime in addition to the final memory transfer: sending device state and committing the new
