@@ -227,7 +227,9 @@ impl Importer {
             return Ok(());
         }
         let message = format!("the virtual size {size} exceeds {}", self.limits.virtual_size);
-        Err(Error::new(Code::TooLarge, message).at("spec.source"))
+        Err(Error::new(Code::TooLarge, message)
+            .at("spec.source")
+            .hint("the limit is the setting [images] max_virtual_size"))
     }
 
     /// Builds a bundle's disks, in bundle order.
