@@ -38,7 +38,8 @@ pub struct DraftMeta {
 /// Body of `stop` and `restart` of a VM, and of `stop-guests` of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopRequest {
-    /// How long to wait for the guest to shut down. Defaults to 60 s.
+    /// How long to wait for the guest to shut down. Defaults to the VM's `shutdown_timeout`; for a
+    /// node, to at least 90 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Seconds>,
     /// Force the VM off when the timeout expires.

@@ -141,6 +141,8 @@ pub const RECORDED_TARGETS: u32 = 6;
 pub const REPOSITORY_FORMAT: u32 = 6;
 /// Added the cluster size of volumes, and the file size limit that a volume exceeds.
 pub const LARGE_VOLUMES: u32 = 6;
+/// Added a VM's freeze and shutdown timeouts.
+pub const GUEST_TIMEOUTS: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

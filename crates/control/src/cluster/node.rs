@@ -4,10 +4,12 @@ use novacron_model::cluster::node::{Hold, NodeSpec, NodeStatus};
 use novacron_model::request::{Draft, StopRequest};
 use novacron_model::units::Measure;
 use novacron_model::{Error, Level, Meta, Node, Object, Result, Time, key, name::Name};
+use novacron_store::version::GUEST_TIMEOUTS;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
+use crate::cluster::member::version;
 use crate::compute::{capacity, vm};
 use crate::events::{self, EventDraft};
 
@@ -70,9 +72,16 @@ pub fn stop_guests(
     let unknown = || Error::unavailable(format!("node \"{name}\" has not reported yet"));
     let report = node.status.report.as_ref().ok_or_else(unknown)?;
     let number = node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1;
-    let (boot_id, stop) = (report.boot_id.clone(), vm::stop_order(body)?);
-    let hold =
-        Hold { number, boot_id, since: request.now, stop, released: false, deferred_vms: None };
+    let hold = Hold {
+        number,
+        boot_id: report.boot_id.clone(),
+        since: request.now,
+        stop: vm::stop_order(body, Hold::DEFAULT_TIMEOUT)?,
+        use_vm_timeouts: body.timeout.is_none()
+            && version::is_active(request.state, GUEST_TIMEOUTS),
+        released: false,
+        deferred_vms: None,
+    };
     put_hold(request, node, &hold, "node.stop_guests", "was asked to shut its guests down")
 }
 

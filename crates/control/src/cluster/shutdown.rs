@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use novacron_model::cluster::host::{HostAction, HostCommandRequest};
 use novacron_model::cluster::node::{Hold, NodeState};
 use novacron_model::cluster::shutdown::{ClusterShutdown, ClusterShutdownRequest};
+use novacron_model::compute::vm::StopOptions;
 use novacron_model::request::StopRequest;
 use novacron_model::task::{Action, TaskState};
 use novacron_model::{Error, Node, Object, Result, Seconds, Task, Time, Vm, key};
@@ -37,7 +38,8 @@ const WARNINGS_MAX: usize = 64;
 /// Starts a shutdown, or returns the one that is running. It ends a running update.
 pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<Admitted> {
     let state = request.state;
-    let stop = vm::stop_order(&StopRequest { timeout: body.guest_timeout_seconds, force: true });
+    let stop = StopRequest { timeout: body.guest_timeout_seconds, force: true };
+    let stop = vm::stop_order(&stop, StopOptions::default().timeout);
     let stop = stop.map_err(|error| error.at("guest_timeout_seconds"))?;
     let order_timeout = body.order_timeout_seconds.unwrap_or(DEFAULT_ORDER_TIMEOUT);
     if order_timeout > ORDER_TIMEOUT_MAX {
@@ -68,6 +70,7 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
             stop,
             released: false,
             deferred_vms: Some(own.filter(|vm| waiting.contains(vm)).filter(is_running).collect()),
+            use_vm_timeouts: false,
         };
         put_hold_section(&mut txn, state, node.name(), &hold)?;
     }

@@ -27,6 +27,8 @@ use super::{
     Serial, Snapshots, Stop,
 };
 
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
+
 pub use affinity::{guest_boots_with_each_numa_policy, vcpu_threads_are_pinned};
 pub use bridges::{
     an_adopted_guest_keeps_its_nics, missing_bridge_error_names_the_bridge,
@@ -449,12 +451,12 @@ pub async fn guest_is_always_thawed_after_freeze(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     let freeze = driver.freeze().expect("the freeze capability");
-    match freeze.freeze(&handle).await {
+    match freeze.freeze(&handle, FREEZE_TIMEOUT).await {
         Ok(frozen) => {
             frozen.thaw().await.expect("the guest stayed frozen");
-            drop(freeze.freeze(&handle).await.expect("frozen again"));
+            drop(freeze.freeze(&handle, FREEZE_TIMEOUT).await.expect("frozen again"));
             // Simulate a daemon that dies during a freeze: the next daemon must thaw the guest.
-            std::mem::forget(freeze.freeze(&handle).await);
+            std::mem::forget(freeze.freeze(&handle, FREEZE_TIMEOUT).await);
         }
         Err(error) => assert!(!error.message.is_empty()),
     }
@@ -462,11 +464,11 @@ pub async fn guest_is_always_thawed_after_freeze(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let (tag, snapshots) = (Uuid::now_v7(), snapshots(&*driver));
     let take = snapshots.take(Some(&handle), &machine.drives, tag);
-    let (taken, _) = super::while_frozen(&*driver, &handle, take).await;
+    let (taken, _) = super::while_frozen(&*driver, &handle, FREEZE_TIMEOUT, take).await;
     taken.expect("a snapshot, frozen or not");
     control(&*driver).pause(&handle).await.expect("pause");
     let freeze = driver.freeze().expect("the freeze capability");
-    let refused = freeze.freeze(&handle).await.err().expect("froze a paused guest");
+    let refused = freeze.freeze(&handle, FREEZE_TIMEOUT).await.err().expect("froze a paused guest");
     assert!(refused.message.contains("paused"), "{refused}");
     cleanup(&*driver, &handle).await;
 }

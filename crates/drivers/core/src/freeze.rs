@@ -16,17 +16,15 @@ use novacron_model::{Error, Result};
 
 use super::{Handle, Hypervisor};
 
-/// How long a guest may take to flush and freeze its file systems.
-pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum time a guest stays frozen.
 pub const HOLD_MAX: Duration = Duration::from_secs(8);
 
 /// The `freeze` capability.
 #[async_trait]
 pub trait Freeze: Send + Sync {
-    /// Freezes all file systems of the guest; returns within a few seconds. An error explains the
+    /// Freezes all file systems of the guest; returns within `time_limit`. An error explains the
     /// failure to users. A freeze that completes too late is undone.
-    async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>>;
+    async fn freeze(&self, handle: &Handle, time_limit: Duration) -> Result<Box<dyn Frozen>>;
 }
 
 /// A guard that keeps a guest frozen until it is dropped or a few seconds have passed.
@@ -42,10 +40,11 @@ pub trait Frozen: Send {
 pub async fn while_frozen<T>(
     hypervisor: &dyn Hypervisor,
     handle: &Handle,
+    time_limit: Duration,
     work: impl Future<Output = T>,
 ) -> (T, Result<()>) {
     let frozen = match hypervisor.freeze() {
-        Some(freeze) => freeze.freeze(handle).await,
+        Some(freeze) => freeze.freeze(handle, time_limit).await,
         None => Err(Error::unsupported("this node's driver cannot freeze guests")),
     };
     match frozen {
@@ -67,11 +66,11 @@ pub fn no_agent() -> Error {
     Error::unavailable("no guest agent is responding").hint("install qemu-guest-agent in the guest")
 }
 
-/// The error for a guest that did not freeze within [`FREEZE_TIMEOUT`].
-pub fn freeze_timed_out() -> Error {
+/// The error for a guest that did not freeze in time.
+pub fn freeze_timed_out(time_limit: Duration) -> Error {
     Error::unavailable(format!(
-        "the guest did not freeze its file systems within {} s",
-        FREEZE_TIMEOUT.as_secs()
+        "the guest did not freeze its file systems within its freeze timeout of {} s",
+        time_limit.as_secs()
     ))
 }
 

@@ -16,7 +16,7 @@ use novacron_base::Backoff;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::sync::{MutexGuard, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::QemuHypervisor;
@@ -24,13 +24,13 @@ use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::Marker;
 use novacron_driver::freeze::{
-    FREEZE_TIMEOUT, HOLD_MAX, agent_stopped_responding, freeze_timed_out, hold_timed_out, no_agent,
-    paused, thawed_early,
+    HOLD_MAX, agent_stopped_responding, freeze_timed_out, hold_timed_out, no_agent, paused,
+    thawed_early,
 };
 use novacron_driver::{Freeze, Frozen, Handle};
 
-/// How long the caller waits for the thaw. The thaw itself is retried indefinitely.
-const THAW_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for an agent that is not known to be working on a freeze.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(8);
 const PAUSE_FIRST: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -38,12 +38,12 @@ type Slot<'a> = MutexGuard<'a, Option<Qga>>;
 
 #[async_trait]
 impl Freeze for QemuHypervisor {
-    async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>> {
+    async fn freeze(&self, handle: &Handle, time_limit: Duration) -> Result<Box<dyn Frozen>> {
         let guest = self.guest(handle)?;
         guest.check_agent().await?;
         let (reply_tx, reply_rx) = oneshot::channel();
         let (release, released) = oneshot::channel();
-        let task = hold_frozen(guest, reply_tx, released);
+        let task = hold_frozen(guest, time_limit, reply_tx, released);
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(task));
         reply_rx
             .await
@@ -66,25 +66,23 @@ impl Frozen for Hold {
         if self.release.send(reply_tx).is_err() {
             return Err(hold_timed_out());
         }
-        match timeout(THAW_TIMEOUT, reply_rx).await {
-            Ok(reply) => reply.unwrap_or_else(|_| Err(agent_stopped_responding())),
-            Err(_) => Err(agent_stopped_responding()),
-        }
+        reply_rx.await.unwrap_or_else(|_| Err(agent_stopped_responding()))
     }
 }
 
 /// Keeps the guest frozen until the caller releases it or is dropped.
 async fn hold_frozen(
     guest: Arc<Guest>,
+    time_limit: Duration,
     reply_tx: oneshot::Sender<Result<()>>,
     released: oneshot::Receiver<Release>,
 ) {
-    let until = Instant::now() + FREEZE_TIMEOUT;
     let prepared = async {
         let mut slot = guest.qga.lock().await;
         guest.prepare(&mut slot).await.map(|()| slot)
     };
-    let mut slot = match timeout_at(until, prepared).await.unwrap_or_else(|_| Err(no_agent())) {
+    let mut slot = match timeout(AGENT_TIMEOUT, prepared).await.unwrap_or_else(|_| Err(no_agent()))
+    {
         Ok(slot) => slot,
         Err(error) => {
             // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
@@ -92,11 +90,11 @@ async fn hold_frozen(
             return;
         }
     };
-    let frozen = guest.request_freeze(&mut slot, until).await;
+    let frozen = guest.request_freeze(&mut slot, time_limit).await;
     let held = frozen.is_ok();
     let delivered = reply_tx.send(frozen).is_ok();
     let release = if held && delivered { timeout(HOLD_MAX, released).await.ok() } else { None };
-    let thawed = guest.thaw_once(&mut slot).await;
+    let thawed = guest.thaw_once(&mut slot, time_limit).await;
     drop(slot);
     if let Some(Ok(release)) = release {
         let _ = release.send(match thawed {
@@ -130,32 +128,31 @@ impl Guest {
         self.run.mark(Marker::Frozen)
     }
 
-    async fn request_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
+    async fn request_freeze(&self, slot: &mut Slot<'_>, time_limit: Duration) -> Result<()> {
         let Some(qga) = slot.as_mut() else { return Err(no_agent()) };
-        match timeout_at(until, qga.call("guest-fsfreeze-freeze", Value::Null)).await {
-            Ok(Ok(count)) if count.as_u64() == Some(0) => {
+        match qga.call_within("guest-fsfreeze-freeze", Value::Null, time_limit).await {
+            Ok(count) if count.as_u64() == Some(0) => {
                 Err(Error::unsupported("the guest has no file systems that can be frozen"))
             }
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(QgaError::NoResponse)) | Err(_) => {
+            Ok(_) => Ok(()),
+            Err(QgaError::NoResponse) => {
                 // Drop the connection, so that a late response is not matched to the next command.
                 **slot = None;
-                Err(freeze_timed_out())
+                Err(freeze_timed_out(time_limit))
             }
-            Ok(Err(QgaError::Unknown(_))) => {
+            Err(QgaError::Unknown(_)) => {
                 Err(Error::unsupported("the guest agent cannot freeze file systems"))
             }
-            Ok(Err(QgaError::Refused(text))) => {
+            Err(QgaError::Refused(text)) => {
                 Err(Error::unavailable(format!("the guest agent did not freeze: {text}")))
             }
         }
     }
 
     /// Tries to thaw once, and returns the number of thawed file systems.
-    async fn thaw_once(&self, slot: &mut Slot<'_>) -> Result<u64, QgaError> {
+    async fn thaw_once(&self, slot: &mut Slot<'_>, time_limit: Duration) -> Result<u64, QgaError> {
         let qga = self.synced(slot).await?;
-        let thawed = timeout(FREEZE_TIMEOUT, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
-        match thawed.unwrap_or(Err(QgaError::NoResponse)) {
+        match qga.call_within("guest-fsfreeze-thaw", Value::Null, time_limit).await {
             Ok(count) => Ok(count.as_u64().unwrap_or(0)),
             // An agent that does not know the command has frozen nothing.
             Err(QgaError::Unknown(_)) => Ok(0),
@@ -177,7 +174,7 @@ impl Guest {
                 () = sleep(backoff.next_delay()) => {}
             }
             let mut slot = self.qga.lock().await;
-            match self.thaw_once(&mut slot).await {
+            match self.thaw_once(&mut slot, AGENT_TIMEOUT).await {
                 Ok(_) => return self.run.remove_mark(Marker::Frozen),
                 Err(error) => {
                     tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");

@@ -76,8 +76,18 @@ impl Qga {
     /// Runs a command. Call [`Self::sync`] first, unless [`Self::is_in_series`]. After a
     /// `NoResponse` error the connection is unusable.
     pub async fn call(&mut self, command: &str, arguments: Value) -> Result<Value, QgaError> {
+        self.call_within(command, arguments, CALL_TIMEOUT).await
+    }
+
+    /// Like [`Self::call`], with another limit for the response.
+    pub async fn call_within(
+        &mut self,
+        command: &str,
+        arguments: Value,
+        time_limit: Duration,
+    ) -> Result<Value, QgaError> {
         self.send(command, arguments).await?;
-        let response = tokio::time::timeout(CALL_TIMEOUT, self.line());
+        let response = tokio::time::timeout(time_limit, self.line());
         let line = response.await.unwrap_or(Err(QgaError::NoResponse))?;
         self.responded = Some(Instant::now());
         read_response(command, &line)

@@ -1,19 +1,19 @@
 //! The `freeze` capability of simulated guests.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use novacron_model::{Error, Result};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::{SimHypervisor, SimWorld};
-use novacron_driver::freeze::{
-    FREEZE_TIMEOUT, HOLD_MAX, freeze_timed_out, hold_timed_out, paused, thawed_early,
-};
+use novacron_driver::freeze::{HOLD_MAX, freeze_timed_out, hold_timed_out, paused, thawed_early};
 use novacron_driver::{Freeze, Frozen, Handle, Phase};
 
 #[async_trait]
 impl Freeze for SimHypervisor {
-    async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>> {
+    async fn freeze(&self, handle: &Handle, time_limit: Duration) -> Result<Box<dyn Frozen>> {
         self.latency().await;
         let frozen = self.world.update_guest(handle, |guest| match guest.phase {
             Phase::Running => {
@@ -23,8 +23,8 @@ impl Freeze for SimHypervisor {
             _ => Err(paused()),
         })?;
         if !frozen {
-            sleep(FREEZE_TIMEOUT).await;
-            return Err(freeze_timed_out());
+            sleep(time_limit).await;
+            return Err(freeze_timed_out(time_limit));
         }
         let (release, released) = oneshot::channel();
         let (world, handle) = (self.world.clone(), handle.clone());

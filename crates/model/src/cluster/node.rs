@@ -10,7 +10,7 @@ use crate::cluster::host::{HostCommandRequest, HostCommandResult, HostSystem};
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::host_device::HostDevice;
 use crate::compute::hypervisor::RemoteHost;
-use crate::compute::vm::{Cpu, StopOptions};
+use crate::compute::vm::{Cpu, StopOptions, VmSpec};
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
     VerbResponse, Visibility, WriteCheck,
@@ -228,6 +228,9 @@ pub struct Hold {
     pub since: Time,
     /// How guests are shut down.
     pub stop: StopOptions,
+    /// A VM whose own shutdown timeout is longer gets that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub use_vm_timeouts: bool,
     /// The hold was released by `start-guests`.
     #[serde(default)]
     pub released: bool,
@@ -238,6 +241,15 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// The time for each guest, unless the request gives one.
+    pub const DEFAULT_TIMEOUT: Seconds = Seconds(90);
+
+    /// How the guest of a VM with this spec is shut down.
+    pub fn stop_options(&self, spec: &VmSpec) -> StopOptions {
+        let own = if self.use_vm_timeouts { spec.stop_options().timeout } else { Seconds(0) };
+        StopOptions { timeout: self.stop.timeout.max(own), ..self.stop }
+    }
+
     /// Whether guests must stay stopped during this host boot.
     pub fn holds(&self, boot_id: &str) -> bool {
         !self.released && self.boot_id == boot_id

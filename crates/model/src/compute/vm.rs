@@ -54,6 +54,7 @@ pub mod remote;
 pub mod requirements;
 pub mod runtime;
 pub mod schedule;
+mod timeouts;
 
 pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
@@ -286,6 +287,14 @@ pub struct VmSpec {
     /// answers, for at most five minutes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_agent: bool,
+    /// How long the guest may take to shut down, unless the request gives a time. At most an hour.
+    /// Defaults to a minute, or to five with the `windows` preset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown_timeout: Option<Seconds>,
+    /// How long the guest may take to freeze its file systems for a snapshot or a backup, which is
+    /// crash-consistent otherwise. At most ten minutes. Defaults to a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze_timeout: Option<Seconds>,
     /// The guest OS preset, which selects default devices.
     #[serde(default)]
     pub preset: Preset,
@@ -366,6 +375,8 @@ impl Default for VmSpec {
             ha: Ha::default(),
             restart_order: 0,
             start_delay: None,
+            shutdown_timeout: None,
+            freeze_timeout: None,
             wait_for_agent: false,
             preset: Preset::default(),
             firmware: Firmware::default(),

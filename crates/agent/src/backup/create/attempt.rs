@@ -161,7 +161,8 @@ impl Attempt<'_> {
             Ok::<_, Error>((time, firmware.await?))
         };
         let (result, consistent) = if let Some(handle) = &self.handle {
-            while_frozen(&*node.config.hypervisor, handle, instant).await
+            let time_limit = self.vm.spec.effective_freeze_timeout();
+            while_frozen(&*node.config.hypervisor, handle, time_limit, instant).await
         } else {
             let runtime = self.vm.status.runtime.clone().unwrap_or_default();
             (instant.await, snapshot::check_clean_shutdown(&runtime))

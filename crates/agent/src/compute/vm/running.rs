@@ -217,7 +217,7 @@ pub fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOptions {
     }
 
     let own = orders.stop;
-    match view.hold.map(|hold| hold.stop) {
+    match view.hold.map(|hold| hold.stop_options(&view.vm.spec)) {
         None => own,
         Some(stop) if why == StopReason::Hold => stop,
         Some(stop) => {

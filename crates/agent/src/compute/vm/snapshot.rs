@@ -163,7 +163,9 @@ async fn take_live(
     // A snapshot left by a crashed daemon may not have the consistency that this one reports.
     covered.delete(tag).await?;
     let take = covered.take(tag);
-    let (taken, consistent) = while_frozen(&**context.node.driver(context.vm), handle, take).await;
+    let time_limit = context.vm.spec.effective_freeze_timeout();
+    let (taken, consistent) =
+        while_frozen(&**context.node.driver(context.vm), handle, time_limit, take).await;
     taken?;
     if let Err(error) = &consistent {
         context.node.progress.write(tag, format!("not frozen: {error}"));

@@ -619,7 +619,15 @@ fn decisions_are_idempotent() {
 /// A hold for a host shutdown.
 fn hold(number: u64, force: bool) -> Hold {
     let stop = StopOptions { timeout: Seconds(90), force };
-    Hold { number, boot_id: "boot-1".into(), since: NOW, stop, released: false, deferred_vms: None }
+    Hold {
+        number,
+        boot_id: "boot-1".into(),
+        since: NOW,
+        stop,
+        released: false,
+        deferred_vms: None,
+        use_vm_timeouts: false,
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use novacron_model::cluster::node::Hold;
 use novacron_model::compute::vm::VmState;
 use novacron_model::request::System;
 use novacron_model::{Node, Object, Seconds, Vm};
@@ -29,15 +30,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_mins(1);
 /// The longest time that a node lets a guest wait for those that shut down before it.
 const ORDER_LIMIT: Duration = Duration::from_mins(10);
-/// The default shutdown timeout; matches the server's default.
-const STOP_TIMEOUT: Seconds = Seconds(60);
 
 #[derive(Debug, Clone, Args)]
 pub struct StopGuests {
     /// Name of the node [default: the node that serves the request]
     #[arg(value_name = "NODE")]
     name: Option<String>,
-    /// Time allowed for each guest to shut down [default: 60s]
+    /// Time allowed for each guest to shut down [default: its VM's setting, at least 90s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
     /// Power off guests that do not shut down in time; otherwise they keep running
@@ -63,9 +62,9 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
     if args.no_wait {
         return session.report(&format!("{display_name} is stopping its guests"), &node);
     }
-    let hold = decode::<Object<Node>>(&node)?.status.hold.map_or(0, |hold| hold.number);
-    let time_limit = Duration::from_secs(args.timeout.unwrap_or(STOP_TIMEOUT).0) + GRACE;
-    wait_until_stopped(session, &name, hold, time_limit).await?;
+    if let Some(hold) = decode::<Object<Node>>(&node)?.status.hold {
+        wait_until_stopped(session, &name, &hold).await?;
+    }
     let again = format!("`novacron node start-guests {name}`");
     let sentence = format!(
         "the guests of {display_name} are down; they start at its next boot or with {again}"
@@ -89,12 +88,7 @@ async fn node_or_default(session: &Session, name: Option<String>) -> Result<Stri
 
 /// Waits until every guest has stopped. No guest can start meanwhile, because a start commits only
 /// if the node has no hold.
-async fn wait_until_stopped(
-    session: &Session,
-    node: &str,
-    hold: u64,
-    time_limit: Duration,
-) -> Result<()> {
+async fn wait_until_stopped(session: &Session, node: &str, hold: &Hold) -> Result<()> {
     let mut deadline = None;
     loop {
         let active = active_vms(session, node).await?;
@@ -102,7 +96,7 @@ async fn wait_until_stopped(
             return Ok(());
         }
         let (unresponsive, stopping): (Vec<_>, Vec<_>) =
-            active.iter().partition(|vm| ignored_shutdown(vm, hold));
+            active.iter().partition(|vm| ignored_shutdown(vm, hold.number));
         if stopping.is_empty() && !unresponsive.is_empty() {
             let message = format!(
                 "did not shut down in time and are still running: {}",
@@ -111,6 +105,8 @@ async fn wait_until_stopped(
             return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
         }
         let deadline = *deadline.get_or_insert_with(|| {
+            let longest = active.iter().map(|vm| hold.stop_options(&vm.spec).timeout.0).max();
+            let time_limit = Duration::from_secs(longest.unwrap_or(0)) + GRACE;
             let order = active[0].spec.restart_order;
             let is_ordered = active.iter().any(|vm| vm.spec.restart_order != order);
             Instant::now() + time_limit + if is_ordered { ORDER_LIMIT } else { Duration::ZERO }

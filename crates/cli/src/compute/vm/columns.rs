@@ -64,6 +64,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("HA", |vm| for_local_machine(vm, text(&vm.spec.ha))),
     Column::detail("Restart order", ha::order),
     Column::detail("Later VMs wait for", ha::start_wait),
+    Column::detail("Timeouts", ha::timeouts),
     Column::detail("Exit cause", |vm| text(&exit(vm).map(|exit| &exit.cause))),
     Column::detail("Exit detail", |vm| text(&exit(vm).map(|exit| &exit.detail))),
     Column::detail("Guest agent", missing_agent),

@@ -1,4 +1,4 @@
-//! The flags for what happens to a VM when its node boots or fails.
+//! The flags for what happens to a VM when its node boots, shuts down or fails.
 
 use clap::{Args, ValueEnum};
 use novacron_model::{Object, Seconds, Vm};
@@ -21,6 +21,12 @@ pub struct HaArgs {
     /// When the host boots, let later VMs wait until this one's guest agent answers
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     wait_for_agent: Option<bool>,
+    /// Time allowed for the guest to shut down [default: 1m; 5m for Windows]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    shutdown_timeout: Option<Seconds>,
+    /// Time allowed for the guest to freeze for a snapshot or backup [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    freeze_timeout: Option<Seconds>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -38,6 +44,8 @@ impl HaArgs {
         put(spec, "restart_order", self.restart_order);
         put(spec, "start_delay", self.start_delay.map(|delay| delay.0));
         put(spec, "wait_for_agent", self.wait_for_agent);
+        put(spec, "shutdown_timeout", self.shutdown_timeout.map(|timeout| timeout.0));
+        put(spec, "freeze_timeout", self.freeze_timeout.map(|timeout| timeout.0));
     }
 
     pub fn may_move(&self) -> bool {
@@ -55,4 +63,12 @@ pub fn start_wait(vm: &Object<Vm>) -> String {
 
 pub fn order(vm: &Object<Vm>) -> String {
     text(&Some(vm.spec.restart_order).filter(|order| *order != 0))
+}
+
+/// The timeouts that are set: `shutdown 600 s, freeze 120 s`.
+pub fn timeouts(vm: &Object<Vm>) -> String {
+    let all = [("shutdown", vm.spec.shutdown_timeout), ("freeze", vm.spec.freeze_timeout)];
+    let set =
+        all.into_iter().filter_map(|(name, timeout)| Some(format!("{name} {} s", timeout?.0)));
+    set.collect::<Vec<_>>().join(", ")
 }

@@ -34,7 +34,7 @@ pub struct Reset {
 pub struct Stop {
     #[command(flatten)]
     selector: Selector,
-    /// Time allowed for the guest to shut down [default: 60s]
+    /// Time allowed for the guest to shut down [default: the VM's setting]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
     /// Power off the VM after the timeout; otherwise the guest keeps running

@@ -112,7 +112,7 @@ pub(super) fn stop(
     away: DrainRecord,
     now: Time,
 ) -> Result<Txn> {
-    let body = StopRequest { timeout: Some(stop_order.timeout), force: stop_order.force };
+    let body = StopRequest { timeout: None, force: stop_order.force };
     let mut txn = admit_for_vm(state, vm, now, |request| verbs::stop(request, vm, &body))?.txn;
     put_away(&mut txn, state, vm, &DrainRecord { epoch: epoch(vm), stopped: true, ..away })?;
     Ok(txn)

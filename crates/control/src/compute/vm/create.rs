@@ -81,6 +81,7 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
     spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
     driver::check_spec(spec)?;
     super::version_gate::check(request.state, spec)?;
+    spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;
     container::check(request, spec, secrets.password.as_ref())?;
     check::round_memory(spec);

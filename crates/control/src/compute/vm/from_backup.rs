@@ -133,6 +133,7 @@ fn check_spec(
     disks: &disks::Disks,
 ) -> Result<()> {
     super::version_gate::check(state, spec)?;
+    spec.check_timeouts()?;
     check::size(state, spec)?;
     hardware::check(spec)?;
     schedule::check(spec)?;

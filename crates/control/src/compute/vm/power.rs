@@ -37,7 +37,7 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
-    let order = stop_order(body)?;
+    let order = stop_order(body, vm.spec.stop_options().timeout)?;
     let in_progress = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
     if in_progress {
         return task_only(request, txn, vm, Action::Stop);
@@ -52,7 +52,7 @@ pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> R
 pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     let txn = conflict::admit_vm(request.state, Operation::Start, vm)?;
     check_running(vm, "restarted")?;
-    let stop = stop_order(body)?;
+    let stop = stop_order(body, vm.spec.stop_options().timeout)?;
     let before = &vm.status.orders;
     let orders = RequestCounters { restart: before.restart + 1, stop, ..before.clone() };
     let order = orders.restart;
@@ -106,7 +106,7 @@ pub(crate) fn set_run_state(
 ) -> Result<()> {
     let mut new = vm.clone();
     new.spec.run = run;
-    let stop = StopOptions { force: run == Run::Stopped, ..StopOptions::default() };
+    let stop = StopOptions { force: run == Run::Stopped, ..vm.spec.stop_options() };
     let orders = RequestCounters { stop, ..vm.status.orders.clone() };
     write_spec_and_orders(request, txn, vm, new, &orders).map(drop)
 }
@@ -214,9 +214,8 @@ pub(super) fn state_error(vm: &Object<Vm>, reason: &str) -> Error {
     Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 
-pub(crate) fn stop_order(body: &StopRequest) -> Result<StopOptions> {
-    let default = StopOptions::default();
-    let timeout = body.timeout.unwrap_or(default.timeout);
+pub(crate) fn stop_order(body: &StopRequest, default_timeout: Seconds) -> Result<StopOptions> {
+    let timeout = body.timeout.unwrap_or(default_timeout);
     if timeout > TIMEOUT_MAX {
         let message = format!("the stop timeout must be at most {} s", TIMEOUT_MAX.0);
         return Err(Error::invalid("timeout", message));

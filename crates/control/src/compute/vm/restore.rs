@@ -53,7 +53,7 @@ pub fn restore(
         restore_from: Some(snapshot.meta.name.clone()),
         restore_at: Some(request.now),
         restore_guest: None,
-        stop: StopOptions::default(),
+        stop: vm.spec.stop_options(),
         ..vm.status.orders.clone()
     };
     if with_memory {

@@ -2,7 +2,7 @@
 //! pending until its next start.
 
 use novacron_model::compute::host_device::requested;
-use novacron_model::compute::vm::{Run, StopOptions, VmSpec};
+use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
@@ -40,6 +40,7 @@ pub(super) fn update_spec(
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
     super::version_gate::check(request.state, &new.spec)?;
+    new.spec.check_timeouts()?;
     new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
@@ -156,7 +157,7 @@ pub(super) fn handle_run_change(
         return Err(Error::invalid("spec.run", "only a running VM can be paused"));
     }
     let mut orders = old.status.orders.clone();
-    orders.stop = StopOptions::default();
+    orders.stop = new.spec.stop_options();
     if orders != old.status.orders {
         let vm_key = key::object::<Vm>(Some(project.uid), old.name());
         object::put_section(txn, request.state, &vm_key, ORDERS, &orders, Vec::new())?;

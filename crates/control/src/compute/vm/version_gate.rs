@@ -3,7 +3,7 @@
 use novacron_model::Result;
 use novacron_model::compute::vm::{ContainerSpec, VmSpec};
 use novacron_store::Snapshot;
-use novacron_store::version::{BULK_IMPORTS, ENCRYPTED_VOLUMES, VM_ADMINISTRATION};
+use novacron_store::version::{BULK_IMPORTS, ENCRYPTED_VOLUMES, GUEST_TIMEOUTS, VM_ADMINISTRATION};
 
 use crate::cluster::member::version;
 
@@ -22,6 +22,11 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.pci_slot.is_some())),
     ];
     require(state, BULK_IMPORTS, &settings)?;
+    let settings = [
+        ("spec.freeze_timeout", spec.freeze_timeout.is_some()),
+        ("spec.shutdown_timeout", spec.shutdown_timeout.is_some()),
+    ];
+    require(state, GUEST_TIMEOUTS, &settings)?;
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }

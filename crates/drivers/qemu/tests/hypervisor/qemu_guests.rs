@@ -23,6 +23,8 @@ use uuid::Uuid;
 
 use super::qemu::{Qemu, run};
 
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
+
 #[tokio::test]
 async fn guest_agent_works_in_real_guest() {
     let (qemu, machine) = micro();
@@ -42,7 +44,7 @@ async fn guest_agent_works_in_real_guest() {
     check_exec(agent, &handle).await;
     check_file_transfer(agent, &handle).await;
     // The micro guest runs entirely from memory.
-    let refused = driver.freeze().unwrap().freeze(&handle).await.err().unwrap();
+    let refused = driver.freeze().unwrap().freeze(&handle, FREEZE_TIMEOUT).await.err().unwrap();
     assert!(refused.message.contains("no file systems"), "{refused}");
     assert_eq!(run_in(agent, &handle, &["/bin/true"]).await.exit_code, 0, "it is thawed");
     // A new daemon reconnects to the agent, despite unread responses from the old session.
@@ -197,14 +199,14 @@ async fn check_freeze(
         driver.guest_agent().unwrap().exec(handle, &write).await.unwrap().exit_code == 0
     };
     let freeze = driver.freeze().unwrap();
-    let frozen = freeze.freeze(handle).await.unwrap();
+    let frozen = freeze.freeze(handle, FREEZE_TIMEOUT).await.unwrap();
     // Other agent commands wait until the guest is thawed.
     let (wrote, thawed) = tokio::join!(writes(&*driver), frozen.thaw());
     assert_eq!((wrote, thawed), (true, Ok(())));
-    drop(freeze.freeze(handle).await.unwrap());
+    drop(freeze.freeze(handle, FREEZE_TIMEOUT).await.unwrap());
     assert!(writes(&*driver).await, "dropped means thawed");
 
-    let held = freeze.freeze(handle).await.unwrap();
+    let held = freeze.freeze(handle, FREEZE_TIMEOUT).await.unwrap();
     assert!(writes(&*driver).await, "the guest thaws after the time limit");
     let late = held.thaw().await.unwrap_err();
     assert!(late.message.contains("limit for keeping"), "{late}");
@@ -212,7 +214,7 @@ async fn check_freeze(
     let mark = qemu.data.join("run").join(handle.uid.to_string()).join("frozen");
     assert!(!mark.exists(), "the marker file remains");
     // The daemon dies.
-    std::mem::forget(freeze.freeze(handle).await.unwrap());
+    std::mem::forget(freeze.freeze(handle, FREEZE_TIMEOUT).await.unwrap());
     assert!(mark.exists());
     drop(driver);
     let driver = qemu.driver().await;
@@ -226,7 +228,7 @@ async fn check_freeze(
                 >/dev/null 2>&1 &";
     run_in(agent, handle, &["/bin/sh", "-c", stop]).await;
     contract::eventually("an agent that hangs", async || {
-        driver.freeze().unwrap().freeze(handle).await.err()
+        driver.freeze().unwrap().freeze(handle, FREEZE_TIMEOUT).await.err()
     })
     .await;
     contract::eventually("thaw", async || Some(()).filter(|()| !mark.exists())).await;

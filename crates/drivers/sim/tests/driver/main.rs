@@ -16,6 +16,8 @@ use novacron_model::units::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;
 
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
+
 struct Sim(SimWorld);
 
 impl Sim {
@@ -216,17 +218,17 @@ async fn frame(screen: &mut Box<dyn novacron_driver::Duplex>, request: &[u8]) ->
 async fn freeze_ends_on_release_or_timeout() {
     let (sim, driver, handle) = started().await;
     let freeze = driver.freeze().unwrap();
-    let frozen = freeze.freeze(&handle).await.unwrap();
+    let frozen = freeze.freeze(&handle, FREEZE_TIMEOUT).await.unwrap();
     assert_eq!(sim.0.frozen(), [handle.uid]);
     frozen.thaw().await.unwrap();
     assert!(sim.0.frozen().is_empty());
-    let forgotten = freeze.freeze(&handle).await.unwrap();
+    let forgotten = freeze.freeze(&handle, FREEZE_TIMEOUT).await.unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(sim.0.frozen().is_empty(), "the freeze times out");
     let late = forgotten.thaw().await.unwrap_err();
     assert!(late.message.contains("limit for keeping"), "{late}");
     // The daemon dies.
-    std::mem::forget(freeze.freeze(&handle).await);
+    std::mem::forget(freeze.freeze(&handle, FREEZE_TIMEOUT).await);
     drop(driver);
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(sim.0.frozen(), [handle.uid], "no daemon is running to thaw it");
@@ -239,7 +241,7 @@ async fn freeze_times_out_if_agent_hangs() {
     let (sim, driver, handle) = started().await;
     sim.0.hang_agent(handle.uid, true);
     let begun = tokio::time::Instant::now();
-    let refused = driver.freeze().unwrap().freeze(&handle).await.err().unwrap();
+    let refused = driver.freeze().unwrap().freeze(&handle, FREEZE_TIMEOUT).await.err().unwrap();
     assert!(refused.message.contains("did not freeze"), "{refused}");
     assert!(begun.elapsed() < Duration::from_secs(10) && sim.0.frozen().is_empty());
 }

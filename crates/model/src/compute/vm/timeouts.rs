@@ -1,0 +1,40 @@
+//! How long a VM's guest may take to freeze and to shut down.
+
+use std::time::Duration;
+
+use super::{Preset, StopOptions, VmSpec};
+use crate::{Error, Result, Seconds};
+
+/// Windows gives its VSS writers this long.
+const FREEZE_DEFAULT: Seconds = Seconds(60);
+const FREEZE_MAX: Seconds = Seconds(600);
+/// Windows installs updates while it shuts down.
+const WINDOWS_SHUTDOWN_DEFAULT: Seconds = Seconds(300);
+const SHUTDOWN_MAX: Seconds = Seconds(3600);
+
+impl VmSpec {
+    pub fn effective_freeze_timeout(&self) -> Duration {
+        Duration::from_secs(self.freeze_timeout.unwrap_or(FREEZE_DEFAULT).0)
+    }
+
+    /// How the guest is stopped unless a request says otherwise.
+    pub fn stop_options(&self) -> StopOptions {
+        let default = match self.preset {
+            Preset::Linux => StopOptions::default().timeout,
+            Preset::Windows => WINDOWS_SHUTDOWN_DEFAULT,
+        };
+        StopOptions { timeout: self.shutdown_timeout.unwrap_or(default), force: false }
+    }
+
+    pub fn check_timeouts(&self) -> Result<()> {
+        for (field, timeout, max) in [
+            ("spec.freeze_timeout", self.freeze_timeout, FREEZE_MAX),
+            ("spec.shutdown_timeout", self.shutdown_timeout, SHUTDOWN_MAX),
+        ] {
+            if timeout.is_some_and(|timeout| timeout == Seconds(0) || timeout > max) {
+                return Err(Error::invalid(field, format!("the timeout must be 1 to {} s", max.0)));
+            }
+        }
+        Ok(())
+    }
+}
