@@ -42,6 +42,18 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
             object::put_section(&mut txn, &state, key.as_str(), DEFINITION, definition, vec![])?;
             let text = format!("VM \"{}\" was backed up as \"{}\"", backup.spec.vm, backup.name());
             report::add_event(&mut txn, node, backup, Level::Info, "backup.completed", text)?;
+            if let Some(reason) = &data.crash_reason {
+                let text =
+                    format!("backup \"{}\" is only crash-consistent: {reason}", backup.name());
+                report::add_event(
+                    &mut txn,
+                    node,
+                    backup,
+                    Level::Warning,
+                    "backup.crash_consistent",
+                    text,
+                )?;
+            }
             txn
         }
         Err(error) => report::section(&state, key, "error", error)?,
