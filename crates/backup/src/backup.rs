@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
-use futures::{TryStreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
 
 use self::map_builder::{BuiltMap, MapBuilder};
 use self::plan::DiskPlan;
@@ -25,6 +26,7 @@ use crate::writer::{BackupWriter, Inheritance};
 use crate::{BlockSource, Error, Namespace, Result, Transfer};
 
 pub(crate) const ATTACHMENTS_MAX: usize = 32 << 20;
+const PARALLEL_DISKS: usize = 4;
 
 /// The contents of a new backup. Clones share the disks.
 #[derive(Clone)]
@@ -162,16 +164,14 @@ impl Namespace {
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
         let mut statistics = Statistics::default();
-        let mut maps = Vec::new();
+        let maps = store_disks(&plans, &mut writer, &mut statistics, transfer).await?;
         let mut inherited = Vec::new();
-        for plan in plans {
-            let map = store_disk(&plan, &mut writer, &mut statistics, transfer).await?;
+        for (plan, map) in plans.into_iter().zip(&maps) {
             inherited.extend(plan.parent.map(|parent| Inheritance {
                 parent: parent.manifest,
                 nodes: map.nodes.clone(),
                 is_inline: map.is_inline || parent.info.nodes.is_none(),
             }));
-            maps.push(map);
         }
         writer.packs.flush().await?;
 
@@ -191,12 +191,41 @@ impl Namespace {
     }
 }
 
-async fn store_disk(
-    plan: &DiskPlan,
+/// Reads several disks at once, since they may be on different storage. Returns their maps.
+async fn store_disks(
+    plans: &[DiskPlan],
     writer: &mut BackupWriter,
     statistics: &mut Statistics,
     transfer: &Transfer,
-) -> Result<BuiltMap> {
+) -> Result<Vec<BuiltMap>> {
+    let mut builders = Vec::new();
+    let mut readers = Vec::new();
+    for (disk, plan) in plans.iter().enumerate() {
+        builders.push(MapBuilder::new(writer, plan.source.size(), plan.parent.as_ref()));
+        readers.push(read_disk(plan, writer).map_ok(move |batch| (disk, batch)));
+    }
+
+    let mut batches = stream::iter(readers).flatten_unordered(PARALLEL_DISKS).boxed();
+    while let Some((disk, batch)) = batches.try_next().await? {
+        for (id, blob) in &batch.blobs {
+            writer.packs.add(id, blob).await?;
+        }
+        builders[disk].add(writer, batch.rows).await?;
+
+        statistics.read_bytes += batch.read_bytes;
+        statistics.new_bytes += batch.new_bytes;
+        transfer.progress.add_done(batch.read_bytes);
+    }
+
+    let mut maps = Vec::new();
+    for builder in builders {
+        maps.push(builder.finish(writer).await?);
+    }
+    Ok(maps)
+}
+
+/// The disk's batches, in order. Reading starts when the stream is first polled.
+fn read_disk(plan: &DiskPlan, writer: &BackupWriter) -> BoxStream<'static, Result<Batch>> {
     let chunker = Chunker {
         source: plan.source.clone(),
         cipher: writer.namespace.cipher.clone(),
@@ -204,20 +233,7 @@ async fn store_disk(
     };
     let reads =
         batch_ranges(plan.reads.clone()).map(move |ranges| chunker.clone().read_batch(ranges));
-    let mut batches = in_parallel(stream::iter(reads), PARALLEL_BATCHES);
-
-    let mut map = MapBuilder::new(writer, plan.source.size(), plan.parent.as_ref());
-    while let Some(batch) = batches.try_next().await? {
-        for (id, blob) in &batch.blobs {
-            writer.packs.add(id, blob).await?;
-        }
-        map.add(writer, batch.rows).await?;
-
-        statistics.read_bytes += batch.read_bytes;
-        statistics.new_bytes += batch.new_bytes;
-        transfer.progress.add_done(batch.read_bytes);
-    }
-    map.finish(writer).await
+    in_parallel(stream::iter(reads), PARALLEL_BATCHES)
 }
 
 /// Splits long ranges and groups short ones, so that a batch has at most [`BATCH`] chunks.
