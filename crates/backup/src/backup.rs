@@ -159,7 +159,9 @@ impl Namespace {
         let mut writer = BackupWriter::start(self, transfer).await?;
         let mut plans = Vec::new();
         for disk in &request.disks {
-            plans.push(DiskPlan::new(self, &request.source_id, disk).await?);
+            let plan = DiskPlan::new(self, &request.source_id, disk).await?;
+            plan.release_unread().await?;
+            plans.push(plan);
         }
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
@@ -287,6 +289,7 @@ impl Chunker {
             }
             batch.read_bytes += length as u64;
             pieces.push((range.start / CHUNK_SIZE, data));
+            self.source.release(range).await?;
         }
 
         let cipher = self.cipher.clone();

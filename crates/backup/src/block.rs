@@ -27,6 +27,11 @@ pub trait BlockSource: Send + Sync {
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
         Ok(vec![range])
     }
+
+    /// Tells the source that a backup will not access these whole chunks again.
+    async fn release(&self, _range: Range<u64>) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// The target of a restore, at least as large as the disk. Calls are made concurrently.

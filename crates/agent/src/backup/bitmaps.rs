@@ -69,9 +69,10 @@ impl Bitmaps<'_> {
         namespace: &Namespace,
         backup: &Object<Backup>,
         disk: &SourceDisk,
+        rescan_reason: Option<&'static str>,
     ) -> Result<Base> {
-        if backup.spec.rescan {
-            return Ok(Base::Rescan("a rescan was requested"));
+        if let Some(reason) = rescan_reason {
+            return Ok(Base::Rescan(reason));
         }
         let mut reason = match disk.layers.format {
             DiskFormat::Raw => "a raw disk keeps its dirty bitmap only while its guest runs",

@@ -88,6 +88,7 @@ async fn create(
         return Ok(None);
     };
     let vm_key = Key::from(key::object::<Vm>(Some(project_of(key)?), spec.vm.as_str()));
+    let mut rescan_reason = spec.rescan.then_some("a rescan was requested");
     for _ in 0..ATTEMPTS_MAX {
         if let Some(manifest) = find_manifest(&namespace, uid).await? {
             return describe(&namespace, &manifest).await.map(Some);
@@ -96,11 +97,26 @@ async fn create(
         let Some((_locks, vm)) = locked.transpose()? else { return Ok(None) };
         let handle = node.config.hypervisor.find(vm.meta.uid).await?;
         let (driver, namespace, vm_key) = (driver(node)?, &namespace, &vm_key);
-        let attempt = Attempt { node, driver, namespace, key, backup, vm_key, vm: &vm, handle };
+        let attempt = Attempt {
+            node,
+            driver,
+            namespace,
+            key,
+            backup,
+            vm_key,
+            vm: &vm,
+            handle,
+            rescan_reason,
+        };
         match Box::pin(attempt.run()).await? {
-            Outcome::Stored(manifest) => return describe(namespace, &manifest).await.map(Some),
+            Outcome::Stored(stored) => {
+                return describe(namespace, &stored.manifest).await.map(Some);
+            }
             _ if node.shutdown.is_cancelled() || !is_wanted(&node.store.snapshot()) => {
                 return Ok(None);
+            }
+            Outcome::ParentUnusable => {
+                rescan_reason = Some("the previous backup is damaged or was deleted");
             }
             Outcome::Interrupted => {
                 node.progress

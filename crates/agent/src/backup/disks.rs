@@ -110,6 +110,14 @@ impl BlockSource for View {
         ranges.extend(self.view.data_ranges(range).await?);
         Ok(union(ranges))
     }
+
+    async fn release(&self, range: Range<u64>) -> novacron_backup::Result<()> {
+        // Without a guest, the view is the disk itself.
+        if self.current.is_none() {
+            return Ok(());
+        }
+        self.view.trim(range).await
+    }
 }
 
 fn union(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {

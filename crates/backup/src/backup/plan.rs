@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures::{StreamExt, TryStreamExt, stream};
+
 use super::{DiskInput, Incremental};
 use crate::block::push_merged;
 use crate::chunk::CHUNK_SIZE;
@@ -12,6 +14,7 @@ use crate::{BlockSource, Error, Namespace, Result};
 
 /// Reading a shorter range is cheaper than asking whether it is allocated.
 const ALLOCATION_QUERY_MIN: u64 = 1 << 20;
+const PARALLEL_RELEASES: usize = 16;
 
 pub(super) struct DiskPlan {
     pub source: Arc<dyn BlockSource>,
@@ -52,6 +55,16 @@ impl DiskPlan {
             }
         }
         Ok(Self { source: disk.source.clone(), parent, reads: whole_chunks(reads, size) })
+    }
+
+    /// Releases the gaps between the reads.
+    pub async fn release_unread(&self) -> Result<()> {
+        let starts = std::iter::once(0).chain(self.reads.iter().map(|read| read.end));
+        let ends = self.reads.iter().map(|read| read.start).chain([self.source.size()]);
+        let gaps: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+
+        let release = |gap| self.source.release(gap);
+        stream::iter(gaps).map(Ok).try_for_each_concurrent(PARALLEL_RELEASES, release).await
     }
 
     pub fn read_bytes(&self) -> u64 {

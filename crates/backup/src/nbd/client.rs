@@ -82,6 +82,19 @@ impl NbdClient {
         }
     }
 
+    /// Discards a range of a writable export.
+    pub async fn trim(&self, range: Range<u64>) -> Result<()> {
+        self.request_range(command::TRIM, range).await
+    }
+
+    /// Sends a command without data for a range of any length.
+    async fn request_range(&self, command: u16, range: Range<u64>) -> Result<()> {
+        for at in range.clone().step_by(STATUS_LENGTH_MAX as usize) {
+            self.request(command, at, STATUS_LENGTH_MAX.min(range.end - at)).await?;
+        }
+        Ok(())
+    }
+
     async fn select_ranges(
         &self,
         context: u32,
@@ -184,10 +197,7 @@ impl BlockSink for NbdClient {
     }
 
     async fn write_zeros(&self, range: Range<u64>) -> Result<()> {
-        for at in range.clone().step_by(STATUS_LENGTH_MAX as usize) {
-            self.request(command::WRITE_ZEROES, at, STATUS_LENGTH_MAX.min(range.end - at)).await?;
-        }
-        Ok(())
+        self.request_range(command::WRITE_ZEROES, range).await
     }
 
     async fn flush(&self) -> Result<()> {

@@ -56,6 +56,7 @@ pub struct DiskExport {
     pub bitmap: Option<String>,
     /// The disk as the guest sees it now. If present, `view` cannot tell its holes from backing
     /// data: a range is empty if it is zero here and, when queried afterwards, a hole in `view`.
+    /// A range that is trimmed in such a `view` needs no scratch space, and cannot be read again.
     pub current: Option<NbdExport>,
     /// Stops the export's own process, if it has one.
     pub close: BoxFuture<'static, ()>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
-use novacron_backup::{BackupOutcome, BackupRequest, DiskInput, Manifest, Namespace};
+use novacron_backup::{BackupOutcome, BackupRequest, DiskInput, Namespace};
 use novacron_driver::backup::{Backups, Capture, CaptureDisk};
 use novacron_driver::{Boot, Handle, while_frozen};
 use novacron_model::backup::{BackupData, BackupDisk, VmDefinition};
@@ -26,9 +26,11 @@ use crate::node::Node;
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) enum Outcome {
-    Stored(Box<Manifest>),
+    Stored(Box<BackupOutcome>),
     /// The backup was cancelled, or the guest started or exited.
     Interrupted,
+    /// The changes alone do not make a backup. The rest of the view has been released.
+    ParentUnusable,
 }
 
 /// The VM's volumes are locked.
@@ -41,6 +43,8 @@ pub(super) struct Attempt<'a> {
     pub vm_key: &'a Key,
     pub vm: &'a Object<Vm>,
     pub handle: Option<Handle>,
+    /// Why no dirty bitmap may be used.
+    pub rescan_reason: Option<&'static str>,
 }
 
 /// The state of the VM, other than its disks, at the instant of the capture.
@@ -64,7 +68,7 @@ impl Attempt<'_> {
         join_all(closers).await;
         let clean_up = async {
             self.driver.release(self.vm.meta.uid).await?;
-            let is_stored = matches!(&result, Ok(Some(outcome)) if outcome.created);
+            let is_stored = matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
             for disk in &disks {
                 bitmaps.remove_obsolete(disk, is_stored).await?;
             }
@@ -74,8 +78,7 @@ impl Attempt<'_> {
             tracing::warn!(key = %self.key, %error, "cannot clean up after a backup attempt");
         }
         match result {
-            Ok(Some(outcome)) => Ok(Outcome::Stored(Box::new(outcome.manifest))),
-            Ok(None) => Ok(Outcome::Interrupted),
+            Ok(outcome) => Ok(outcome),
             Err(error) if self.handle.is_none() => Err(error),
             Err(error) => {
                 tokio::time::sleep(EXIT_DELAY).await;
@@ -104,12 +107,14 @@ impl Attempt<'_> {
         bitmaps: &Bitmaps<'_>,
         disks: &[SourceDisk],
         closers: &mut Vec<BoxFuture<'static, ()>>,
-    ) -> Result<Option<BackupOutcome>> {
+    ) -> Result<Outcome> {
         let is_wanted = |state: &Snapshot| self.is_wanted(state);
         let mut bases = Vec::new();
         for disk in disks {
-            let base = bitmaps.choose_base(self.namespace, self.backup, disk);
-            let Some(base) = run_while(self.node, is_wanted, base).await else { return Ok(None) };
+            let base = bitmaps.choose_base(self.namespace, self.backup, disk, self.rescan_reason);
+            let Some(base) = run_while(self.node, is_wanted, base).await else {
+                return Ok(Outcome::Interrupted);
+            };
             bases.push(base?);
         }
         let capture = self.capture_request(bitmaps.new, disks, &bases);
@@ -129,7 +134,7 @@ impl Attempt<'_> {
                 try_join_all(connections).await.map_err(|error| self.upload_error(error))?;
             self.upload(bitmaps.new.attempt, &captured, disks, bases, inputs).await
         };
-        run_while(self.node, is_wanted, upload).await.transpose()
+        run_while(self.node, is_wanted, upload).await.unwrap_or(Ok(Outcome::Interrupted))
     }
 
     fn capture_request(&self, new: BitmapName, disks: &[SourceDisk], bases: &[Base]) -> Capture {
@@ -175,29 +180,21 @@ impl Attempt<'_> {
         attempt: Uuid,
         captured: &Captured,
         disks: &[SourceDisk],
-        mut bases: Vec<Base>,
-        mut inputs: Vec<DiskInput>,
-    ) -> Result<BackupOutcome> {
-        loop {
-            let parts = disks.iter().zip(&bases).zip(&inputs);
-            let described = parts.map(|((disk, base), input)| describe(disk, *base, input));
-            let request =
-                self.request(attempt, captured, described.collect(), inputs.clone()).await?;
-            let transfer = transfer(self.backup.spec.bandwidth);
-            let measure = || (transfer.progress.done(), transfer.progress.total());
-            let work = self.namespace.backup(request, &transfer);
-            let target = (self.backup.meta.uid, step::BACK_UP);
-            match with_progress(self.node, target, measure, work).await {
-                Err(novacron_backup::Error::ParentUnusable { .. })
-                    if inputs.iter().any(|input| input.incremental.is_some()) =>
-                {
-                    bases.fill(Base::Rescan("the previous backup is damaged or was deleted"));
-                    for input in &mut inputs {
-                        input.incremental = None;
-                    }
-                }
-                result => return result.map_err(|error| self.upload_error(error)),
-            }
+        bases: Vec<Base>,
+        inputs: Vec<DiskInput>,
+    ) -> Result<Outcome> {
+        let parts = disks.iter().zip(bases).zip(&inputs);
+        let described = parts.map(|((disk, base), input)| describe(disk, base, input)).collect();
+        let request = self.request(attempt, captured, described, inputs).await?;
+
+        let transfer = transfer(self.backup.spec.bandwidth);
+        let measure = || (transfer.progress.done(), transfer.progress.total());
+        let work = self.namespace.backup(request, &transfer);
+        let target = (self.backup.meta.uid, step::BACK_UP);
+        match with_progress(self.node, target, measure, work).await {
+            Ok(outcome) => Ok(Outcome::Stored(Box::new(outcome))),
+            Err(novacron_backup::Error::ParentUnusable { .. }) => Ok(Outcome::ParentUnusable),
+            Err(error) => Err(self.upload_error(error)),
         }
     }
 

@@ -172,18 +172,10 @@ impl Guest {
         node: &str,
         disk: &CaptureDisk,
     ) -> Result<DiskExport> {
-        if !self.run.has(SOCKET) {
-            // QEMU has one NBD server. A guest that arrived paused still runs its migration's.
-            self.stop_nbd_server().await?;
-            let socket = self.run.listen(SOCKET)?;
-            let name = self.pass_socket("backup", socket.as_fd()).await?;
-            let address = json!({"type": "fd", "data": {"str": name}});
-            self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
-        }
         let view = helper("view", node);
         let options = json!({
             "driver": "snapshot-access", "node-name": view, "file": helper("filter", node),
-            "read-only": true,
+            "discard": "unmap",
         });
         self.call("blockdev-add", options).await?;
         let mut bitmaps = Vec::new();
@@ -194,18 +186,39 @@ impl Guest {
             self.call("block-dirty-bitmap-merge", merge).await?;
             bitmaps.push(json!({"node": node, "name": EXPORTED_BITMAP}));
         }
+
+        // The view refuses writes, but NBD trims only a writable export.
+        let options = json!({"bitmaps": bitmaps, "writable": true});
         Ok(DiskExport {
-            view: self.export_node(&view, view.clone(), &bitmaps).await?,
+            view: self.export_node(&view, view.clone(), options).await?,
             bitmap: disk.base_bitmap.as_ref().map(|_| EXPORTED_BITMAP.to_owned()),
-            current: Some(self.export_node(node, helper("current", node), &[]).await?),
+            current: Some(self.export_node(node, helper("current", node), json!({})).await?),
             close: futures::future::ready(()).boxed(),
         })
     }
 
-    async fn export_node(&self, node: &str, name: String, bitmaps: &[Value]) -> Result<NbdExport> {
-        let export =
-            json!({"type": "nbd", "id": name, "name": name, "node-name": node, "bitmaps": bitmaps});
-        self.call("block-export-add", export).await?;
+    /// Exports a block node over NBD, and connects to it. `options` are those of `block-export-add`.
+    pub(super) async fn export_node(
+        &self,
+        node: &str,
+        name: String,
+        mut options: Value,
+    ) -> Result<NbdExport> {
+        if !self.run.has(SOCKET) {
+            // QEMU has one NBD server. A guest that arrived paused still runs its migration's.
+            self.stop_nbd_server().await?;
+            let socket = self.run.listen(SOCKET)?;
+            let name = self.pass_socket("backup", socket.as_fd()).await?;
+            let address = json!({"type": "fd", "data": {"str": name}});
+            self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
+        }
+
+        options["type"] = json!("nbd");
+        options["id"] = json!(name);
+        options["name"] = json!(name);
+        options["node-name"] = json!(node);
+        self.call("block-export-add", options).await?;
+
         let stream = self.run.connect(SOCKET).await;
         let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
         Ok(NbdExport { stream: Box::new(stream), name })
