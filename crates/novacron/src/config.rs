@@ -158,6 +158,7 @@ pub struct Qemu {
     pub binary: PathBuf,
     pub cpu_without: Vec<String>,
     pub own_users: bool,
+    pub backup_scratch_dir: Option<PathBuf>,
 }
 
 impl Default for Qemu {
@@ -167,6 +168,7 @@ impl Default for Qemu {
             binary: "qemu-system-x86_64".into(),
             cpu_without: Vec::new(),
             own_users: true,
+            backup_scratch_dir: None,
         }
     }
 }

@@ -50,6 +50,7 @@ pub fn qemu_config(config: &Config, data: &DataDir) -> QemuConfig {
         binary: config.qemu.binary.clone(),
         cpu_without: config.qemu.cpu_without.clone(),
         own_users: config.qemu.own_users,
+        backup_scratch_dir: config.qemu.backup_scratch_dir.clone(),
         ..QemuConfig::new(data.path())
     }
 }

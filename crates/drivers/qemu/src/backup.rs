@@ -84,13 +84,10 @@ impl Backups for QemuHypervisor {
     }
 
     async fn prepare(&self, capture: &Capture) -> Result<()> {
-        let scratch = match &capture.handle {
-            Some(handle) => self.claim_scratch(&*self.guest(handle)?, capture)?,
-            None => 0,
-        };
+        let mut open_disks = Vec::new();
         for disk in &capture.disks {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
-                Some((guest, node)) => guest.prepare_capture(&node, disk, capture, scratch).await?,
+                Some((_, node)) => open_disks.push((node, disk)),
                 None if can_store_bitmap(&disk.layers) => {
                     let (path, key) =
                         (disk.layers.source.require_path()?, disk.layers.key.as_ref());
@@ -99,7 +96,13 @@ impl Backups for QemuHypervisor {
                 None => {}
             }
         }
-        Ok(())
+
+        let Some(handle) = capture.handle.as_ref().filter(|_| !open_disks.is_empty()) else {
+            return Ok(());
+        };
+        let guest = self.guest(handle)?;
+        let space = self.claim_scratch(&guest, capture)?;
+        guest.prepare_capture(&open_disks, &capture.new_bitmap, &space).await
     }
 
     async fn capture(&self, capture: &Capture) -> Result<()> {

@@ -149,6 +149,8 @@ pub struct QemuConfig {
     pub own_users: bool,
     /// The minimum number of bytes of serial log to retain. The log uses up to five times as much.
     pub serial_history: u64,
+    /// Where the scratch files of backups are, instead of their guests' directories.
+    pub backup_scratch_dir: Option<PathBuf>,
 }
 
 impl QemuConfig {
@@ -161,6 +163,7 @@ impl QemuConfig {
             cpu_without: Vec::new(),
             own_users: true,
             serial_history: SERIAL_HISTORY,
+            backup_scratch_dir: None,
         }
     }
 }

@@ -202,8 +202,8 @@ impl Attempt<'_> {
         if self.handle.is_some() && matches!(error, novacron_backup::Error::Disk(_)) {
             let message = format!("the scratch space is full or a disk failed: {error}");
             return Error::unavailable(message).hint(
-                "the guest is unaffected; free space in its node's data directory, or raise the \
-                 scratch or bandwidth limit",
+                "the guest is unaffected; free space on its node, set [qemu] backup_scratch_dir, or \
+                 raise the scratch or bandwidth limit",
             );
         }
         engine_error(error)
