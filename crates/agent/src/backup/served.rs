@@ -143,10 +143,17 @@ impl Served<'_> {
         let own = disks::layers_of(node, &node.store.snapshot(), self.key, self.volume).await?;
         let layers = DiskLayers { backing: Some((server, DiskFormat::Raw)), ..own };
         loop {
+            let guest = self.guest().await?;
+            let filled = self.fill_live(guest.as_ref(), &layers).await?;
+
+            // A guest that has started since then has the backup as its backing image again.
             let locks = node.volume_locks.lock(vec![self.volume.meta.uid]).await;
-            match self.fill_live(&layers.source).await? {
+            if self.guest().await? != guest {
+                continue;
+            }
+
+            match filled {
                 Fill::Complete => return Ok(locks),
-                Fill::Running => {}
                 Fill::NotOpen => {
                     let is_unused = |state: &Snapshot| self.is_vm_at_rest(state);
                     let filled = run_while(node, is_unused, driver.fill_stopped(&layers)).await;
@@ -160,12 +167,12 @@ impl Served<'_> {
         }
     }
 
-    async fn fill_live(&self, disk: &DiskSource) -> Result<Fill> {
-        let Some(handle) = self.guest().await? else { return Ok(Fill::NotOpen) };
-        let result = driver(self.node)?.fill_live(&handle, disk, self.source.bandwidth).await;
+    async fn fill_live(&self, guest: Option<&Handle>, disk: &DiskLayers) -> Result<Fill> {
+        let Some(handle) = guest else { return Ok(Fill::NotOpen) };
+        let result = driver(self.node)?.fill_live(handle, disk, self.source.bandwidth).await;
         if result.is_err() {
             sleep(EXIT_DELAY).await;
-            if self.guest().await?.as_ref() != Some(&handle) {
+            if self.guest().await?.as_ref() != Some(handle) {
                 return Ok(Fill::NotOpen);
             }
         }

@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 
 use super::client_handshake::{Export, negotiate};
 use super::protocol::{
-    BASE_ALLOCATION, ERROR_NO_SPACE, Request, STATE_DIRTY, STATE_HOLE, STATE_ZERO, command, send,
+    ALLOCATION_DEPTH, BASE_ALLOCATION, ERROR_NO_SPACE, Request, STATE_DIRTY, STATE_HOLE,
+    STATE_ZERO, command, send,
 };
 use super::replies::{Failure, Outstanding, Reply};
 use crate::block::{checked_range, push_merged};
@@ -47,14 +48,14 @@ impl NbdClient {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let name = export.to_owned();
-        let mut contexts = vec![BASE_ALLOCATION.to_owned()];
+        let mut contexts = vec![BASE_ALLOCATION.to_owned(), ALLOCATION_DEPTH.to_owned()];
         contexts.extend(bitmap.map(|bitmap| format!("qemu:dirty-bitmap:{bitmap}")));
         let export =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, negotiate(&mut stream, &name, &contexts))
                 .await
                 .map_err(|_| failure(&name, "the handshake timed out"))?
                 .map_err(|error| failure(&name, error))?;
-        let bitmap_context = contexts.get(1).and_then(|name| export.contexts.get(name)).copied();
+        let bitmap_context = contexts.get(2).and_then(|name| export.contexts.get(name)).copied();
         let outstanding = Arc::new(Outstanding::default());
         let (requests, queue) = mpsc::unbounded_channel();
         tokio::spawn(run_connection(stream, queue, outstanding.clone()));
@@ -80,6 +81,25 @@ impl NbdClient {
             Some(id) => self.select_ranges(*id, range, is_data).await,
             None => Ok(vec![range]),
         }
+    }
+
+    /// The parts of `range` whose data is only in the backing image. QEMU must export the allocation
+    /// depth.
+    pub async fn backing_ranges(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        let context = self.export.contexts.get(ALLOCATION_DEPTH);
+        let context = *context.ok_or_else(|| failure(&self.name, "it has no allocation depth"))?;
+
+        let mut ranges = Vec::new();
+        for data in self.allocated(range).await? {
+            ranges.extend(self.select_ranges(context, data, |depth| depth != 1).await?);
+        }
+        Ok(ranges)
+    }
+
+    /// Makes QEMU copy a range of at most 32 MiB from the backing image, except what the top layer
+    /// has already.
+    pub async fn cache(&self, range: Range<u64>) -> Result<()> {
+        self.request_range(command::CACHE, range).await
     }
 
     /// Discards a range of a writable export.

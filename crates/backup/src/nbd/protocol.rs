@@ -50,6 +50,7 @@ pub mod command {
     pub const DISCONNECT: u16 = 2;
     pub const FLUSH: u16 = 3;
     pub const TRIM: u16 = 4;
+    pub const CACHE: u16 = 5;
     pub const WRITE_ZEROES: u16 = 6;
     pub const BLOCK_STATUS: u16 = 7;
     pub const FLAG_REQ_ONE: u16 = 1 << 3;
@@ -69,6 +70,8 @@ pub mod chunk {
 pub const ERROR_NO_SPACE: u32 = 28;
 
 pub const BASE_ALLOCATION: &str = "base:allocation";
+/// Gives the layer that has a block: 1 is the top one.
+pub const ALLOCATION_DEPTH: &str = "qemu:allocation-depth";
 pub const STATE_HOLE: u32 = 1;
 pub const STATE_ZERO: u32 = 2;
 pub const STATE_DIRTY: u32 = 1;

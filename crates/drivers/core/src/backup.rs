@@ -77,12 +77,11 @@ pub struct BackupServer {
     pub exited: BoxFuture<'static, ()>,
 }
 
-/// The state of the copy from a live disk's backing image into the disk.
+/// The result of the copy from a live disk's backing image into the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fill {
     /// The guest does not have the disk.
     NotOpen,
-    Running,
     /// The disk is durable and no longer needs its backing image.
     Complete,
 }
@@ -131,15 +130,15 @@ pub trait Backups: Send + Sync {
     /// Removes the files of a volume's server. Its open connections continue.
     async fn forget_server(&self, volume: Uuid) -> Result<()>;
 
-    /// Starts to copy the data of a disk's backing image into the disk, or checks on that copy.
-    /// After an error, the next call continues the copy. `bandwidth` is in bytes per second.
+    /// Copies the data of a disk's backing image into the disk. If it fails or is dropped, the next
+    /// call continues the copy. `bandwidth` is in bytes per second.
     async fn fill_live(
         &self,
         handle: &Handle,
-        disk: &DiskSource,
+        disk: &DiskLayers,
         bandwidth: Option<Bytes>,
     ) -> Result<Fill>;
 
-    /// Does the same for a disk that no guest uses. The work can be dropped and continued later.
+    /// Does the same for a disk that no guest uses.
     async fn fill_stopped(&self, disk: &DiskLayers) -> Result<()>;
 }

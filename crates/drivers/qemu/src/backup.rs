@@ -162,13 +162,25 @@ impl Backups for QemuHypervisor {
     async fn fill_live(
         &self,
         handle: &Handle,
-        disk: &DiskSource,
+        disk: &DiskLayers,
         bandwidth: Option<Bytes>,
     ) -> Result<Fill> {
-        self.guest(handle)?.fill(disk, bandwidth).await
+        let Some((guest, node)) = self.open_node(Some(handle), disk).await? else {
+            return Ok(Fill::NotOpen);
+        };
+
+        // The guest's disks are filled at the same time, through one NBD server.
+        let export = {
+            let lock = self.shared.guest_lock(handle.uid);
+            let _guard = lock.lock().await;
+            guest.export_for_fill(&node).await?
+        };
+        fill::copy_backing(export, &disk.source, bandwidth).await?;
+        guest.finish_fill(&node).await?;
+        Ok(Fill::Complete)
     }
 
     async fn fill_stopped(&self, disk: &DiskLayers) -> Result<()> {
-        offline::fill(self.qemu_img_binary(), disk).await
+        fill::fill_stopped(self.qemu_img_binary(), disk).await
     }
 }

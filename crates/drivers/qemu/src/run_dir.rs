@@ -74,6 +74,11 @@ impl RunDir {
         Self { path: parent.join(uid.to_string()) }
     }
 
+    /// Any other directory with sockets.
+    pub fn at(path: PathBuf) -> Self {
+        Self { path }
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -136,10 +136,10 @@ impl Backups for SimHypervisor {
     async fn fill_live(
         &self,
         handle: &Handle,
-        disk: &DiskSource,
+        disk: &DiskLayers,
         _: Option<Bytes>,
     ) -> Result<Fill> {
-        let key = disk_key(disk);
+        let key = disk_key(&disk.source);
         if !self.world.update_guest(handle, |guest| Ok(guest.drives.contains_key(&key)))? {
             return Ok(Fill::NotOpen);
         }

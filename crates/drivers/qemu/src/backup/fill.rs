@@ -1,62 +1,165 @@
-//! Fills a live disk from its backing image with a `block-stream` job. The job belongs to QEMU, so
-//! it continues while no daemon runs.
+//! Copies the data of a disk's backing image into the disk.
+//!
+//! QEMU does the copying, so a guest's writes always win. It is told what to copy over NBD, because
+//! its own `block-stream` and `qemu-img rebase` also visit every block of a hole. The disk records
+//! what has been copied, so the work can be dropped at any time.
 
-use novacron_driver::backup::Fill;
+use std::num::NonZeroU64;
+use std::path::Path;
+use std::time::Duration;
+
+use novacron_backup::nbd::NbdClient;
+use novacron_backup::{BlockSink, BlockSource, Throttle};
+use novacron_driver::backup::{DiskLayers, NbdExport};
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::io_error;
 use serde_json::{Value, json};
 
-use crate::disk_source::node_backed_by;
+use super::offline;
 use crate::guest::Guest;
+use crate::run_dir::RunDir;
+
+/// The part of a disk that is copied, checked and flushed at a time.
+const WINDOW_BYTES: usize = 1 << 30;
+/// Requests are aligned to this size. Before 8.1, QEMU can abort at one that starts inside a cluster.
+const REQUEST_BYTES: u64 = cluster_size::MAX.0;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Guest {
-    pub(super) async fn fill(&self, disk: &DiskSource, bandwidth: Option<Bytes>) -> Result<Fill> {
-        let Some(node) = self.node_at(disk).await? else { return Ok(Fill::NotOpen) };
-        let id = format!("fill-{node}");
-        let jobs = self.call("query-block-jobs", Value::Null).await?;
-        let job = jobs.as_array().and_then(|jobs| jobs.iter().find(|job| job["device"] == id));
-        if let Some(job) = job {
-            if job["status"] != "paused" || job["io-status"] == "ok" {
-                return Ok(Fill::Running);
-            }
-            self.call("job-resume", json!({"id": id})).await?;
-            return Err(match disk.path() {
-                Some(path) if job["io-status"] == "nospace" => io_error::full(path),
-                _ => fill_error(disk, "a read or write failed"),
-            });
+    /// Exports a block node for [`copy_backing`].
+    pub(super) async fn export_for_fill(&self, node: &str) -> Result<NbdExport> {
+        let id = fill_id(node);
+        let exports = self.call("query-block-exports", Value::Null).await?;
+        let exports = exports.as_array().map_or(&[][..], Vec::as_slice);
+        if exports.iter().any(|export| export["id"] == id) {
+            return self.connect_export(id).await;
         }
-        let nodes = self.block_nodes().await?;
-        if node_backed_by(&nodes, disk).is_some_and(|info| info["backing_file_depth"] == 0) {
-            self.flush(disk, &node).await?;
-            return Ok(Fill::Complete);
+        // A daemon may have died while it started the server.
+        if exports.is_empty() {
+            self.stop_backup_server().await?;
         }
-        let speed = bandwidth.map_or(0, |limit| limit.0);
-        // The job pauses to show an error, and vanishes when it is done. If it stayed until it is
-        // dismissed, QEMU 10.0 would crash in `query-named-block-nodes`.
-        let job = json!({"job-id": id, "device": node, "speed": speed, "on-error": "stop"});
-        self.call("block-stream", job).await?;
-        Ok(Fill::Running)
+        self.export_node(node, id, json!({"allocation-depth": true})).await
     }
 
-    /// QMP has no command for this.
-    async fn flush(&self, disk: &DiskSource, node: &str) -> Result<()> {
-        let command = json!({"command-line": format!("qemu-io {node} flush")});
-        let output = self.call("human-monitor-command", command).await?;
-        if let Some(reason) = output.as_str().map(str::trim).filter(|text| !text.is_empty()) {
-            return Err(fill_error(disk, reason));
+    /// Removes the export and the backing image of a disk that has been filled.
+    ///
+    /// Only `block-stream` can do that: `blockdev-reopen` would make QEMU open the disk's file again,
+    /// which its user may not do. The job ends where the backing image does, so that is cut off first.
+    pub(super) async fn finish_fill(&self, node: &str) -> Result<()> {
+        let id = fill_id(node);
+        self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
+
+        // A guest of an earlier release has no such node, and its job is running already.
+        let backup = format!("{node}-backup");
+        if self.node_names().await?.contains(&backup) && self.fill_job(&id).await?.is_none() {
+            let cut_off = json!({
+                "node-name": backup, "driver": "raw", "file": format!("{node}-nbd"), "size": 512,
+                "read-only": true,
+            });
+            self.call("blockdev-reopen", json!({"options": [cut_off]})).await?;
         }
-        // That command does not report every error of the flush.
-        let Some(path) = disk.path() else { return Ok(()) };
-        let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
-        file.sync_all().await.map_err(io_error::at(path, "write"))
+
+        loop {
+            match self.fill_job(&id).await? {
+                Some(job) if job["status"] == "paused" && job["io-status"] != "ok" => {
+                    self.call("job-resume", json!({"id": id})).await?;
+                    return Err(copy_error(&"a read or write failed"));
+                }
+                Some(_) => {}
+                None if self.has_backing(node).await? => {
+                    // The job pauses to show an error, and vanishes when it is done. If it stayed
+                    // until it is dismissed, QEMU 10.0 would crash in `query-named-block-nodes`.
+                    let job = json!({"job-id": id, "device": node, "on-error": "stop"});
+                    self.call("block-stream", job).await?;
+                }
+                None => return Ok(()),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn has_backing(&self, node: &str) -> Result<bool> {
+        let nodes = self.block_nodes().await?;
+        Ok(nodes.iter().any(|info| info["node-name"] == node && info["backing_file_depth"] != 0))
+    }
+
+    async fn fill_job(&self, id: &str) -> Result<Option<Value>> {
+        let jobs = self.call("query-block-jobs", Value::Null).await?;
+        Ok(jobs.as_array().into_iter().flatten().find(|job| job["device"] == id).cloned())
     }
 }
 
-fn fill_error(disk: &DiskSource, reason: &str) -> Error {
-    match disk.path() {
-        Some(path) if io_error::is_no_space(reason) => io_error::full(path),
-        _ => Error::unavailable(format!("cannot copy the backup into the disk: {reason}"))
-            .hint("check that the repository is reachable, and run `novacron backup verify`"),
+fn fill_id(node: &str) -> String {
+    format!("fill-{node}")
+}
+
+/// Fills a disk that no guest has open.
+pub(super) async fn fill_stopped(qemu_img: &Path, disk: &DiskLayers) -> Result<()> {
+    let Some((DiskSource::Nbd(backup), _)) = &disk.backing else {
+        return Err(Error::internal(format!("{} is not backed by a backup", disk.source)));
+    };
+
+    // The tool needs the backup's socket in its working directory.
+    let directory = RunDir::at(backup.with_file_name(""));
+    let socket = format!("fill-{}", backup.file_name().unwrap_or_default().display());
+    let options = ["--allocation-depth", "--cache=writeback"].map(str::to_owned);
+    let (child, stream) =
+        offline::start_server(qemu_img, &directory, &socket, disk, &options).await?;
+
+    let export = NbdExport { stream: Box::new(stream), name: String::new() };
+    copy_backing(export, &disk.source, None).await?;
+    offline::wait(child, &disk.source).await
+}
+
+/// Returns when the disk durably has all data of its backing image.
+pub(super) async fn copy_backing(
+    export: NbdExport,
+    disk: &DiskSource,
+    bandwidth: Option<Bytes>,
+) -> Result<()> {
+    let throttle = Throttle::new(bandwidth.and_then(|limit| NonZeroU64::new(limit.0)));
+    copy_windows(export, throttle).await.map_err(|error| match (error, disk.path()) {
+        (novacron_backup::Error::Full(_), Some(path)) => io_error::full(path),
+        (error, _) => copy_error(&error),
+    })
+}
+
+fn copy_error(reason: &dyn std::fmt::Display) -> Error {
+    Error::unavailable(format!("cannot copy the backup into the disk: {reason}"))
+        .hint("check that the repository is reachable, and run `novacron backup verify`")
+}
+
+async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_backup::Result<()> {
+    let client = NbdClient::connect(export.stream, &export.name, None).await?;
+    for start in (0..client.size()).step_by(WINDOW_BYTES) {
+        let window = start..client.size().min(start + WINDOW_BYTES as u64);
+        let missing = client.backing_ranges(window.clone()).await?;
+        if missing.is_empty() {
+            continue;
+        }
+
+        let mut requested_until = 0;
+        for range in missing {
+            let mut offset = range.start;
+            while offset < range.end {
+                let aligned = offset - offset % REQUEST_BYTES;
+                let end = window.end.min(aligned + REQUEST_BYTES);
+                throttle.admit(end.min(range.end) - offset).await;
+                if end > requested_until {
+                    client.cache(aligned..end).await?;
+                    requested_until = end;
+                }
+                offset = end;
+            }
+        }
+
+        // NBD allows a server to ignore the request.
+        if let Some(range) = client.backing_ranges(window).await?.first() {
+            return Err(novacron_backup::Error::Disk(format!("QEMU did not copy bytes {range:?}")));
+        }
+        client.flush().await?;
     }
+    client.flush().await
 }

@@ -179,7 +179,7 @@ impl Guest {
         self.call("qom-set", change).await.map(drop)
     }
 
-    async fn node_names(&self) -> Result<Vec<String>> {
+    pub(super) async fn node_names(&self) -> Result<Vec<String>> {
         let nodes = self.block_nodes().await?;
         Ok(nodes.iter().filter_map(|node| node["node-name"].as_str().map(str::to_owned)).collect())
     }
@@ -246,19 +246,28 @@ impl Guest {
         options["name"] = json!(name);
         options["node-name"] = json!(node);
         self.call("block-export-add", options).await?;
+        self.connect_export(name).await
+    }
 
+    pub(super) async fn connect_export(&self, name: String) -> Result<NbdExport> {
         let stream = self.run.connect(SOCKET).await;
         let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
         Ok(NbdExport { stream: Box::new(stream), name })
     }
 
-    pub(super) async fn release_capture(&self) -> Result<()> {
+    pub(super) async fn stop_backup_server(&self) -> Result<()> {
         if self.run.has(SOCKET) {
             match self.call("nbd-server-stop", Value::Null).await {
                 Err(error) if !error.message.contains("not running") => return Err(error),
                 _ => self.run.remove_socket(SOCKET)?,
             }
         }
+        Ok(())
+    }
+
+    pub(super) async fn release_capture(&self) -> Result<()> {
+        self.stop_backup_server().await?;
+
         let names = self.node_names().await?;
         for node in &names {
             // A guest that an earlier release was backing up has a window for each disk.

@@ -94,17 +94,6 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
 }
 
-/// Copies the data of the disk's backing image into the disk.
-pub(super) async fn fill(qemu_img: &Path, disk: &DiskLayers) -> Result<()> {
-    let mut command = Command::new(qemu_img);
-    if let Some((DiskSource::Nbd(socket), _)) = &disk.backing {
-        command.current_dir(socket.parent().unwrap_or(socket));
-    }
-    keys::pass(command.args(["rebase", "-t", "writeback", "-b", ""]), &disk.key)?;
-    command.arg("--image-opts").arg(layers::checked_options(disk)?);
-    finish_writing(spawn(command.stdin(Stdio::null()), "qemu-img")?, &disk.source).await
-}
-
 async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
     let Some(path) = disk.path() else { return wait(child, disk).await };
     // It also reports the errors of the final flush, which `qemu-img` ignores.
@@ -119,7 +108,7 @@ fn spawn(command: &mut Command, program: &str) -> Result<Child> {
     })
 }
 
-async fn wait(child: Child, disk: &DiskSource) -> Result<()> {
+pub(super) async fn wait(child: Child, disk: &DiskSource) -> Result<()> {
     let output = child.wait_with_output().await;
     let output = output.map_err(|error| Error::internal(format!("a disk tool failed: {error}")))?;
     let stderr = String::from_utf8_lossy(&output.stderr);

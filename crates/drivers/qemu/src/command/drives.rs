@@ -156,6 +156,11 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     match (&drive.backing, drive.format) {
         (Some((source, format)), DiskFormat::Qcow2) => {
             block["backing"] = backing(source, *format)?;
+            // The end of an instant restore changes these nodes.
+            if matches!(source, DiskSource::Nbd(_)) {
+                block["backing"]["node-name"] = json!(format!("{node}-backup"));
+                block["backing"]["file"]["node-name"] = json!(format!("{node}-nbd"));
+            }
         }
         // Never open a backing file that the file's header names.
         (None, DiskFormat::Qcow2) => block["backing"] = Value::Null,
