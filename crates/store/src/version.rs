@@ -143,6 +143,8 @@ pub const REPOSITORY_FORMAT: u32 = 6;
 pub const LARGE_VOLUMES: u32 = 6;
 /// Added a VM's freeze and shutdown timeouts.
 pub const GUEST_TIMEOUTS: u32 = 6;
+/// Added the steps of a backup policy that continue after their run.
+pub const BACKGROUND_STEPS: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

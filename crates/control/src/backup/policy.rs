@@ -219,7 +219,7 @@ impl<'a> PolicyPass<'a> {
             policy,
             backups,
             coverage: policy.status.coverage.clone().unwrap_or_default(),
-            maintenance: policy.status.maintenance,
+            maintenance: policy.status.maintenance.clone(),
             wake: now.plus(POLL_INTERVAL),
         })
     }
@@ -254,9 +254,18 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
         pass.coverage.next = Some(policy.spec.schedule.after(now)?);
         run = Some(new_run(&pass.coverage.vms, now));
     }
-    if let Some(run) = &mut run {
-        pass.advance(run)?;
+
+    // An error belongs to the current run, or else to the last one.
+    let mut last_run = policy.status.last_run.clone().unwrap_or_default();
+    pass.collect_background_steps(run.as_mut().unwrap_or(&mut last_run))?;
+    match &mut run {
+        Some(run) => pass.advance(run)?,
+        None if last_run.finished.is_some() => {
+            pass.controller.store("last_run", Some(&last_run), Vec::new())?;
+        }
+        None => {}
     }
+
     let PolicyPass { mut controller, coverage, maintenance, wake, .. } = pass;
     if let Some(finished) = run.take_if(|run| run.finished.is_some()) {
         let section = if finished.prune_only { "last_prune" } else { "last_run" };

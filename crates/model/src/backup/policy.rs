@@ -251,7 +251,7 @@ pub struct CoveredVm {
     pub overdue: bool,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyMaintenance {
     /// When the last scrub without a finding started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -262,6 +262,20 @@ pub struct PolicyMaintenance {
     /// The space that counts against `quota`: measured by each prune, plus later backups.
     #[serde(default)]
     pub usage: Bytes,
+    /// The steps that had not ended when the next run was due.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub background_steps: Vec<BackgroundStep>,
+}
+
+/// A step that continues after its run. Later runs skip that step until it has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackgroundStep {
+    /// What the task does.
+    pub step: PolicyStep,
+    /// The ID of the task.
+    pub task: Uuid,
+    /// When its run started.
+    pub run_started_at: Time,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::backup::boot_test::BootTestState;
 use novacron_model::backup::order;
-use novacron_model::backup::policy::{PolicyRun, RetentionDecision};
+use novacron_model::backup::policy::{PolicyRun, PolicyStep, RetentionDecision};
 use novacron_model::{Backup, Level, Name, Object, Result, Seconds, Time};
 use novacron_store::Txn;
 use uuid::Uuid;
@@ -46,7 +46,7 @@ impl PolicyPass<'_> {
         let deleting = || self.backups.iter().filter(|backup| backup.meta.deleting.is_some());
         let is_waiting = deleting().any(|backup| backup.status.delete_error.is_none());
         let error = deleting().find_map(|backup| backup.status.delete_error.clone());
-        if is_waiting && now < run.step_started.plus(DELETION_TIMEOUT) {
+        if is_waiting && !self.is_due() && now < run.step_started.plus(DELETION_TIMEOUT) {
             self.wake_at(now.plus(Seconds(1)));
             return Ok(false);
         }
@@ -120,7 +120,15 @@ impl PolicyPass<'_> {
         if backup.status.active_lock(self.controller.now).is_some() {
             return Some("immutable");
         }
+        let (state, project) = (self.controller.state, self.controller.scope());
         if *repository == spec.repository {
+            let lacks_it = |replica| find_by_id(state, project, replica, data.id).is_none();
+            if self.is_in_background(PolicyStep::Replicate)
+                && spec.replicate_to.as_ref().is_some_and(lacks_it)
+            {
+                return Some("not replicated yet");
+            }
+
             // Its labels are those of its creation, which a user may have changed since.
             return backup.status.source.is_none().then_some("found by a scan");
         }
@@ -131,7 +139,6 @@ impl PolicyPass<'_> {
         if !own_vms.contains(&data.vm_uid) {
             return Some("found by a scan");
         }
-        let (state, project) = (self.controller.state, self.controller.scope());
         let original = find_by_id(state, project, &spec.repository, data.id);
         original.filter(|original| original.meta.deleting.is_none()).map(|_| ORIGINAL_KEPT)
     }

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use novacron_model::backup::boot_test::BootTestSpec;
 use novacron_model::backup::job::{BackupJobSpec, BackupOperation};
-use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyStep, PolicyVmState, UID_LABEL};
+use novacron_model::backup::policy::{
+    BackgroundStep, LABEL, PolicyRun, PolicyStep, PolicyVmState, UID_LABEL,
+};
 use novacron_model::{BackupJob, BootTest, Bytes, Level, Name, Result, Seconds, Time};
+use novacron_store::version::BACKGROUND_STEPS;
 use uuid::Uuid;
 
 use super::PolicyPass;
+use crate::cluster::member::version;
 
 const ERRORS_MAX: usize = 20;
 
@@ -51,6 +55,7 @@ impl PolicyPass<'_> {
         }
         let is_complete = match (run.step_task, run.step) {
             (Some(task), _) => self.await_task(run, task)?,
+            (None, step) if self.is_in_background(step) => true,
             (None, PolicyStep::BackUp) => self.back_up(run)?,
             (None, PolicyStep::BootTest) => self.start_boot_test(run)?,
             (None, PolicyStep::Expire) => self.expire(run)?,
@@ -64,25 +69,70 @@ impl PolicyPass<'_> {
     }
 
     pub(super) fn fail_step(&mut self, run: &mut PolicyRun, reason: &str) -> Result<()> {
-        let text = format!("{} failed: {reason}", describe(run.step).1);
+        self.report_failure(run, run.step, reason)
+    }
+
+    fn report_failure(
+        &mut self,
+        run: &mut PolicyRun,
+        step: PolicyStep,
+        reason: &str,
+    ) -> Result<()> {
+        let text = format!("{} failed: {reason}", describe(step).1);
         let event = format!("backup policy \"{}\": {text}", self.policy.name());
         add_error(run, text);
         self.controller.note(Level::Error, "backup-policy.failed", event)
     }
 
+    /// Returns `true` if the run can go on to its next step.
     fn await_task(&mut self, run: &mut PolicyRun, task: Uuid) -> Result<bool> {
+        let step = BackgroundStep { step: run.step, task, run_started_at: run.started };
+        if self.record_outcome(run, step)? {
+            run.step_task = None;
+            return Ok(run.step != PolicyStep::BootTest);
+        }
+
+        // Nothing that follows the backups may delay those of the next run.
+        let must_yield = self.is_due()
+            && run.step != PolicyStep::CheckQuota
+            && version::is_active(self.controller.state, BACKGROUND_STEPS);
+        if must_yield {
+            run.step_task = None;
+            self.maintenance.background_steps.push(step);
+        }
+        Ok(must_yield)
+    }
+
+    pub(super) fn is_in_background(&self, step: PolicyStep) -> bool {
+        self.maintenance.background_steps.iter().any(|other| other.step == step)
+    }
+
+    /// Removes the background steps that have ended, and adds their errors to `run`.
+    pub(super) fn collect_background_steps(&mut self, run: &mut PolicyRun) -> Result<()> {
+        for step in std::mem::take(&mut self.maintenance.background_steps) {
+            if !self.record_outcome(run, step)? {
+                self.maintenance.background_steps.push(step);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `false` while the step's task runs.
+    fn record_outcome(&mut self, run: &mut PolicyRun, step: BackgroundStep) -> Result<bool> {
+        let BackgroundStep { step, task, run_started_at } = step;
         let Some(result) = self.controller.outcome(task) else { return Ok(false) };
-        run.step_task = None;
-        match (result, run.step) {
-            (Err(error), _) => self.fail_step(run, &error.message)?,
-            (_, PolicyStep::Scrub) => self.maintenance.scrubbed = Some(run.started),
-            (_, PolicyStep::ScrubReplica) => self.maintenance.replica_scrubbed = Some(run.started),
+        match (result, step) {
+            (Err(error), _) => self.report_failure(run, step, &error.message)?,
+            (_, PolicyStep::Scrub) => self.maintenance.scrubbed = Some(run_started_at),
+            (_, PolicyStep::ScrubReplica) => {
+                self.maintenance.replica_scrubbed = Some(run_started_at);
+            }
             (_, PolicyStep::CheckQuota | PolicyStep::Prune) => {
                 self.maintenance.usage = self.usage_of(task).unwrap_or(self.maintenance.usage);
             }
             _ => {}
         }
-        Ok(run.step != PolicyStep::BootTest)
+        Ok(true)
     }
 
     fn usage_of(&self, prune: Uuid) -> Option<Bytes> {
