@@ -1,11 +1,15 @@
 //! Reading stored data back to find damage and the backups that it affects.
 
+mod journal;
+
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 
+use self::journal::Journal;
 use crate::chunk::{ChunkId, Decoder};
 use crate::dedup::Deduplicator;
 use crate::error::readable;
@@ -50,6 +54,7 @@ struct Verifier<'a> {
     transfer: &'a Transfer,
     /// The packs that have been read, by name.
     checked: BTreeMap<Arc<str>, Option<Damage>>,
+    journal: Journal,
     report: VerifyReport,
 }
 
@@ -83,9 +88,26 @@ impl Namespace {
 
     /// Like [`Self::verify`], for every backup and pack. Each pack is read once.
     pub async fn scrub(&self, transfer: &Transfer) -> Result<VerifyReport> {
+        self.resume_scrub(None, transfer).await
+    }
+
+    /// Like [`Self::scrub`], but skips the packs that an earlier call with the same `journal` file has
+    /// found intact. The caller removes the file.
+    pub async fn resume_scrub(
+        &self,
+        journal: Option<PathBuf>,
+        transfer: &Transfer,
+    ) -> Result<VerifyReport> {
+        let mut verifier = Verifier::new(self, transfer);
+        if let Some(path) = journal {
+            let (journal, intact) =
+                tokio::task::spawn_blocking(move || Journal::open(&path)).await?;
+            verifier.journal = journal;
+            verifier.checked.extend(intact.into_iter().map(|name| (name, None)));
+        }
+
         // Backups are listed before packs, so all their packs are in the index.
         let ids = self.backup_ids().await?;
-        let mut verifier = Verifier::new(self, transfer);
         let mut checker = verifier.check_packs(None).await?;
         for id in &ids {
             verifier.check_backup(&mut checker, id).await?;
@@ -96,7 +118,13 @@ impl Namespace {
 
 impl<'a> Verifier<'a> {
     fn new(namespace: &'a Namespace, transfer: &'a Transfer) -> Self {
-        Self { namespace, transfer, checked: BTreeMap::new(), report: VerifyReport::default() }
+        Self {
+            namespace,
+            transfer,
+            checked: BTreeMap::new(),
+            journal: Journal::default(),
+            report: VerifyReport::default(),
+        }
     }
 
     /// Whether one usable copy of each chunk is in an intact pack. This needs no scan.
@@ -157,6 +185,8 @@ impl<'a> Verifier<'a> {
             if damage.is_some() {
                 flag_damaged(namespace, &pack.name).await;
                 self.report_damaged(&pack);
+            } else {
+                self.journal.add(&pack.name);
             }
             self.checked.insert(pack.name, damage);
             self.report.checked_bytes += pack.size;

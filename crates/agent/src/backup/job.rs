@@ -1,4 +1,7 @@
-//! Runs backup jobs. Every operation can be repeated, so a job starts over after a crash.
+//! Runs backup jobs. Every operation can be repeated, and skips the data that it had processed
+//! before a crash.
+
+use std::path::PathBuf;
 
 use novacron_backup::Namespace;
 use novacron_model::backup::job::{BackupJobResult, BackupOperation, LISTED};
@@ -43,7 +46,17 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
         commit(node, &state, key, txn).await?;
     }
     node.progress.clear(uid);
+
+    if let Some(journal) = scrub_journal(node, uid).filter(|_| !node.shutdown.is_cancelled()) {
+        // Most jobs have none.
+        let _ = std::fs::remove_file(journal);
+    }
     Ok(())
+}
+
+/// The file with the progress of a job's scrub.
+fn scrub_journal(node: &Node, job: Uuid) -> Option<PathBuf> {
+    Some(node.config.backup_cache_dir.as_ref()?.join(format!("scrub-{job}")))
 }
 
 impl JobRun<'_> {
@@ -104,10 +117,13 @@ impl JobRun<'_> {
         let (node, spec) = (self.node, &self.job.spec);
         let transfer = transfer(spec.bandwidth);
         let only = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
+        // A repair scrubs twice, and must see what it has changed.
+        let journal = scrub_journal(node, self.job.meta.uid)
+            .filter(|_| spec.operation == BackupOperation::Verify);
         let work = async {
             match only {
                 Some(id) => namespace.verify(&id.to_string(), &transfer).await,
-                None => namespace.scrub(&transfer).await,
+                None => namespace.resume_scrub(journal, &transfer).await,
             }
         };
         let measure = || (transfer.progress.done(), transfer.progress.total());
