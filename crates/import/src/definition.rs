@@ -10,7 +10,7 @@ const SOURCE_BYTES_MAX: usize = 4096;
 /// Further entries of a boot order are ignored. A VM has fewer devices than this.
 pub(crate) const BOOT_ENTRIES_MAX: usize = 128;
 const CDROMS_MAX: usize = 4;
-const NICS_MAX: usize = 8;
+const NICS_MAX: usize = 10;
 const NOTES_BYTES_MAX: usize = 8192;
 const CHANGES_MAX: usize = 500;
 const MIB: u64 = 1 << 20;

@@ -145,6 +145,9 @@ pub const LARGE_VOLUMES: u32 = 6;
 pub const GUEST_TIMEOUTS: u32 = 6;
 /// Added the steps of a backup policy that continue after their run.
 pub const BACKGROUND_STEPS: u32 = 6;
+/// Added two more NICs, a guest's address bits and NUMA nodes, the memory overhead of guests, and the
+/// alert on memory pressure.
+pub const LARGE_GUESTS: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -32,7 +32,7 @@ pub struct BackupRestoreRequest {
     pub pool: Option<Name>,
     /// Connects the new VM's NICs to other networks.
     #[serde(default)]
-    #[schema(max_items = 8)]
+    #[schema(max_items = 10)]
     pub networks: Vec<NetworkMapping>,
     /// Give the new VM no network connection.
     #[serde(default)]

@@ -262,7 +262,7 @@ pub struct VmSpec {
     pub disks: Vec<Disk>,
     /// The VM's network interfaces. If absent on creation, the VM gets one on the default network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(max_items = 8)]
+    #[schema(max_items = 10)]
     pub nics: Option<Vec<Nic>>,
     /// The guest's first-boot configuration, which cloud-init reads from a NoCloud disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,7 @@ interface NicsForm {
   nics: NicForm[]
 }
 
-const NICS_MAX = 8
+const NICS_MAX = 10
 const DEFAULT_NAME = 'user'
 
 export function Nics({ vm }: { vm: Vm }) {

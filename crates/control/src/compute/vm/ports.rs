@@ -13,7 +13,7 @@ use crate::admission::{ProjectRef, display_keys};
 use crate::index::{self, Row, row};
 use crate::reference;
 
-const NICS_MAX: usize = 8;
+const NICS_MAX: usize = 10;
 const PORTS_MAX: usize = 64;
 
 /// Fills in default networks, checks ports for conflicts within this VM and with all other VMs, and

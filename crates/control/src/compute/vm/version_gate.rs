@@ -3,7 +3,9 @@
 use novacron_model::Result;
 use novacron_model::compute::vm::{ContainerSpec, VmSpec};
 use novacron_store::Snapshot;
-use novacron_store::version::{BULK_IMPORTS, ENCRYPTED_VOLUMES, GUEST_TIMEOUTS, VM_ADMINISTRATION};
+use novacron_store::version::{
+    BULK_IMPORTS, ENCRYPTED_VOLUMES, GUEST_TIMEOUTS, LARGE_GUESTS, VM_ADMINISTRATION,
+};
 
 use crate::cluster::member::version;
 
@@ -27,6 +29,8 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.shutdown_timeout", spec.shutdown_timeout.is_some()),
     ];
     require(state, GUEST_TIMEOUTS, &settings)?;
+    let nics = spec.nics.as_ref().map_or(0, Vec::len);
+    require(state, LARGE_GUESTS, &[("spec.nics", nics > 8)])?;
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | 1 to 8 | NICs 0 to 7 |
 //! | 9 to 19 | virtio-blk disks 1 to 11; disk 0 is on the root bus |
+//! | 20 and 21 | NICs 8 and 9 |
 //! | 30 | the SCSI controller, with disks 12 to 63 |
 //! | 31 | the cloud-init disk, so that guests enumerate it last |
 //!
@@ -26,9 +27,10 @@ pub(crate) const BRIDGE: &str = "hotplug";
 const BRIDGE_ADDRESS: &str = "0x1c";
 const FIRST_NIC_SLOT: usize = 1;
 const LAST_NIC_SLOT: usize = 8;
+const EXTRA_NIC_SLOT: usize = 20;
 const SCSI_SLOT: usize = 30;
 const CIDATA_SLOT: usize = 31;
-/// The bridge's 32-bit window, which has space for eight e1000e NICs.
+/// The bridge's 32-bit window, which has space for ten e1000e NICs.
 const BRIDGE_WINDOW: Bytes = Bytes::mib(4);
 
 /// The options of a hot-plugged device.
@@ -107,7 +109,11 @@ impl Args {
     pub(super) fn place_nic(&self, index: usize, device: &mut Value) {
         if self.slots.is_some() {
             device["id"] = json!(nic_id(index));
-            put_on_bridge(device, FIRST_NIC_SLOT + index);
+            let extra = index.checked_sub(LAST_NIC_SLOT);
+            put_on_bridge(
+                device,
+                extra.map_or(FIRST_NIC_SLOT + index, |extra| EXTRA_NIC_SLOT + extra),
+            );
         }
     }
 

@@ -23,7 +23,7 @@ pub struct RemoteSpec {
     pub disks: Vec<Bytes>,
     /// One network per NIC, from the hypervisor's `spec.networks`. Defaults to the first of those.
     #[serde(default)]
-    #[schema(max_items = 8)]
+    #[schema(max_items = 10)]
     pub networks: Vec<String>,
 }
 

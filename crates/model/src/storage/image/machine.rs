@@ -40,7 +40,7 @@ pub struct ImageMachine {
     pub disks: Vec<ImageDisk>,
     /// The VM's network interfaces.
     #[serde(default)]
-    #[schema(max_items = 8)]
+    #[schema(max_items = 10)]
     pub nics: Vec<Nic>,
     /// The VM's CD-ROM drives, without their media.
     #[serde(default)]

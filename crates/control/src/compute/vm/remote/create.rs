@@ -24,7 +24,7 @@ use crate::index::{self, row};
 use crate::task;
 
 const DISKS_MAX: usize = 15;
-const NICS_MAX: usize = 8;
+const NICS_MAX: usize = 10;
 const DISK_SIZE_MAX: Bytes = Bytes::gib(62 << 10);
 
 pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
