@@ -103,10 +103,7 @@ fn bundle_without_disk_creates_no_volume() {
 fn invalid_vm_error_names_the_field() {
     let mut world = world();
     let mut refused = |spec: Value, expect: Expect| check(world.create::<Vm>("x", spec), &expect);
-    refused(
-        json!({"cpus": 0}),
-        expect![[r#"invalid spec.cpus: a VM has between 1 and 1024 CPUs"#]],
-    );
+    refused(json!({"cpus": 0}), expect![[r#"invalid spec.cpus: a VM has between 1 and 255 CPUs"#]]);
     refused(
         json!({"cpus": 33}),
         expect![[r#"invalid spec.cpus: 33 CPUs are more than any node has ("n1": 32)"#]],

@@ -28,8 +28,9 @@ pub(super) fn round_memory(spec: &mut VmSpec) {
 
 /// Checks the limits for CPUs and memory, and that at least one empty node could run the VM.
 pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
-    if !(1..=CPUS_MAX).contains(&spec.cpus) {
-        let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
+    let most_cpus = if spec.driver.is_qemu() { super::max_size::CPUS_MAX } else { CPUS_MAX };
+    if !(1..=most_cpus).contains(&spec.cpus) {
+        let message = format!("a VM has between 1 and {most_cpus} CPUs");
         return Err(Error::invalid("spec.cpus", message));
     }
     Measure::Memory.check_unitless(spec.memory.0).map_err(|error| error.at("spec.memory"))?;

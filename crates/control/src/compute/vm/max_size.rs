@@ -9,7 +9,7 @@ use novacron_store::version::HOTPLUG;
 use crate::cluster::member::version;
 
 /// More vCPUs need interrupt remapping, which guests do not have.
-const CPUS_MAX: u32 = 255;
+pub(super) const CPUS_MAX: u32 = 255;
 /// Guest CPUs have 40 address bits, which must also cover the PCI windows.
 const MEMORY_MAX: Bytes = Bytes::gib(896);
 
