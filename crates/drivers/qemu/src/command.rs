@@ -1,4 +1,4 @@
-//! Builds QEMU's command line. Pure: the same machine produces the same arguments.
+//! Builds QEMU's command line. Pure: on one host, the same machine produces the same arguments.
 //!
 //! Disks, devices and networks are passed as JSON, so that no path or name can be parsed as an
 //! option. Where QEMU accepts only `key=value` lists, commas are doubled. Every disk has an
@@ -23,8 +23,8 @@ use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
-use super::cpu;
 use super::disk_io::DiskIo;
+use super::{address_bits, cpu};
 use novacron_driver::{Boot, Forward, GuestCell, Machine, NicPort};
 use novacron_host::hardware::Accelerator;
 use novacron_network::Tap;
@@ -185,7 +185,10 @@ impl Args {
             self.option("-sandbox", format!("{SANDBOX},elevateprivileges=deny"));
         }
         self.option("-pidfile", text(context.pid_file)?);
-        let cpu = cpu::argument(machine.cpu.as_ref(), context.accelerator);
+        let mut cpu = cpu::argument(machine.cpu.as_ref(), context.accelerator);
+        if let Some(bits) = address_bits::choose(machine, context.accelerator)? {
+            cpu = format!("{cpu},phys-bits={bits}");
+        }
         let (accelerator, cpu) = match (context.accelerator, machine.preset) {
             (Accelerator::Kvm, Preset::Linux) => ("kvm".to_owned(), cpu),
             (Accelerator::Kvm, Preset::Windows) => ("kvm".to_owned(), format!("{cpu},{HYPER_V}")),

@@ -21,6 +21,7 @@
 //! connection opens. All in-memory state can be recovered: a new driver on the same data directory
 //! adopts every guest. `novacron-storage` manages images and volumes.
 
+mod address_bits;
 mod affinity;
 mod agent;
 mod backup;

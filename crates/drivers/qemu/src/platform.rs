@@ -13,11 +13,29 @@ impl Guest {
         let class = self.call("qom-get", json!({"path": "/machine", "property": "type"})).await?;
         let name = class.as_str().and_then(|class| class.strip_suffix("-machine"));
         let name = name.ok_or_else(|| Error::internal(format!("unknown machine class {class}")))?;
-        let pvpanic_pci = self.process.mentions(r#""driver":"pvpanic-pci""#).map_err(|error| {
+        Ok(Platform {
+            machine_type: name.to_owned(),
+            pvpanic_pci: self.has_argument(r#""driver":"pvpanic-pci""#)?,
+            nic_mtus: self.nic_mtus().await?,
+            address_bits: self.address_bits().await?,
+        })
+    }
+
+    fn has_argument(&self, text: &str) -> Result<bool> {
+        self.process.mentions(text).map_err(|error| {
             Error::unavailable(format!("cannot read QEMU's command line: {error}"))
-        })?;
-        let nic_mtus = self.nic_mtus().await?;
-        Ok(Platform { machine_type: name.to_owned(), pvpanic_pci, nic_mtus })
+        })
+    }
+
+    async fn address_bits(&self) -> Result<Option<u32>> {
+        if !self.has_argument(",phys-bits=")? {
+            return Ok(None);
+        }
+
+        let cpus = self.call("query-cpus-fast", json!({})).await?;
+        let property = json!({"path": cpus[0]["qom-path"], "property": "phys-bits"});
+        let bits = self.call("qom-get", property).await?;
+        Ok(bits.as_u64().and_then(|bits| u32::try_from(bits).ok()))
     }
 
     /// The MTUs by NIC index, up to the last virtio NIC.

@@ -4,7 +4,7 @@ use novacron_driver::Phase;
 use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::compute::vm::{Platform, Runtime};
 use novacron_model::{Node as NodeKind, Object, Vm};
-use novacron_store::version::NETWORK_SETTINGS;
+use novacron_store::version::{LARGE_GUESTS, NETWORK_SETTINGS};
 use novacron_store::{Snapshot, object};
 
 use super::view::Guest;
@@ -39,6 +39,7 @@ pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) ->
     if let Some(mut platform) = platform {
         let count = if node.has_version(NETWORK_SETTINGS) { hardware.nics.len() } else { 0 };
         platform.nic_mtus.resize(count, ETHERNET_MTU);
+        platform.address_bits = platform.address_bits.filter(|_| node.has_version(LARGE_GUESTS));
         hardware.platform = Some(platform);
     }
     true

@@ -10,8 +10,8 @@ use crate::cluster::member::version;
 
 /// More vCPUs need interrupt remapping, which guests do not have.
 pub(super) const CPUS_MAX: u32 = 255;
-/// Guest CPUs have 40 address bits, which must also cover the PCI windows.
-const MEMORY_MAX: Bytes = Bytes::gib(896);
+/// With the PCI windows, this fits the 46 address bits of server CPUs.
+const MEMORY_MAX: Bytes = Bytes::gib(16 << 10);
 
 /// Fills in and checks the limits of a new VM. While an older node could be a member, VMs keep the
 /// virtual hardware that it can run.

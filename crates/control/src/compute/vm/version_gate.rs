@@ -1,7 +1,7 @@
 //! Refuses the settings of a VM that the nodes of an older cluster version would ignore.
 
-use novacron_model::Result;
 use novacron_model::compute::vm::{ContainerSpec, VmSpec};
+use novacron_model::{Bytes, Result};
 use novacron_store::Snapshot;
 use novacron_store::version::{
     BULK_IMPORTS, ENCRYPTED_VOLUMES, GUEST_TIMEOUTS, LARGE_GUESTS, VM_ADMINISTRATION,
@@ -30,7 +30,11 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     ];
     require(state, GUEST_TIMEOUTS, &settings)?;
     let nics = spec.nics.as_ref().map_or(0, Vec::len);
-    require(state, LARGE_GUESTS, &[("spec.nics", nics > 8)])?;
+    let settings = [
+        ("spec.nics", nics > 8),
+        ("spec.max_memory", spec.max_memory > Some(spec.memory.max(Bytes::gib(896)))),
+    ];
+    require(state, LARGE_GUESTS, &settings)?;
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }

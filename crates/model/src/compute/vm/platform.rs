@@ -31,11 +31,14 @@ pub struct Platform {
     /// has been read from the guest's process, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nic_mtus: Vec<u32>,
+    /// The physical address bits of the guest's CPU, if it needs other than QEMU's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address_bits: Option<u32>,
 }
 
 impl Platform {
     pub fn new(machine_type: String, pvpanic_pci: bool) -> Self {
-        Self { machine_type, pvpanic_pci, nic_mtus: Vec::new() }
+        Self { machine_type, pvpanic_pci, nic_mtus: Vec::new(), address_bits: None }
     }
 
     /// The newest of the `local` machine types (newest first) that the most `peers` can run.

@@ -1,0 +1,77 @@
+//! Chooses the number of physical address bits of a guest's CPU.
+//!
+//! Most guests keep QEMU's default of 40. The others get no more than they need, so that they can
+//! migrate to as many hosts as possible.
+
+use std::sync::LazyLock;
+
+use novacron_driver::Machine;
+use novacron_host::hardware::Accelerator;
+use novacron_model::compute::host_device::DeviceBus;
+use novacron_model::compute::vm::layout::DIMM_SLOTS;
+use novacron_model::{Bytes, Error, Result};
+
+/// The 32-bit and 64-bit PCI windows.
+const PCI_WINDOWS: Bytes = Bytes::gib(2 + 32);
+/// On AMD CPUs, a reserved range starts here. QEMU moves memory that would reach it to [`RELOCATED`].
+const RESERVED_START: Bytes = Bytes::gib(1012);
+const RELOCATED: Bytes = Bytes::gib(1024);
+/// Enough for the memory of any set of GPUs.
+const DEVICE_BITS: u32 = 46;
+/// What x86-64 allows, and emulation supports.
+const BITS_MAX: u32 = 52;
+
+static HOST_BITS: LazyLock<u32> = LazyLock::new(host_bits);
+
+/// The bits to give QEMU, unless its default suffices. Fails if this host has too few.
+pub(super) fn choose(machine: &Machine, accelerator: Accelerator) -> Result<Option<u32>> {
+    let available = match accelerator {
+        // The host's own CPU model comes with the host's bits.
+        Accelerator::Kvm if machine.cpu.is_none() => return Ok(None),
+        Accelerator::Kvm => *HOST_BITS,
+        Accelerator::Tcg => BITS_MAX,
+    };
+
+    let max_memory = machine.slots.as_ref().map_or(machine.memory, |slots| slots.max_memory);
+    let has_pci_device = machine.devices.iter().any(|device| device.bus != DeviceBus::Usb);
+    let for_devices = has_pci_device.then_some(DEVICE_BITS.min(available));
+    let recorded = machine.platform.as_ref().and_then(|platform| platform.address_bits);
+
+    match recorded.or(for_memory(machine.memory, max_memory).max(for_devices)) {
+        Some(bits) if bits > available => Err(Error::unsupported(format!(
+            "the guest needs {bits} physical address bits, and this host's CPU has {available}"
+        ))
+        .hint("use another node, or lower the VM's max_memory")),
+        bits => Ok(bits),
+    }
+}
+
+fn for_memory(memory: Bytes, max_memory: Bytes) -> Option<u32> {
+    // QEMU leaves a GiB for the alignment of each memory module.
+    let alignment = if max_memory > memory { Bytes::gib(DIMM_SLOTS as u64 + 1).0 } else { 0 };
+    let end = max_memory.0 + alignment + PCI_WINDOWS.0;
+    if end <= RESERVED_START.0 {
+        return None;
+    }
+
+    // The firmware takes the last eighth of the address space for PCI devices.
+    Some(((RELOCATED.0 + end) / 7 * 8).next_power_of_two().ilog2())
+}
+
+/// Reads `address sizes : 46 bits physical, 48 bits virtual`. Without that line, QEMU decides.
+fn host_bits() -> u32 {
+    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let before = info.split_once(" bits physical").map(|(before, _)| before);
+    before.and_then(|text| text.rsplit(' ').next()?.parse().ok()).unwrap_or(BITS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_memory_beyond_the_default_address_space_adds_bits() {
+        let bits = [896, 1024, 4096, 16_384].map(|gib| for_memory(Bytes::gib(1), Bytes::gib(gib)));
+        assert_eq!(bits, [None, Some(42), Some(43), Some(45)]);
+    }
+}
