@@ -192,6 +192,37 @@ pub(crate) fn cells(host: &[Cell], vm: &Object<Vm>) -> Vec<GuestCell> {
     }
 }
 
+/// The number of NUMA nodes for a guest that starts now, if it gets several.
+///
+/// They rule out hot-plug, so a VM that is only split because the host is full does not get them.
+pub(crate) fn guest_node_count(host: &[Cell], vm: &Object<Vm>) -> Option<u32> {
+    let spec = &vm.spec;
+    let fits =
+        |cell: &Cell| spec.memory <= cell.memory && spec.cpus as usize <= cell.cpus.iter().count();
+    let is_exposed = match spec.numa {
+        NumaPolicy::Strict => true,
+        NumaPolicy::Preferred => spec.driver.is_qemu() && !host.iter().any(fits),
+        NumaPolicy::Interleave => false,
+    };
+    u32::try_from(shares(vm).len()).ok().filter(|count| is_exposed && *count > 1)
+}
+
+/// Even NUMA nodes for a guest that is not `strict`. They are the same on every host, and their
+/// memory comes from the cell of the CPU that first touches it.
+pub(crate) fn unbound_cells(count: u32, cpus: u32, memory: Bytes) -> Vec<GuestCell> {
+    const HUGE_PAGE: u64 = 2 * Bytes::MIB;
+
+    let share = memory.0 / u64::from(count) / HUGE_PAGE * HUGE_PAGE;
+    let remainder = memory.0 - share * u64::from(count);
+    let cell = |number| GuestCell {
+        cpus: cpus / count + u32::from(number < cpus % count),
+        memory: Bytes(if number == 0 { share + remainder } else { share }),
+        from: Vec::new(),
+        policy: NumaPolicy::Preferred,
+    };
+    (0..count).map(cell).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use novacron_model::compute::vm::{Placement, VmSpec, VmStatus};

@@ -335,6 +335,10 @@ impl Args {
 }
 
 fn backend(id: &str, cell: &GuestCell) -> Value {
+    if cell.from.is_empty() {
+        return json!({"qom-type": "memory-backend-ram", "id": id, "size": cell.memory.0});
+    }
+
     let policy = match cell.policy {
         NumaPolicy::Preferred => "preferred",
         NumaPolicy::Strict => "bind",

@@ -34,6 +34,7 @@ use crate::assignments;
 use crate::cluster::lease::LeaseState;
 use crate::cluster::rejoin;
 use crate::cluster::stop_guests;
+use crate::compute::affinity::guest_node_count;
 use crate::node::Node;
 use crate::report;
 use crate::storage::image::replicate;
@@ -119,7 +120,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
     };
     while !actor.node.shutdown.is_cancelled() {
         actor.slot.clear_wakeup();
-        let next = actor.reconcile().await.unwrap_or_else(|error| {
+        let next = Box::pin(actor.reconcile()).await.unwrap_or_else(|error| {
             tracing::warn!(vm = %actor.slot.object_key(), %error, "cannot reconcile VM; retrying");
             Next::BackOff
         });
@@ -395,6 +396,8 @@ impl Actor {
             snapshots: &observations.snapshots,
             cpu: observations.cpu.as_ref(),
             platform: observations.platform.as_ref(),
+            numa_nodes: guest_node_count(&node.config.host.cells, vm)
+                .filter(|_| node.has_version(version::LARGE_GUESTS)),
             nics: &observations.nics,
             hold: None,
             predecessor: None,

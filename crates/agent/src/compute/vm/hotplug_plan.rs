@@ -27,9 +27,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_mins(10));
 
 /// The layout of a guest that starts now.
-pub fn boot_layout(vm: &Object<Vm>) -> Option<Layout> {
+pub fn boot_layout(vm: &Object<Vm>, numa_nodes: Option<u32>) -> Option<Layout> {
     let cells = vm.status.placement.as_ref().map_or(0, |placement| placement.cells.len());
-    Layout::at_boot(&vm.spec, vm.spec.numa == NumaPolicy::Strict && cells > 1)
+    let fixed_size = numa_nodes.is_some() || (vm.spec.numa == NumaPolicy::Strict && cells > 1);
+    Some(Layout { numa_nodes, ..Layout::at_boot(&vm.spec, fixed_size)? })
 }
 
 fn layout_mut(runtime: &mut Runtime) -> Option<&mut Layout> {

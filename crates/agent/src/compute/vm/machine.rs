@@ -239,6 +239,10 @@ pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> M
     if let [only] = &mut machine.cells[..] {
         (only.cpus, only.memory) = (layout.boot_cpus, layout.boot_memory);
     }
+    if let Some(count) = layout.numa_nodes.filter(|_| machine.cells.len() < 2) {
+        machine.cells = affinity::unbound_cells(count, layout.boot_cpus, layout.boot_memory);
+    }
+
     let max_cpus = hardware.max_cpus.filter(|_| !layout.fixed_size).unwrap_or(machine.cpus);
     let max_memory = hardware.max_memory.filter(|_| !layout.fixed_size).unwrap_or(machine.memory);
     if let Boot::Kernel { cmdline, .. } = &mut machine.boot

@@ -235,7 +235,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             runtime.failure = None;
             let cpu = view.cpu.cloned();
             let platform = view.platform.cloned();
-            let layout = super::hotplug_plan::boot_layout(view.vm);
+            let layout = super::hotplug_plan::boot_layout(view.vm, view.numa_nodes);
             runtime.hardware = Some(Hardware { cpu, platform, layout, ..view.vm.spec.hardware() });
             runtime.done.restart = view.vm.status.orders.restart;
             let paused = view.vm.spec.run == Run::Paused;

@@ -52,6 +52,7 @@ struct Fixture {
 impl Fixture {
     fn view(&self) -> View<'_> {
         View {
+            numa_nodes: None,
             node: self.node,
             boot_id: self.boot,
             vm: &self.vm,

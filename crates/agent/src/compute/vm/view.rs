@@ -38,6 +38,8 @@ pub struct View<'a> {
     pub cpu: Option<&'a Cpu>,
     /// The machine type that a guest would start with now.
     pub platform: Option<&'a Platform>,
+    /// The NUMA nodes of a guest that starts now, if it gets several.
+    pub numa_nodes: Option<u32>,
     /// The live guest's NICs; empty if they could not be observed.
     pub nics: &'a [Nic],
     /// Set while all guests of the node must be shut down.

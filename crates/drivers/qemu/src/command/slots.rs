@@ -55,7 +55,9 @@ impl Args {
         }
         // QEMU merges repeated `-smp` and `-m` options.
         let HotplugSlots { cpus, max_cpus, max_memory, layout } = slots;
-        self.option("-smp", format!("cpus={cpus},maxcpus={max_cpus},sockets=1,threads=1"));
+        let sockets =
+            layout.numa_nodes.filter(|nodes| max_cpus.is_multiple_of(*nodes)).unwrap_or(1);
+        self.option("-smp", format!("cpus={cpus},maxcpus={max_cpus},sockets={sockets},threads=1"));
         if *max_memory > machine.memory {
             self.option("-m", format!("slots={DIMM_SLOTS},maxmem={}k", max_memory.0 / 1024));
         }

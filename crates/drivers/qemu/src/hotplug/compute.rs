@@ -55,7 +55,7 @@ impl Guest {
     pub(super) async fn cpu_slots(&self) -> Result<Vec<Value>> {
         let slots = self.call("query-hotpluggable-cpus", Value::Null).await?;
         let mut slots = slots.as_array().cloned().unwrap_or_default();
-        slots.sort_by_key(|slot| slot["props"]["core-id"].as_u64());
+        slots.sort_by_key(|slot| ["socket-id", "core-id"].map(|id| slot["props"][id].as_u64()));
         Ok(slots)
     }
 
