@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use novacron_control::cluster::member::{register, start_over, version};
 use novacron_control::commit_error;
-use novacron_model::cluster::node::NodeSpec;
 use novacron_model::{Name, Result};
 use novacron_store::version::KNOWN;
 use novacron_store::{CommitError, Snapshot, Store, Txn};
@@ -90,7 +89,7 @@ pub async fn register_node(store: &dyn Store, node: &Name) -> Result<()> {
             clock::now(),
             uid,
             node,
-            NodeSpec::default(),
+            novacron_control::cluster::node::initial_spec(&state),
         )?;
         if txn.is_empty() {
             return Ok(());

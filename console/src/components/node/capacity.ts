@@ -12,11 +12,12 @@ export function capacityOf(node: Node): Capacity {
   const { report, remote } = node.status
   // A remote hypervisor applies its own overcommit rules.
   if (!report) return { cpu: (remote?.host.cpus ?? 0) * 1000, memory: remote?.host.memory ?? 0 }
+
+  const beyondSmallHost = Math.max(0, report.memory - 64 * 2 ** 30)
+  const reserved = node.spec.memory_reserved + (node.spec.count_overhead ? beyondSmallHost / 50 : 0)
   return {
     cpu: Math.floor(report.cpus * 1000 * node.spec.cpu_overcommit),
-    memory: Math.floor(
-      Math.max(0, report.memory - node.spec.memory_reserved) * node.spec.memory_overcommit,
-    ),
+    memory: Math.floor(Math.max(0, report.memory - reserved) * node.spec.memory_overcommit),
   }
 }
 

@@ -5,6 +5,7 @@ import { replaceEntries } from '../../api/mergePatch'
 import { patchObject } from '../../api/objects'
 import { useList } from '../../api/queries'
 import type { Node } from '../../api/types'
+import { Checkbox } from '../../components/form/Checkbox'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import {
@@ -27,6 +28,8 @@ export function NodeSettings({ node, onClose }: { node: Node; onClose: () => voi
     memory: String(old.spec.memory_overcommit),
     reserved: bytesFlag(old.spec.memory_reserved),
   })
+  // The server omits the switch if it is off.
+  const [countsOverhead, setCountsOverhead] = useState('count_overhead' in old.spec)
   const submit = async () => {
     const labels = Object.fromEntries(readPairs('meta.labels', values.labels))
     const reserved = values.reserved.trim()
@@ -34,6 +37,7 @@ export function NodeSettings({ node, onClose }: { node: Node; onClose: () => voi
       zone: values.zone.trim() || null,
       cpu_overcommit: requiredNumberField('spec.cpu_overcommit', values.cpu),
       memory_overcommit: requiredNumberField('spec.memory_overcommit', values.memory),
+      count_overhead: countsOverhead,
       memory_reserved:
         reserved === '0' ? 0 : quantityField('spec.memory_reserved', reserved, 'memory'),
     }
@@ -78,6 +82,13 @@ export function NodeSettings({ node, onClose }: { node: Node; onClose: () => voi
             label="Memory reserved for the host"
             {...bind('reserved', problem, 'spec.memory_reserved')}
           />
+          <div className="sm:col-span-2">
+            <Checkbox
+              label="Count QEMU’s memory for each guest, and reserve more on a large host"
+              checked={countsOverhead}
+              onChange={setCountsOverhead}
+            />
+          </div>
         </div>
       )}
     </FormDialog>

@@ -61,6 +61,7 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     Column::detail("CPU overcommit", |node| text(&node.spec.cpu_overcommit)),
     Column::detail("Memory overcommit", |node| text(&node.spec.memory_overcommit)),
     Column::detail("Memory reserved", |node| size(node.spec.memory_reserved)),
+    Column::detail("Counts overhead", |node| text(&node.spec.count_overhead)),
     Column::detail("Zone", |node| text(&node.spec.zone)),
     Column::detail("Accelerator reason", accelerator_reasons),
     Column::detail("Guests", guest_hold),
@@ -148,6 +149,9 @@ pub struct SetArgs {
     /// Memory reserved for the host
     #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory_reserved: Option<Bytes>,
+    /// Count QEMU's own memory for each guest, and reserve more on a large host
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    count_overhead: Option<bool>,
     /// Failure domain, such as a rack or room; voters are spread across zones; "" for none
     #[arg(long)]
     zone: Option<String>,
@@ -182,6 +186,7 @@ async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
     let mut spec = json!({});
     put(&mut spec, "cpu_overcommit", args.cpu_overcommit);
     put(&mut spec, "memory_overcommit", args.memory_overcommit);
+    put(&mut spec, "count_overhead", args.count_overhead);
     put(&mut spec, "memory_reserved", args.memory_reserved.map(|bytes| bytes.0));
     let zone = args.zone.map(|zone| if zone.is_empty() { Value::Null } else { zone.into() });
     put(&mut spec, "zone", zone);

@@ -4,7 +4,7 @@ use novacron_model::cluster::node::{Hold, NodeSpec, NodeStatus};
 use novacron_model::request::{Draft, StopRequest};
 use novacron_model::units::Measure;
 use novacron_model::{Error, Level, Meta, Node, Object, Result, Time, key, name::Name};
-use novacron_store::version::GUEST_TIMEOUTS;
+use novacron_store::version::{GUEST_TIMEOUTS, LARGE_GUESTS};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -118,18 +118,40 @@ pub(super) fn put_hold_section(
     object::put_section(txn, state, &node_key, HOLD, hold, Vec::new())
 }
 
+/// The spec of a node that registers now. An upgraded cluster keeps its accounting, in which its VMs
+/// are known to fit.
+pub fn initial_spec(state: &Snapshot) -> NodeSpec {
+    let nodes = object::list::<Node>(state, None);
+    let mut hosts = nodes.iter().filter(|node| node.status.remote.is_none());
+    let count_overhead =
+        version::is_active(state, LARGE_GUESTS) && hosts.all(|node| node.spec.count_overhead);
+    NodeSpec { count_overhead, ..NodeSpec::default() }
+}
+
 impl Resource for Node {
     fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
         Err(Error::unsupported("nodes cannot be created directly")
             .hint("run `novacron server` on the machine; the node registers itself"))
     }
 
-    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
         if old.spec.memory_reserved != new.spec.memory_reserved {
             let checked = Measure::Memory.check_unitless(new.spec.memory_reserved.0);
             checked.map_err(|error| error.at("spec.memory_reserved"))?;
         }
-        check(&new.spec)
+        if new.spec.count_overhead {
+            version::require(request.state, LARGE_GUESTS, "this setting")
+                .map_err(|error| error.at("spec.count_overhead"))?;
+        }
+        check(&new.spec)?;
+
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(

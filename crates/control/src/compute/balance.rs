@@ -13,7 +13,7 @@ use novacron_model::compute::balance::{Balance, BalanceLoad, Move, VmUsage};
 use novacron_model::compute::driver::Capability;
 use novacron_model::request::BalanceRequest;
 use novacron_model::tenancy::project::PlacementPolicy;
-use novacron_model::{Bytes, Error, MilliCpu, Name, Node, Object, Project, Result, Time, Vm};
+use novacron_model::{Error, MilliCpu, Name, Node, Object, Project, Result, Time, Vm};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::ProjectRef;
@@ -239,7 +239,7 @@ struct Candidate {
 /// The CPUs and memory of a node without overcommitment.
 fn physical_size(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
-    let memory = Bytes(report.memory.0.saturating_sub(node.spec.memory_reserved.0));
+    let memory = node.spec.available_memory(report.memory);
     Some(Capacity { cpu: MilliCpu(u64::from(report.cpus) * 1000), memory })
 }
 

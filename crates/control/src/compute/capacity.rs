@@ -30,7 +30,7 @@ pub struct Capacity {
 /// The allocatable capacity of a node; `None` until the node has reported.
 pub fn of(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
-    let memory = report.memory.0.saturating_sub(node.spec.memory_reserved.0);
+    let memory = node.spec.available_memory(report.memory).0;
     Some(Capacity {
         cpu: MilliCpu(scaled(u64::from(report.cpus) * 1000, node.spec.cpu_overcommit)),
         memory: Bytes(scaled(memory, node.spec.memory_overcommit)),
@@ -120,7 +120,20 @@ impl VmAllocation {
 /// The CPU and memory that a VM is charged on a node.
 pub(crate) fn charged_size(node: &Object<Node>, request: &ResourceRequest) -> Capacity {
     let cpu_cost = if request.pinned { pinned_cpu_cost(node).0 } else { 1000 };
-    Capacity { cpu: MilliCpu(u64::from(request.cpus) * cpu_cost), memory: request.memory }
+    let memory = Bytes(request.memory.0 + qemu_overhead(node, request).0);
+    Capacity { cpu: MilliCpu(u64::from(request.cpus) * cpu_cost), memory }
+}
+
+/// The memory of QEMU itself, its vCPU threads, and the host's and KVM's page tables for the guest.
+fn qemu_overhead(node: &Object<Node>, request: &ResourceRequest) -> Bytes {
+    let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
+    let runs_qemu = request.is_qemu && drivers.any(|report| report.driver == "qemu");
+
+    // An allocation on huge pages must equal the pages that the guest takes.
+    if !node.spec.count_overhead || !runs_qemu || request.huge_pages {
+        return Bytes(0);
+    }
+    Bytes::mib(64 + 8 * u64::from(request.cpus) + request.memory.0 / Bytes::MIB / 256)
 }
 
 /// The cost of a pinned CPU: the whole overcommitted capacity of one physical CPU.
@@ -183,7 +196,7 @@ pub(crate) fn fits_page_size(
 }
 
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
-/// if the VM now needs less, if the node's overcommit has changed the cost of its pinned CPUs, or
+/// if the VM now needs less, if the node's settings have changed what it is charged, or
 /// if the node has since reported NUMA cells. Returns `None` if nothing changes or the new
 /// allocation does not fit.
 pub(crate) fn corrected_allocation(
@@ -195,7 +208,8 @@ pub(crate) fn corrected_allocation(
 ) -> Option<(VmAllocation, Vec<CounterAdd>)> {
     let size = charged_size(node, request);
     let shrinks = size.cpu < placement.cpu || size.memory < placement.memory;
-    let costs_more = request.pinned && size.cpu > placement.cpu;
+    let costs_more = (request.pinned && size.cpu > placement.cpu)
+        || (node.spec.count_overhead && size.memory > placement.memory);
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let uncounted = has_cells && placement.cells.is_empty();
     let repaged = gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;

@@ -107,6 +107,10 @@ pub struct NodeSpec {
     /// Memory reserved for the host.
     #[serde(default = "memory_reserved")]
     pub memory_reserved: Bytes,
+    /// Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to
+    /// the host's reserve. A new node has it if all other nodes do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub count_overhead: bool,
     /// The node's failure domain, such as a room, rack or power circuit. Voters are spread across
     /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,8 +123,18 @@ impl Default for NodeSpec {
             cpu_overcommit: cpu_overcommit(),
             memory_overcommit: memory_overcommit(),
             memory_reserved: memory_reserved(),
+            count_overhead: false,
             zone: None,
         }
+    }
+}
+
+impl NodeSpec {
+    /// The part of a host's `physical` memory that guests may use, before overcommit.
+    pub fn available_memory(&self, physical: Bytes) -> Bytes {
+        let beyond_small_host = physical.0.saturating_sub(Bytes::gib(64).0);
+        let scaled_reserve = if self.count_overhead { beyond_small_host / 50 } else { 0 };
+        Bytes((physical.0 - scaled_reserve).saturating_sub(self.memory_reserved.0))
     }
 }
 

@@ -40,7 +40,7 @@ pub fn memory(node: &Object<Node>) -> Option<Capacity> {
         return Some(Capacity::of_remote_host(allocated, remote.host.memory.to_string()));
     }
     let physical = node.status.report.as_ref()?.memory.0;
-    let available = physical.saturating_sub(node.spec.memory_reserved.0);
+    let available = node.spec.available_memory(Bytes(physical)).0;
     Some(Capacity {
         allocated: node.status.allocated.memory.to_string(),
         allocatable: Bytes(overcommit(available, node.spec.memory_overcommit)).to_string(),

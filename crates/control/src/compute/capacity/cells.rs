@@ -84,13 +84,14 @@ pub(crate) struct ResourceRequest {
     pub pinned: bool,
     /// Use huge pages if the node has enough.
     pub huge_pages: bool,
+    pub is_qemu: bool,
 }
 
 impl ResourceRequest {
     pub fn of(spec: &VmSpec) -> Self {
         let VmSpec { cpus, memory, numa, pinned, .. } = *spec;
         let huge_pages = spec.tuning.is_some_and(|tuning| tuning.huge_pages);
-        Self { cpus, memory, numa, pinned, huge_pages }
+        Self { cpus, memory, numa, pinned, huge_pages, is_qemu: spec.driver.is_qemu() }
     }
 
     /// Splits the request into even parts of whole MiB, larger parts first.

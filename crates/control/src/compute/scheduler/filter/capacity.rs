@@ -6,7 +6,7 @@ pub(super) fn memory<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let requested = request.size.memory;
+    let requested = candidate.size(request).memory;
     if candidate.limit(request).memory < requested {
         Err(Rejection::Memory(requested))
     } else {
