@@ -1,11 +1,15 @@
 //! Bandwidth limits and progress of long operations.
 
+mod pressure;
+
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use self::pressure::MemoryPressure;
 
 /// Controls one backup, restore, verification or sync.
 #[derive(Debug, Clone, Default)]
@@ -45,22 +49,34 @@ impl Progress {
 
 /// The unused time that may be made up for in a burst.
 const BURST: Duration = Duration::from_millis(100);
+/// The rate of background work on a host that is short of memory. Its reads and writes fill the page
+/// cache, for which the kernel reclaims the guests' memory.
+const PRESSURE_LIMIT: NonZeroU64 = NonZeroU64::new(8 << 20).unwrap();
 
 /// Limits an average rate in bytes per second.
 #[derive(Debug)]
 pub struct Throttle {
     limit: Option<NonZeroU64>,
     due: Instant,
+    pressure: Option<MemoryPressure>,
 }
 
 impl Throttle {
     pub fn new(limit: Option<NonZeroU64>) -> Self {
-        Self { limit, due: Instant::now() }
+        Self { limit, due: Instant::now(), pressure: None }
+    }
+
+    /// For work that no guest waits for. It slows down while the host is short of memory.
+    pub(crate) fn background(limit: Option<NonZeroU64>) -> Self {
+        Self { pressure: Some(MemoryPressure::default()), ..Self::new(limit) }
     }
 
     /// Waits until `bytes` more are within the limit.
     pub async fn admit(&mut self, bytes: u64) {
-        let Some(limit) = self.limit else { return };
+        let must_yield = self.pressure.as_mut().is_some_and(MemoryPressure::is_high);
+        let limits = self.limit.into_iter().chain(must_yield.then_some(PRESSURE_LIMIT));
+        let Some(limit) = limits.min() else { return };
+
         let now = Instant::now();
         let cost = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / limit);
         self.due = self.due.max(now.checked_sub(BURST).unwrap_or(now)) + cost;

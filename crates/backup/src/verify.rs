@@ -167,7 +167,7 @@ impl<'a> Verifier<'a> {
         self.transfer.progress.add_total(packs.iter().map(|pack| pack.size).sum());
 
         let namespace = self.namespace;
-        let mut throttle = Throttle::new(self.transfer.bandwidth_limit);
+        let mut throttle = Throttle::background(self.transfer.bandwidth_limit);
         let mut results = stream::iter(packs)
             .map(|pack| async move { (read_pack(namespace, &pack.name).await, pack) })
             .buffer_unordered(PARALLEL_PACKS);

@@ -43,7 +43,7 @@ impl PackWriter {
             uploads: JoinSet::new(),
             segment: SegmentWriter::default(),
             indexed_at: Instant::now(),
-            throttle: Throttle::new(transfer.bandwidth_limit),
+            throttle: Throttle::background(transfer.bandwidth_limit),
             stored_bytes: 0,
             pack_names: Vec::new(),
         }

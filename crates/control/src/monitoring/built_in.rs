@@ -50,6 +50,7 @@ pub const ALL: &[BuiltIn] = &[
     host_health::NIC_DOWN,
     host_health::CLOCK_SKEW,
     host_health::NETWORK_DOWN,
+    host_health::MEMORY_PRESSURE,
     checks::POOL_FILLING,
     replication::DEGRADED,
     san::DEGRADED,
@@ -86,6 +87,7 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (host_health::DISK_FAILING.name, host_health::is_supported),
     (host_health::NIC_DOWN.name, host_health::is_supported),
     (host_health::CLOCK_SKEW.name, host_health::is_supported),
+    (host_health::MEMORY_PRESSURE.name, host_health::supports_memory_pressure),
     (interruptions::RULE.name, interruptions::is_supported),
     (host_health::NETWORK_DOWN.name, interruptions::is_supported),
 ];
@@ -98,9 +100,9 @@ pub(super) fn is_reserved(name: &str) -> bool {
 
 /// The definition of a stored rule, if it is built in.
 pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
-    // A user's rule always has a query.
-    let is_numbered =
-        |known: &BuiltIn| rule.spec.expr.is_empty() && rule.name().starts_with(known.name);
+    // A user's rule always has a query and another owner.
+    let is_installed = rule.spec.expr.is_empty() || rule.meta.owner == OWNER;
+    let is_numbered = |known: &BuiltIn| is_installed && rule.name().starts_with(known.name);
     let is_stored_as_rule = |known: &&BuiltIn| {
         if is_reserved(known.name) { known.name == rule.name() } else { is_numbered(known) }
     };

@@ -1,4 +1,4 @@
-//! The built-in rules for the disks, networks and clocks of the hosts.
+//! The built-in rules for the disks, memory, networks and clocks of the hosts.
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::alert::Severity;
@@ -39,6 +39,21 @@ pub(super) const NETWORK_DOWN: BuiltIn = BuiltIn {
     pending: Seconds(60),
     check: Check::Source,
 };
+
+pub(super) const MEMORY_PRESSURE: BuiltIn = BuiltIn {
+    name: "memory-pressure",
+    description: "The processes of a host wait for memory more than a tenth of the time.",
+    severity: Severity::Warning,
+    pending: Seconds(60),
+    check: Check::Query {
+        expr: r#"rate(novacron_node_pressure_seconds_total{resource="memory"}[3m]) > 0.1"#,
+        summary: "node {{ $labels.node }} is short of memory",
+    },
+};
+
+pub(super) fn supports_memory_pressure(state: &Snapshot) -> bool {
+    version::active(state.state()) >= version::LARGE_GUESTS
+}
 
 /// An older leader would take these rules for users' rules without a query.
 pub(super) fn is_supported(state: &Snapshot) -> bool {
