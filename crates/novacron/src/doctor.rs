@@ -1,5 +1,6 @@
 //! `novacron doctor`: prints the results of the `host` checks and the commands that fix problems.
 
+mod limits;
 mod replication;
 
 use std::io::{IsTerminal, stdout};
@@ -48,6 +49,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     .await;
     findings.extend(crate::network::findings(&config, &data_dir));
     findings.extend(replication::findings(&data_dir).await);
+    findings.extend(limits::findings(&data_dir));
     findings.extend(ipmi_finding().await);
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &data_dir, &mut findings).await;
