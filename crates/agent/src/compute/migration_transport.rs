@@ -64,6 +64,8 @@ struct TransferEntry {
     number: u64,
     stop: CancellationToken,
     active: bool,
+    /// Each file that is being received holds a clone. Several arrive at once.
+    incoming_files: Arc<()>,
     halt_notice: Option<HaltNotice>,
     outcome: Option<TransferResult>,
     /// File bytes sent so far, and in total.
@@ -99,7 +101,14 @@ impl HaltNotice {
 
 impl Transfers {
     pub fn is_active(&self, vm: Uuid) -> bool {
-        self.lock().get(&vm).is_some_and(|entry| entry.active)
+        self.lock()
+            .get(&vm)
+            .is_some_and(|entry| entry.active || Arc::strong_count(&entry.incoming_files) > 1)
+    }
+
+    /// Keeps the VM's transfer active until the result is dropped, even if a later one ends first.
+    fn hold_for_file(&self, vm: Uuid) -> Arc<()> {
+        self.lock().entry(vm).or_default().incoming_files.clone()
     }
 
     pub fn halt_notice(&self, vm: Uuid) -> Option<HaltNotice> {
@@ -159,9 +168,11 @@ impl TransferGuard {
         let (stop, shutdown) = (node.shutdown.child_token(), node.shutdown.clone());
         let number = {
             let mut entries = transfers.lock();
-            let number = entries.get(&vm).map_or(0, |previous| previous.number) + 1;
+            let TransferEntry { number, incoming_files, .. } =
+                entries.remove(&vm).unwrap_or_default();
+            let number = number + 1;
             let entry = TransferEntry { number, stop: stop.clone(), ..TransferEntry::default() };
-            entries.insert(vm, TransferEntry { active: true, ..entry });
+            entries.insert(vm, TransferEntry { active: true, incoming_files, ..entry });
             number
         };
         Self { transfers, actors, vm, key: key.clone(), number, stop, shutdown }

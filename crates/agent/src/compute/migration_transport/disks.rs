@@ -10,6 +10,7 @@
 //! then mirrored into it.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use novacron_driver::{Duplex as GuestStream, Mirror, TransferState};
 use novacron_driver::{Handle, Hypervisor};
 use novacron_model::compute::vm::{Migration, MigrationStats, SideState};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
-use novacron_store::{Key, object};
+use novacron_store::{Key, object, version};
 use tokio::io::{self, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
@@ -36,6 +37,7 @@ use crate::node::Node;
 
 /// Interval for polling whether mirrors are in sync, or the migration is still active.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PARALLEL_FILES: usize = 4;
 
 /// Running disk mirrors. Their data is relayed while other work runs in `run_with`.
 pub(super) struct Mirrors {
@@ -55,7 +57,11 @@ impl Mirrors {
             // Both hypervisors see how the stream ended.
             let _ = transfer_disks(&mut stream, &mut remote).await;
         };
-        self.relays.push(relay.boxed());
+
+        // As a task, each relay encrypts on a core of its own. Dropping the handle ends it.
+        let (task, handle) = relay.remote_handle();
+        tokio::spawn(task);
+        self.relays.push(handle.boxed());
         self.run_with(started).await
     }
 
@@ -109,7 +115,7 @@ pub(super) fn millis(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Sends disk files to the target, one at a time.
+/// Sends disk files to the target.
 pub(crate) fn send_files(
     node: &Node,
     key: &Key,
@@ -119,8 +125,10 @@ pub(crate) fn send_files(
 ) {
     let guard = TransferGuard::start(node, vm, key);
     let target = TargetClient::new(node, key, migration);
+    // An older target does not wait for all files before it cleans up after a rollback.
+    let parallel = if node.has_version(version::LARGE_VOLUMES) { PARALLEL_FILES } else { 1 };
     node.spawn(async move {
-        guard.run(target.task, send_each_file(&guard, &target, &files)).await;
+        guard.run(target.task, send_each_file(&guard, &target, &files, parallel)).await;
     });
 }
 
@@ -128,34 +136,45 @@ async fn send_each_file(
     guard: &TransferGuard,
     target: &TargetClient,
     files: &[DiskFile],
+    parallel: usize,
 ) -> Result<MigrationStats> {
-    let (started_at, mut sent) = (Instant::now(), 0);
+    let started_at = Instant::now();
     let total = files.iter().map(|file| file.used.0).sum();
+    let sent = AtomicU64::new(0);
+    let count =
+        |bytes| guard.record_progress(sent.fetch_add(bytes, Ordering::Relaxed) + bytes, total);
+
+    let mut running = FuturesUnordered::new();
+    for file in files {
+        if running.len() == parallel {
+            running.next().await.transpose()?;
+        }
+        running.push(send_file(target, file, &count));
+    }
+    while running.next().await.transpose()?.is_some() {}
+
+    let bytes = Bytes(sent.load(Ordering::Relaxed));
+    Ok(MigrationStats { total_ms: millis(started_at), downtime_ms: 0, bytes, passes: 1 })
+}
+
+/// Returns when the target has stored the file. `count` gets the size of each chunk.
+async fn send_file(target: &TargetClient, file: &DiskFile, count: impl Fn(u64)) -> Result<()> {
     let broken = |error: io::Error| {
         Error::unavailable(format!("the stream to node \"{}\" broke: {error}", target.to))
     };
-    for file in files {
-        let mut connection = target.connect(StreamKind::File(file.uid)).await?;
-        let mut content =
-            file.pool.volumes().require_transfers()?.send_volume(file.uid, file.format).await?;
-        while let Some(chunk) = content.next().await {
-            let chunk = chunk?;
-            connection.write_all(&chunk).await.map_err(broken)?;
-            sent += u64::try_from(chunk.len()).unwrap_or(0);
-            guard.record_progress(sent, total);
-        }
-        connection.shutdown().await.map_err(broken)?;
-        let response: StreamResponse = read_json(&mut connection).await.map_err(broken)?;
-        if let Some(error) = response.refused {
-            return Err(error);
-        }
+
+    let mut connection = target.connect(StreamKind::File(file.uid)).await?;
+    let mut content =
+        file.pool.volumes().require_transfers()?.send_volume(file.uid, file.format).await?;
+    while let Some(chunk) = content.next().await {
+        let chunk = chunk?;
+        connection.write_all(&chunk).await.map_err(broken)?;
+        count(chunk.len() as u64);
     }
-    Ok(MigrationStats {
-        total_ms: millis(started_at),
-        downtime_ms: 0,
-        bytes: Bytes(sent),
-        passes: 1,
-    })
+
+    connection.shutdown().await.map_err(broken)?;
+    let response: StreamResponse = read_json(&mut connection).await.map_err(broken)?;
+    response.refused.map_or(Ok(()), Err)
 }
 
 /// Receives a disk mirror from node `from`, if its VM is expected.
@@ -199,6 +218,7 @@ pub(super) async fn receive_file(
     };
     // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
     let _guard = TransferGuard::start(node, vm.meta.uid, &request.vm);
+    let _file = node.transfers.hold_for_file(vm.meta.uid);
     let (reader, mut writer) = io::split(connection);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
     let content = ReaderStream::with_capacity(reader, CHUNK_BYTES);
