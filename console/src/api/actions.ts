@@ -127,7 +127,7 @@ export async function rotateVolumeKey({ meta }: Volume): Promise<void> {
 
 export async function moveVolume(
   { meta }: Volume,
-  body: { pool: string; bandwidth?: number; reset_change_tracking: boolean },
+  body: { pool: string; bandwidth?: number; cluster_size?: number; reset_change_tracking: boolean },
 ): Promise<void> {
   cacheTask(
     await request<Task>('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/move`, {

@@ -7,6 +7,7 @@ import type { Volume } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readyOf } from '../../components/vm/snapshots'
+import { ClusterSizeField } from './ClusterSizeField'
 import { encryptedOf, EncryptionField, type Encryption } from './encryption'
 
 export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
@@ -15,13 +16,21 @@ export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () =
   const snapshots = readyOf(vm, useList('snapshot', project).data?.items ?? [])
   const [name, setName] = useState('')
   const [snapshot, setSnapshot] = useState('')
+  const [clusterSize, setClusterSize] = useState<number>()
   const [encryption, setEncryption] = useState<Encryption>('')
   const { pool, format } = volume.spec
+  const isQcow2 = format === 'qcow2'
   const submit = () => {
     const source = { volume: volume.meta.name, ...(snapshot && { snapshot }) }
     return createVolume(project, {
       meta: { name },
-      spec: { source, pool, format, encrypted: encryptedOf(encryption) },
+      spec: {
+        source,
+        pool,
+        format,
+        cluster_size: isQcow2 ? clusterSize : undefined,
+        encrypted: encryptedOf(encryption),
+      },
     })
   }
   return (
@@ -41,6 +50,14 @@ export function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () =
             error={errorAt(problem, 'meta.name')}
             onChange={(e) => setName(e.target.value)}
           />
+          {isQcow2 && (
+            <ClusterSizeField
+              value={clusterSize}
+              onChange={setClusterSize}
+              error={errorAt(problem, 'spec.cluster_size')}
+              defaultLabel="Like the original"
+            />
+          )}
           <EncryptionField
             value={encryption}
             onChange={setEncryption}

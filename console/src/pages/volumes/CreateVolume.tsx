@@ -5,6 +5,7 @@ import { useList } from '../../api/queries'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
+import { ClusterSizeField } from './ClusterSizeField'
 import { encryptedOf, EncryptionField, type Encryption } from './encryption'
 
 export function CreateVolume({ project, onClose }: { project: string; onClose: () => void }) {
@@ -15,11 +16,13 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
   const [pool, setPool] = useState('default')
   const [format, setFormat] = useState<'qcow2' | 'raw'>('qcow2')
   const [image, setImage] = useState('')
+  const [clusterSize, setClusterSize] = useState<number>()
   const [encryption, setEncryption] = useState<Encryption>('')
   const kind = pools.find((item) => item.meta.name === pool)?.spec.kind ?? 'dir'
   const requiredFormat =
     kind === 'dir' ? undefined : ['lvm', 'rbd'].includes(kind) ? 'raw' : 'qcow2'
 
+  const isQcow2 = (requiredFormat ?? format) === 'qcow2'
   const submit = async () => {
     const count = quantityField('spec.size', size, 'storage')
     await createVolume(project, {
@@ -29,6 +32,7 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
         pool,
         format,
         image: image || undefined,
+        cluster_size: isQcow2 ? clusterSize : undefined,
         encrypted: encryptedOf(encryption),
       },
     })
@@ -75,6 +79,14 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
               ]}
             />
           </div>
+          {isQcow2 && (
+            <ClusterSizeField
+              value={clusterSize}
+              onChange={setClusterSize}
+              error={errorAt(problem, 'spec.cluster_size')}
+              defaultLabel="Automatic"
+            />
+          )}
           <EncryptionField
             value={encryption}
             onChange={setEncryption}

@@ -8,6 +8,8 @@ import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
+import { bytesFlag } from '../../components/format'
+import { ClusterSizeField } from './ClusterSizeField'
 
 const labelOf = ({ meta, spec }: Pool): string =>
   `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
@@ -19,16 +21,21 @@ export function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () =>
   )
   const [chosen, setChosen] = useState('')
   const [bandwidth, setBandwidth] = useState('')
+  const [clusterSize, setClusterSize] = useState<number>()
   const [reset, setReset] = useState(false)
   const target = pools.find((pool) => pool.meta.name === chosen) ?? pools[0]
   const pool = target?.meta.name ?? ''
   const becomesRaw =
     volume.spec.format === 'qcow2' && ['lvm', 'rbd'].includes(target?.spec.kind ?? '')
   const resets = becomesRaw && reset
+  const staysQcow2 = volume.spec.format === 'qcow2' && !becomesRaw
+  const convertsTo = staysQcow2 ? clusterSize : undefined
+  const clusterFlag = convertsTo ? ` --cluster-size ${bytesFlag(convertsTo)}` : ''
   const submit = async (): Promise<void> =>
     moveVolume(volume, {
       pool,
       bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth'),
+      cluster_size: convertsTo,
       reset_change_tracking: resets,
     })
   return (
@@ -61,6 +68,14 @@ export function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () =>
             error={errorAt(problem, 'bandwidth')}
             onChange={(event) => setBandwidth(event.target.value)}
           />
+          {staysQcow2 && (
+            <ClusterSizeField
+              value={clusterSize}
+              onChange={setClusterSize}
+              error={errorAt(problem, 'cluster_size')}
+              defaultLabel="Unchanged"
+            />
+          )}
           {becomesRaw && (
             <Checkbox
               label="Move even if the next backup must then read the whole volume"
@@ -69,7 +84,7 @@ export function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () =>
             />
           )}
           <CommandLine
-            text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${resets ? ' --reset-change-tracking' : ''}`}
+            text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${clusterFlag}${resets ? ' --reset-change-tracking' : ''}`}
           />
         </>
       )}
