@@ -14,6 +14,7 @@ import { Performance } from './Performance'
 import { Restart } from './Restart'
 import { Size } from './Size'
 import { StartOrder } from './StartOrder'
+import { Timeouts } from './Timeouts'
 
 export function VmHardware({ vm }: { vm: Vm }) {
   return (
@@ -30,6 +31,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       {supports(vm, 'cdroms') && <Boot vm={vm} />}
       {vm.spec.remote ? <RemoteDevices vm={vm} /> : <Restart vm={vm} />}
       {!vm.spec.remote && <StartOrder vm={vm} />}
+      {!vm.spec.remote && <Timeouts vm={vm} />}
     </div>
   )
 }
