@@ -217,6 +217,22 @@ function Actions({ volume }: { volume: Volume }) {
   )
 }
 
+/** The server omits an empty list. */
+const warningsOf = ({ status }: { status: Partial<Volume['status']> }): string =>
+  status.warnings?.join('\n') ?? ''
+
+const WARNINGS: Column<Volume> = {
+  id: 'warnings',
+  title: 'Warnings',
+  width: 'minmax(8rem,2fr)',
+  sort: warningsOf,
+  cell: (volume) => (
+    <span className="truncate text-warn" title={warningsOf(volume)}>
+      {warningsOf(volume)}
+    </span>
+  ),
+}
+
 export function VolumesPage() {
   const project = useProject()
   const [creating, setCreating] = useState(false)
@@ -224,7 +240,12 @@ export function VolumesPage() {
   const volumes = useList('volume', project)
   const hasReplicas = volumes.data?.items.some((volume) => replicasOf(volume).length > 0) ?? false
   const hasEncrypted = volumes.data?.items.some((volume) => volume.spec.encrypted) ?? false
-  const optional = [...(hasReplicas ? [REPLICAS] : []), ...(hasEncrypted ? [ENCRYPTED] : [])]
+  const hasWarnings = volumes.data?.items.some((volume) => warningsOf(volume)) ?? false
+  const optional = [
+    ...(hasReplicas ? [REPLICAS] : []),
+    ...(hasEncrypted ? [ENCRYPTED] : []),
+    ...(hasWarnings ? [WARNINGS] : []),
+  ]
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
       Create a volume
