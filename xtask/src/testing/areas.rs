@@ -139,6 +139,7 @@ pub const AREAS: &[Area] = &[
         before: &[phases::PUBLIC_DEFINITIONS],
         ..DEFAULTS
     },
+    Area { name: "large", covers: "Terabyte disks and guests, and slow backups", ..DEFAULTS },
     Area {
         name: "metrics",
         covers: "The time-series store, PromQL, the Prometheus API and remote write",

@@ -1,0 +1,124 @@
+//! Snapshots, conversions and exports of terabyte volumes.
+
+use serde_json::Value;
+
+use super::{daemon_with_repository, qemu_io, run, volume_file};
+use crate::backup::fixture::{back_up, rescan_reason};
+use crate::support::daemon::{Daemon, pid_of, run_on_host};
+
+fn cluster_size(daemon: &Daemon, volume: &str) -> u64 {
+    let info =
+        run_on_host("qemu-img", &["info", "-U", "--output=json", &volume_file(daemon, volume)]);
+    serde_json::from_str::<Value>(&info).unwrap()["cluster-size"].as_u64().unwrap()
+}
+
+fn write_mark(daemon: &Daemon, text: &str) {
+    let output = "dd of=/dev/vda bs=1M seek=900000 conv=notrunc,fsync";
+    daemon.sh("web", &format!("printf {text} | {output} 2>/dev/null"));
+}
+
+fn read_mark(daemon: &Daemon) -> String {
+    daemon
+        .sh("web", "dd if=/dev/vda bs=1M skip=900000 count=1 iflag=direct 2>/dev/null | head -c 4")
+}
+
+#[test]
+fn a_guest_with_a_full_terabyte_answers_through_snapshots_and_backups() {
+    let (daemon, _vault) = daemon_with_repository();
+    run(&daemon, "volume create data --size 1TiB");
+
+    // The tables of a disk that has been written once, without the data.
+    let options = format!(
+        "preallocation=metadata,extended_l2=on,cluster_size={}",
+        cluster_size(&daemon, "data")
+    );
+    let file = volume_file(&daemon, "data");
+    run_on_host("qemu-img", &["create", "-f", "qcow2", "-o", &options, &file, "1T"]);
+    run(&daemon, "launch micro web --cpus 1 --memory 256MiB --volume data");
+    write_mark(&daemon, "AAAA");
+
+    std::thread::scope(|scope| {
+        let steps = scope.spawn(|| {
+            run(&daemon, "snapshot create web before");
+            back_up(&daemon, "full");
+            write_mark(&daemon, "BBBB");
+            let incremental = back_up(&daemon, "changes");
+            assert_eq!((rescan_reason(&incremental), &incremental["read"]), ("", &65_536.into()));
+            run(&daemon, "snapshot delete web before --yes");
+        });
+
+        // Unlike `sh`, this fails if the guest agent does not answer.
+        while !steps.is_finished() {
+            run(
+                &daemon,
+                "exec web -n --timeout 8s -- dd if=/dev/vda of=/dev/null count=1 iflag=direct",
+            );
+        }
+    });
+
+    for (backup, byte) in [("full", b'A'), ("changes", b'B')] {
+        run(&daemon, &format!("backup restore {backup} --disk data --name {backup}"));
+        qemu_io(&daemon, backup, &format!("read -P {byte} 900000M 4"));
+        assert_eq!(cluster_size(&daemon, backup), 2 << 20);
+    }
+}
+
+#[test]
+fn a_volume_with_small_clusters_warns_and_is_converted_under_its_guest() {
+    let (daemon, _vault) = daemon_with_repository();
+    let directory = tempfile::tempdir().unwrap();
+    daemon.run(&["pool", "create", "other", "--path", directory.path().to_str().unwrap()]);
+    run(&daemon, "volume create data --size 1GiB --pool other --encrypted");
+    let resized = daemon.cli(&["volume", "resize", "data", "1TiB"]);
+    assert!(String::from_utf8_lossy(&resized.stderr).contains("pauses its guest for about"));
+
+    run(&daemon, "launch micro web --cpus 1 --memory 256MiB --volume data");
+    write_mark(&daemon, "AAAA");
+    back_up(&daemon, "before");
+    let guest = pid_of(&daemon.vm("web"));
+
+    let convert = ["volume", "move", "data", "--pool", "default", "--cluster-size", "2MiB"];
+    run(&daemon, "snapshot create web kept");
+    assert!(daemon.fails_with(4, &convert).contains("would lose snapshot \"web.kept\""));
+    run(&daemon, "snapshot delete web kept --yes");
+    daemon.run(&convert);
+
+    assert_eq!(cluster_size(&daemon, "data"), 2 << 20);
+    assert_eq!((read_mark(&daemon).as_str(), pid_of(&daemon.vm("web"))), ("AAAA", guest));
+    assert!(daemon.json(&["volume", "show", "data"])["status"]["warnings"].is_null());
+    assert_eq!(rescan_reason(&back_up(&daemon, "after")), "");
+
+    // The snapshots and the key of the converted disk work.
+    run(&daemon, "snapshot create web converted");
+    write_mark(&daemon, "BBBB");
+    run(&daemon, "volume rotate-key data");
+    run(&daemon, "snapshot restore web converted --stop --yes");
+    assert_eq!(read_mark(&daemon), "AAAA");
+}
+
+#[test]
+fn a_copy_keeps_the_cluster_size_unless_it_names_another() {
+    let daemon = Daemon::start();
+    run(&daemon, "volume create data --size 100GiB");
+    qemu_io(&daemon, "data", "write -P 7 99G 1000");
+
+    for (name, option, kib) in [("same", "", 256), ("other", " --cluster-size 1MiB", 1024)] {
+        run(&daemon, &format!("volume clone data {name}{option}"));
+        assert_eq!(cluster_size(&daemon, name), kib << 10);
+        qemu_io(&daemon, name, "read -P 7 99G 1000");
+    }
+
+    let odd = daemon.fails_with(2, &["volume", "clone", "data", "odd", "--cluster-size", "96KiB"]);
+    assert!(odd.contains("power of two"), "{odd}");
+}
+
+#[test]
+fn the_refusal_of_a_large_export_names_the_setting() {
+    let daemon = Daemon::start();
+    let file = format!("{}/big.tar", daemon.data().display());
+    run(&daemon, "vm create big --cpus 1 --memory 64MiB --disk 15TiB");
+    daemon.run(&["export", "big", &file]);
+
+    let refused = daemon.cli(&["import", &file, "again"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("max_virtual_size"), "{refused:?}");
+}
