@@ -36,6 +36,8 @@ impl Chooser<'_> {
                 0 => (" --format raw", Content::EMPTY),
                 1 => (" --format raw --image base", Content::IMAGE),
                 2 => (" --image base", Content::IMAGE),
+                3 => (" --cluster-size 256KiB --image base", Content::IMAGE),
+                4 => (" --cluster-size 2MiB", Content::EMPTY),
                 _ => ("", Content::EMPTY),
             };
             let line = format!("volume create {new} --size {DISK_SIZE}{options}");
@@ -55,6 +57,13 @@ impl Chooser<'_> {
         let other_pool = if object["spec"]["pool"] == "cold" { "default" } else { "cold" };
         match operation {
             Operation::RenameVolume => plain(format!("volume rename {volume} {new}")),
+            // An attached volume may have snapshots, which prevent a conversion.
+            Operation::Move
+                if object["spec"]["format"] == "qcow2" && self.view.user_of(object).is_none() =>
+            {
+                let kib = 64 << (self.choices[2] % 6);
+                plain(format!("volume move {volume} --pool {other_pool} --cluster-size {kib}KiB"))
+            }
             Operation::Move => plain(format!("volume move {volume} --pool {other_pool}")),
             Operation::SetLimits => {
                 plain(format!("volume set {volume} --iops {}", 50_000 + self.serial))
