@@ -6003,6 +6003,18 @@ export interface components {
          * @enum {string}
          */
         BackendProtocol: "http" | "http2" | "tcp" | "udp";
+        /** @description A step that continues after its run. Later runs skip that step until it has ended. */
+        BackgroundStep: {
+            /** @description When its run started. */
+            run_started_at: components["schemas"]["Time"];
+            /** @description What the task does. */
+            step: components["schemas"]["PolicyStep"];
+            /**
+             * Format: uuid
+             * @description The ID of the task.
+             */
+            task: string;
+        };
         Backup: {
             /** @description The object's identity, labels and annotations. */
             meta: components["schemas"]["Meta"];
@@ -6059,6 +6071,8 @@ export interface components {
         /** @enum {string} */
         BackupDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
         BackupDisk: {
+            /** @description The cluster size that the volume had, if its spec named one. */
+            cluster_size?: components["schemas"]["Bytes"] | null;
             /** @description The volume was encrypted, and so is one that is restored from it. */
             encrypted?: boolean;
             /** @description The format that the volume had. */
@@ -9647,6 +9661,11 @@ export interface components {
             disks?: components["schemas"]["DiskSlot"][];
             /** @description The guest has several NUMA nodes, so its CPUs and memory cannot change. */
             fixed_size?: boolean;
+            /**
+             * Format: int32
+             * @description The number of those nodes. Each is a socket if they divide the CPUs evenly. Absent for a guest that started before cluster version 6.
+             */
+            numa_nodes?: number | null;
         };
         /**
          * @description SHA-256 over an entry and all earlier entries, in hex.
@@ -9707,6 +9726,8 @@ export interface components {
             since: components["schemas"]["Time"];
             /** @description How guests are shut down. */
             stop: components["schemas"]["StopOrder"];
+            /** @description A VM whose own shutdown timeout is longer gets that, up to 15 minutes. */
+            use_vm_timeouts?: boolean;
         };
         /** @enum {string} */
         HostAction: "update" | "reboot" | "power_off";
@@ -11345,7 +11366,7 @@ export interface components {
         MigrateRequest: {
             /** @description Bandwidth limit for the memory transfer, in bytes per second. Unlimited by default. */
             bandwidth?: components["schemas"]["BytesInput"] | null;
-            /** @description The migration is rolled back if it takes longer. Defaults to ten minutes, plus extra time for storage migration. */
+            /** @description The migration is rolled back if it takes longer. Defaults to ten minutes, and is longer for a large VM and for storage migration. */
             deadline?: components["schemas"]["SecondsInput"] | null;
             /**
              * Format: int64
@@ -11557,6 +11578,8 @@ export interface components {
         MoveRequest: {
             /** @description The limit of the copy in bytes per second, at least 1 MiB; unlimited if absent. */
             bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description Converts a qcow2 volume without snapshots to this cluster size. */
+            cluster_size?: components["schemas"]["BytesInput"] | null;
             /** @description The format in a directory pool. Defaults to the current one, or to qcow2 for a volume from an LVM or RBD pool. */
             format?: components["schemas"]["DiskFormat"] | null;
             /** @description The target pool. */
@@ -11957,6 +11980,8 @@ export interface components {
             version: string;
         };
         NodeSpec: {
+            /** @description Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
+            count_overhead?: boolean;
             /**
              * Format: double
              * @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU.
@@ -11973,6 +11998,8 @@ export interface components {
             zone?: components["schemas"]["Name"] | null;
         };
         NodeSpecPatch: {
+            /** @description Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
+            count_overhead?: boolean | null;
             /** @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU. */
             cpu_overcommit?: number | null;
             /** @description Memory overcommit ratio: allocatable guest memory per byte available to guests. */
@@ -12271,6 +12298,11 @@ export interface components {
         PlacementPolicy: "spread" | "binpack";
         /** @description The machine type and the build-dependent devices of a running guest. */
         Platform: {
+            /**
+             * Format: int32
+             * @description The physical address bits of the guest's CPU, if it needs other than QEMU's default.
+             */
+            address_bits?: number | null;
             /** @description The versioned machine type, such as `pc-q35-7.2`. */
             machine_type: string;
             /** @description The MTU that each NIC has announced to the guest; 1500 if it announces none. Empty until it has been read from the guest's process, and before cluster version 5. */
@@ -12290,6 +12322,8 @@ export interface components {
             vms: components["schemas"]["CoveredVm"][];
         };
         PolicyMaintenance: {
+            /** @description The steps that had not ended when the next run was due. */
+            background_steps?: components["schemas"]["BackgroundStep"][];
             /** @description The same for the second repository. */
             replica_scrubbed?: components["schemas"]["Time"] | null;
             /** @description When the last scrub without a finding started. */
@@ -15279,7 +15313,7 @@ export interface components {
         StopRequest: {
             /** @description Force the VM off when the timeout expires. */
             force?: boolean;
-            /** @description How long to wait for the guest to shut down. Defaults to 60 s. */
+            /** @description How long to wait for the guest to shut down. Defaults to the VM's `shutdown_timeout`; for a node, to at least 90 s. */
             timeout?: components["schemas"]["SecondsInput"] | null;
         };
         /** @enum {string} */
@@ -16573,6 +16607,8 @@ export interface components {
             driver?: components["schemas"]["VmDriver"];
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"];
+            /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
+            freeze_timeout?: components["schemas"]["Seconds"] | null;
             /** @description Placement groups that the VM belongs to. */
             groups?: components["schemas"]["Name"][];
             /** @description High availability: what happens when the VM's node is lost. */
@@ -16621,6 +16657,8 @@ export interface components {
             restart_order?: number;
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"];
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            shutdown_timeout?: components["schemas"]["Seconds"] | null;
             /**
              * Format: uuid
              * @description The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to the VM's UID. It cannot be changed.
@@ -16667,6 +16705,8 @@ export interface components {
             driver?: components["schemas"]["VmDriver"];
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"];
+            /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
+            freeze_timeout?: components["schemas"]["SecondsInput"] | null;
             /** @description Placement groups that the VM belongs to. */
             groups?: components["schemas"]["Name"][];
             /** @description High availability: what happens when the VM's node is lost. */
@@ -16721,6 +16761,8 @@ export interface components {
             restart_policy?: components["schemas"]["RestartPolicy"];
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"];
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            shutdown_timeout?: components["schemas"]["SecondsInput"] | null;
             /**
              * Format: uuid
              * @description The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to the VM's UID. It cannot be changed.
@@ -16766,6 +16808,8 @@ export interface components {
             driver?: components["schemas"]["VmDriver"] | null;
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"] | null;
+            /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
+            freeze_timeout?: components["schemas"]["SecondsInput"] | null;
             /** @description Placement groups that the VM belongs to. */
             groups?: components["schemas"]["Name"][] | null;
             /** @description High availability: what happens when the VM's node is lost. */
@@ -16814,6 +16858,8 @@ export interface components {
             restart_policy?: components["schemas"]["RestartPolicy"] | null;
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"] | null;
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            shutdown_timeout?: components["schemas"]["SecondsInput"] | null;
             /** @description The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to the VM's UID. It cannot be changed. */
             smbios_uuid?: (string | null) | null;
             /** @description Schedule for automatic snapshots. */
@@ -16914,6 +16960,8 @@ export interface components {
             grow_error?: components["schemas"]["Error"] | null;
             /** @description Why the I/O limits could not be applied to the running guest. */
             limit_error?: components["schemas"]["Error"] | null;
+            /** @description The largest file that the pool's file system allows, if the full volume would exceed it. */
+            max_file_size?: components["schemas"]["Bytes"] | null;
             /**
              * Format: int64
              * @description The generation that `error` or `ready` refers to.
@@ -16990,6 +17038,8 @@ export interface components {
             task: string;
             /** @description The target pool. */
             to: components["schemas"]["Name"];
+            /** @description The volume's cluster size in the target pool. */
+            to_cluster_size?: components["schemas"]["Bytes"] | null;
             /** @description The volume's format in the target pool. */
             to_format: components["schemas"]["DiskFormat"];
         };
@@ -17067,6 +17117,8 @@ export interface components {
             volume?: components["schemas"]["Name"];
         };
         VolumeSpec: {
+            /** @description The qcow2 cluster size, a power of two from 64 KiB to 2 MiB. Larger clusters shorten the pause of a snapshot, and slow the first writes after it. Defaults to that of the source, or to one that suits the size. An existing volume without it has 64 KiB. */
+            cluster_size?: components["schemas"]["Bytes"] | null;
             /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
             encrypted?: boolean | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
@@ -17085,6 +17137,8 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecInput: {
+            /** @description The qcow2 cluster size, a power of two from 64 KiB to 2 MiB. Larger clusters shorten the pause of a snapshot, and slow the first writes after it. Defaults to that of the source, or to one that suits the size. An existing volume without it has 64 KiB. */
+            cluster_size?: components["schemas"]["BytesInput"] | null;
             /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
             encrypted?: boolean | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
@@ -17103,6 +17157,8 @@ export interface components {
             source?: components["schemas"]["VolumeSource"] | null;
         };
         VolumeSpecPatch: {
+            /** @description The qcow2 cluster size, a power of two from 64 KiB to 2 MiB. Larger clusters shorten the pause of a snapshot, and slow the first writes after it. Defaults to that of the source, or to one that suits the size. An existing volume without it has 64 KiB. */
+            cluster_size?: components["schemas"]["BytesInput"] | null;
             /** @description Whether the data is encrypted with LUKS, which requires `qcow2`. Defaults to true for a copy of an encrypted volume, and if the pool or the project has `encrypt_volumes`. */
             encrypted?: (boolean | null) | null;
             /** @description The volume's disk format. Defaults to `qcow2`, but volumes in LVM and RBD pools are always `raw`, and those in replicated and SAN pools always `qcow2`. */
@@ -17174,6 +17230,8 @@ export interface components {
             state?: components["schemas"]["VolumeState"];
             /** @description Derived: the last comparison of those copies. */
             verification?: components["schemas"]["ReplicaVerification"] | null;
+            /** @description Derived: problems that the volume will cause as it fills. */
+            warnings?: string[];
         };
         /** @description A node's end of the encrypted overlay. */
         WireGuardStatus: {
