@@ -149,8 +149,8 @@ pub struct MigrateRequest {
     /// Maximum downtime in milliseconds. Defaults to 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_downtime_ms: Option<u64>,
-    /// The migration is rolled back if it takes longer. Defaults to ten minutes, or more for
-    /// much memory and for storage migration.
+    /// The migration is rolled back if it takes longer. Defaults to ten minutes, and is longer
+    /// for a large VM and for storage migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Seconds>,
     /// Whether the migration may use post-copy. Defaults to `auto`.

@@ -28,9 +28,8 @@ options:
     choices: [running, stopped, paused, restarted]
     required: true
   shutdown_timeout:
-    description: How many seconds the guest has to shut down.
+    description: How many seconds the guest has to shut down. Defaults to the VM's setting.
     type: int
-    default: 60
   force:
     description: Power the guest off if it has not shut down by then.
     type: bool
@@ -55,7 +54,7 @@ STATES = ["running", "stopped", "paused", "restarted"]
 OPTIONS = {
     "name": {"type": "str", "required": True},
     "state": {"type": "str", "choices": STATES, "required": True},
-    "shutdown_timeout": {"type": "int", "default": 60},
+    "shutdown_timeout": {"type": "int"},
     "force": {"type": "bool", "default": False},
 }
 

@@ -242,7 +242,7 @@ pub struct Hold {
     pub since: Time,
     /// How guests are shut down.
     pub stop: StopOptions,
-    /// A VM whose own shutdown timeout is longer gets that.
+    /// A VM whose own shutdown timeout is longer gets that, up to 15 minutes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_vm_timeouts: bool,
     /// The hold was released by `start-guests`.
@@ -257,11 +257,13 @@ pub struct Hold {
 impl Hold {
     /// The time for each guest, unless the request gives one.
     pub const DEFAULT_TIMEOUT: Seconds = Seconds(90);
+    /// systemd cuts the shutdown of a host short after 30 minutes.
+    const VM_TIMEOUT_MAX: Seconds = Seconds(900);
 
     /// How the guest of a VM with this spec is shut down.
     pub fn stop_options(&self, spec: &VmSpec) -> StopOptions {
         let own = if self.use_vm_timeouts { spec.stop_options().timeout } else { Seconds(0) };
-        StopOptions { timeout: self.stop.timeout.max(own), ..self.stop }
+        StopOptions { timeout: self.stop.timeout.max(own.min(Self::VM_TIMEOUT_MAX)), ..self.stop }
     }
 
     /// Whether guests must stay stopped during this host boot.
