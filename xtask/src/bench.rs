@@ -40,6 +40,7 @@ mod qmp;
 mod raft;
 mod replication;
 pub mod report;
+mod repository;
 mod results;
 mod san;
 mod scale;
@@ -99,6 +100,9 @@ const BENCHMARKS: &[Benchmark] = &[
     ("backup-restic", |report, args| backup::against_restic(report, args.backup_rounds)),
     ("backup-large", |report, _| report.repeat(backup::memory)),
     ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
+    ("repository-growth", |report, _| repository::measure_growth(report)),
+    ("repository-memory", |report, _| repository::measure_memory(report)),
+    ("repository-maintenance", |report, _| repository::measure_maintenance(report)),
     ("prefetch", |report, args| prefetch::measure(report, args.backup_rounds)),
     ("encrypted-volume", |report, _| encrypted_volume::measure(report)),
     ("hotplug", |report, _| hotplug::measure(report)),

@@ -2,6 +2,7 @@
 
 mod map_builder;
 mod plan;
+mod synthetic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -150,6 +151,15 @@ impl Namespace {
         request: BackupRequest,
         transfer: &Transfer,
     ) -> Result<BackupOutcome> {
+        self.store_backup(request, read_disk, transfer).await
+    }
+
+    async fn store_backup(
+        &self,
+        request: BackupRequest,
+        read: ReadDisk,
+        transfer: &Transfer,
+    ) -> Result<BackupOutcome> {
         let started = Instant::now();
         request.validate()?;
         if let Some(manifest) = optional(self.manifest(&request.id).await)? {
@@ -166,7 +176,7 @@ impl Namespace {
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
         let mut statistics = Statistics::default();
-        let maps = store_disks(&plans, &mut writer, &mut statistics, transfer).await?;
+        let maps = store_disks(&plans, read, &mut writer, &mut statistics, transfer).await?;
         let mut inherited = Vec::new();
         for (plan, map) in plans.into_iter().zip(&maps) {
             inherited.extend(plan.parent.map(|parent| Inheritance {
@@ -196,6 +206,7 @@ impl Namespace {
 /// Reads several disks at once, since they may be on different storage. Returns their maps.
 async fn store_disks(
     plans: &[DiskPlan],
+    read: ReadDisk,
     writer: &mut BackupWriter,
     statistics: &mut Statistics,
     transfer: &Transfer,
@@ -204,7 +215,7 @@ async fn store_disks(
     let mut readers = Vec::new();
     for (disk, plan) in plans.iter().enumerate() {
         builders.push(MapBuilder::new(writer, plan.source.size(), plan.parent.as_ref()));
-        readers.push(read_disk(plan, writer).map_ok(move |batch| (disk, batch)));
+        readers.push(read(plan, writer).map_ok(move |batch| (disk, batch)));
     }
 
     let mut batches = stream::iter(readers).flatten_unordered(PARALLEL_DISKS).boxed();
@@ -226,7 +237,9 @@ async fn store_disks(
     Ok(maps)
 }
 
-/// The disk's batches, in order. Reading starts when the stream is first polled.
+/// Returns a disk's batches, in order. Reading starts when the stream is first polled.
+type ReadDisk = fn(&DiskPlan, &BackupWriter) -> BoxStream<'static, Result<Batch>>;
+
 fn read_disk(plan: &DiskPlan, writer: &BackupWriter) -> BoxStream<'static, Result<Batch>> {
     let chunker = Chunker {
         source: plan.source.clone(),
