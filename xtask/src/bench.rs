@@ -98,6 +98,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("autoscaling-estimate", |report, _| migration_estimate::measure(report)),
     ("snapshot", |report, _| snapshot::measure(report)),
     ("backup-restic", |report, args| backup::against_restic(report, args.backup_rounds)),
+    ("backup-latency", |report, args| backup::s3::measure_latency(report, args.backup_rounds)),
     ("backup-large", |report, _| report.repeat(backup::memory)),
     ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
     ("repository-growth", |report, _| repository::measure_growth(report)),

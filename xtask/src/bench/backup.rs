@@ -1,5 +1,7 @@
 //! Backup and restore of a stopped VM, against restic with a raw file of the same content.
 
+pub mod s3;
+
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -59,15 +61,24 @@ pub fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-fn round() -> Result<Round> {
-    let (daemon, volume) = daemon_with_vm("2GiB", "qcow2")?;
-    let (dir, mut random) = (daemon.data(), Random(24));
-    let raw = File::create(dir.join("disk.raw"))?;
+/// Writes the same data to the volume and to a new file `disk.raw`, which it returns.
+fn fill_volume(dir: &Path, volume: &Path) -> Result<(File, Random)> {
+    let source = dir.join("disk.raw");
+    let raw = File::create(&source)?;
+    let mut random = Random(24);
     for page in 0..SIZE / PAGE {
         raw.write_all_at(&random.page(), page * PAGE)?;
     }
+
+    qemu_img(&["convert", "-n", "-f", "raw", "-O", "qcow2", text(&source)?, text(volume)?])?;
+    Ok((raw, random))
+}
+
+fn round() -> Result<Round> {
+    let (daemon, volume) = daemon_with_vm("2GiB", "qcow2")?;
+    let dir = daemon.data();
+    let (raw, mut random) = fill_volume(dir, &volume)?;
     let source = dir.join("disk.raw");
-    qemu_img(&["convert", "-n", "-f", "raw", "-O", "qcow2", text(&source)?, text(&volume)?])?;
     restic(dir, &["init"])?;
     let back_up = |name: &str| -> Result<[f64; 2]> {
         let own = seconds(|| daemon.cli(&["backup", "create", "web", "--name", name]))?;

@@ -82,8 +82,16 @@ impl Daemon {
     }
 
     pub fn cli(&self, args: &[&str]) -> Result<()> {
-        let output =
-            Command::new(binary()).arg("--data-dir").arg(self.data()).args(args).output()?;
+        self.cli_with_input(args, Stdio::null())
+    }
+
+    pub fn cli_with_input(&self, args: &[&str], input: Stdio) -> Result<()> {
+        let output = Command::new(binary())
+            .arg("--data-dir")
+            .arg(self.data())
+            .args(args)
+            .stdin(input)
+            .output()?;
         if !output.status.success() {
             bail!("novacron {args:?}: {}", String::from_utf8_lossy(&output.stderr));
         }
