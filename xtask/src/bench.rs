@@ -22,6 +22,7 @@ pub mod http;
 mod import;
 mod libvirt;
 mod lists;
+mod machine_cpu;
 mod mass_failover;
 mod mass_start;
 mod memory;
@@ -115,6 +116,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("stored-vms", |report, args| report.repeat(|report| measure_stored_vms(report, args.vms))),
     ("memory-growth", |report, _| report.repeat(memory::measure_growth)),
     ("migration", |report, _| migration::measure(report)),
+    ("migration-cpu", |report, _| migration::measure_cpu(report)),
     ("migration-trusted", |report, _| migration::measure_trusted(report)),
     ("scale", |report, args| report.repeat(|report| scale::measure(report, args.workers))),
     ("cluster-size", |report, _| cluster_size::measure(report)),

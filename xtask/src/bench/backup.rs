@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::create::{qemu_img, text};
 use super::daemon::Daemon;
+use super::machine_cpu;
 use super::report::{Report, median};
 use crate::guest::{self, Guest};
 
@@ -30,6 +31,8 @@ struct Round {
     added: [f64; 2],
     restore: [f64; 2],
     peak_memory: f64,
+    /// Of NovaCron's full backup.
+    cpu_seconds: f64,
 }
 
 pub fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
@@ -50,6 +53,15 @@ pub fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
     compare("backup after 1 % scattered writes", 0.1, "s", |it| it.incremental);
     compare("data stored after 1 % scattered writes", 0.25, "MiB", |it| it.added);
     compare("restore", 0.5, "s", |it| it.restore);
+
+    let mut per_gib: Vec<f64> = rounds.iter().map(|round| round.cpu_seconds / 2.0).collect();
+    report.with_runs(rounds.len()).without_goal(
+        "CPU time of a full backup",
+        median(&mut per_gib),
+        "s/GiB",
+        "the whole machine",
+    );
+
     let peak = rounds.iter().map(|it| it.peak_memory).fold(0.0, f64::max);
     report.with_runs(rounds.len()).at_most(
         "memory during backup and restore, 2 GiB",
@@ -80,8 +92,10 @@ fn round() -> Result<Round> {
     let (raw, mut random) = fill_volume(dir, &volume)?;
     let source = dir.join("disk.raw");
     restic(dir, &["init"])?;
-    let back_up = |name: &str| -> Result<[f64; 2]> {
-        let own = seconds(|| daemon.cli(&["backup", "create", "web", "--name", name]))?;
+    let mut cpu = Vec::new();
+    let mut back_up = |name: &str| -> Result<[f64; 2]> {
+        let create = || daemon.cli(&["backup", "create", "web", "--name", name]);
+        let own = seconds(|| machine_cpu::record(&mut cpu, create))?;
         Ok([own, seconds(|| restic(dir, &["backup", "disk.raw"]))?])
     };
     let stored =
@@ -100,7 +114,14 @@ fn round() -> Result<Round> {
     let copy = volume_file(&daemon, "copy-data", "qcow2")?;
     qemu_img(&["compare", "-q", "-f", "raw", "-F", "qcow2", text(&source)?, text(&copy)?])?;
     let added = [after[0] - before[0], after[1] - before[1]];
-    Ok(Round { full, incremental, added, restore, peak_memory: peak_memory(&daemon)? })
+    Ok(Round {
+        full,
+        incremental,
+        added,
+        restore,
+        cpu_seconds: cpu[0],
+        peak_memory: peak_memory(&daemon)?,
+    })
 }
 
 /// Memory grows with the number of chunks, so the disk has a different word in each of them.

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::create::text;
 use super::daemon::binary;
 use super::heartbeats::longest_gap;
+use super::machine_cpu;
 use super::plain_qemu::{self, PlainQemu};
 use super::qmp::Qmp;
 use super::report::{Report, median};
@@ -23,15 +24,27 @@ const ROUNDS: usize = 15;
 const BOOT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const VM: &str = "web";
-const FILL: &str = "dd if=/dev/urandom of=/dev/shm/fill bs=1M count=128";
-const BEAT: &str = "(n=0; while :; do n=$((n+1)); echo \"beat $n;\" > /dev/ttyS0; usleep 1000; done) \
-                    >/dev/null 2>&1 &";
+
+/// What the guest has and does.
+struct Workload {
+    memory: &'static str,
+    /// The data in its memory, in files of 128 MiB.
+    files: u32,
+    heartbeat_micros: u32,
+    rounds: usize,
+}
+
+const BUSY: Workload =
+    Workload { memory: "512MiB", files: 1, heartbeat_micros: 1000, rounds: ROUNDS };
+const IDLE_GIB: Workload =
+    Workload { memory: "2304MiB", files: 8, heartbeat_micros: 200_000, rounds: 3 };
 
 /// Milliseconds of several migrations.
 #[derive(Default)]
 struct Times {
     total: Vec<f64>,
     stalls: Vec<f64>,
+    cpu_seconds: Vec<f64>,
 }
 
 /// The settings of nodes that migrate without TLS.
@@ -53,18 +66,42 @@ pub fn measure_trusted(report: &mut Report) -> Result<()> {
     compare(report, TRUSTED, &[Baseline { uses_tls: false, goal: 1.15 }])
 }
 
-fn compare(report: &mut Report, settings: &str, baselines: &[Baseline]) -> Result<()> {
+pub fn measure_cpu(report: &mut Report) -> Result<()> {
+    let goal = 0.8;
+    let Some((mut own, mut plain)) = run("", &IDLE_GIB, &[Baseline { uses_tls: true, goal }])?
+    else {
+        return Ok(());
+    };
+
+    let own = median(&mut own.cpu_seconds);
+    let plain = median(&mut plain[0].cpu_seconds);
+    let details = format!("{own:.2} s/GiB against {plain:.2} s/GiB");
+    let title = "CPU time of a migration vs. plain QEMU with TLS";
+    report.with_runs(2 * IDLE_GIB.rounds).at_most(title, own / plain, goal, "×", &details);
+    Ok(())
+}
+
+/// See [`rounds`]. `None` if the benchmark is skipped.
+fn run(
+    settings: &str,
+    workload: &Workload,
+    baselines: &[Baseline],
+) -> Result<Option<(Times, Vec<Times>)>> {
     if !rustix::process::geteuid().is_root() {
         println!("migration: skipped, because network namespaces need root");
-        return Ok(());
+        return Ok(None);
     }
     let image = guest::path(Guest::Micro, false)?;
     let dir = tempfile::tempdir()?;
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-move", &binary(), false)?;
-    let measured =
-        set_up_guest(&mut lab, settings, &image).and_then(|()| rounds(&mut lab, baselines));
+    let measured = set_up_guest(&mut lab, settings, &image, workload)
+        .and_then(|()| rounds(&mut lab, baselines, workload.rounds));
     lab.down()?;
-    let (mut own, by_hand) = measured?;
+    measured.map(Some)
+}
+
+fn compare(report: &mut Report, settings: &str, baselines: &[Baseline]) -> Result<()> {
+    let Some((mut own, by_hand)) = run(settings, &BUSY, baselines)? else { return Ok(()) };
     let own_time = median(&mut own.total);
     let own_stall = median(&mut own.stalls);
     for (baseline, mut times) in baselines.iter().zip(by_hand) {
@@ -81,11 +118,12 @@ fn compare(report: &mut Report, settings: &str, baselines: &[Baseline]) -> Resul
     Ok(())
 }
 
-fn set_up_guest(lab: &mut Lab, settings: &str, image: &Path) -> Result<()> {
+fn set_up_guest(lab: &mut Lab, settings: &str, image: &Path, workload: &Workload) -> Result<()> {
+    let Workload { memory, files, heartbeat_micros, .. } = workload;
     lab.configure(settings)?;
     lab.form(2)?;
     lab.run("a", &["image", "import", text(image)?, "--name", "micro"])?;
-    lab.run("a", &["vm", "create", VM, "--image", "micro", "--memory", "512MiB", "--cpus", "1"])?;
+    lab.run("a", &["vm", "create", VM, "--image", "micro", "--memory", memory, "--cpus", "1"])?;
     lab.run("a", &["start", VM])?;
     let started = Instant::now();
     while let Err(error) = lab.run("a", &["exec", VM, "--", "true"]) {
@@ -94,7 +132,16 @@ fn set_up_guest(lab: &mut Lab, settings: &str, image: &Path) -> Result<()> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    for command in [FILL, BEAT] {
+
+    let fill = format!(
+        "cd /dev/shm && dd if=/dev/urandom of=1 bs=1M count=128 && \
+         for n in $(seq 2 {files}); do cp 1 $n || exit; done"
+    );
+    let beat = format!(
+        "(n=0; while :; do n=$((n+1)); echo \"beat $n;\" > /dev/ttyS0; usleep {heartbeat_micros}; done) \
+         >/dev/null 2>&1 &"
+    );
+    for command in [&fill, &beat] {
         lab.run("a", &["exec", VM, "--", "sh", "-c", command])?;
     }
     if show(lab)?["status"]["placement"]["node"] != "a" {
@@ -104,10 +151,10 @@ fn set_up_guest(lab: &mut Lab, settings: &str, image: &Path) -> Result<()> {
 }
 
 /// NovaCron's times, and those of each baseline.
-fn rounds(lab: &mut Lab, baselines: &[Baseline]) -> Result<(Times, Vec<Times>)> {
+fn rounds(lab: &mut Lab, baselines: &[Baseline], count: usize) -> Result<(Times, Vec<Times>)> {
     let mut novacron = Times::default();
     let mut by_hand: Vec<Times> = baselines.iter().map(|_| Times::default()).collect();
-    for _ in 0..ROUNDS {
+    for _ in 0..count {
         for to in ["b", "a"] {
             novacron.add(&logs(lab)?, || {
                 lab.run("a", &["migrate", VM, "--to", to]).map(drop).map_err(Into::into)
@@ -126,7 +173,8 @@ impl Times {
     fn add(&mut self, logs: &[PathBuf], work: impl FnOnce() -> Result<()>) -> Result<()> {
         let timed = || {
             let started = Instant::now();
-            work().map(|()| started.elapsed().as_secs_f64() * 1e3)
+            machine_cpu::record(&mut self.cpu_seconds, work)
+                .map(|()| started.elapsed().as_secs_f64() * 1e3)
         };
         let (stall, total) = longest_gap(logs, timed)?;
         self.total.push(total);
