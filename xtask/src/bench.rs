@@ -20,6 +20,7 @@ mod heartbeats;
 mod hotplug;
 pub mod http;
 mod import;
+mod large_snapshot;
 mod libvirt;
 mod lists;
 mod machine_cpu;
@@ -98,6 +99,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("autoscaling-warm", |report, _| autoscaling::warm_member(report)),
     ("autoscaling-estimate", |report, _| migration_estimate::measure(report)),
     ("snapshot", |report, _| snapshot::measure(report)),
+    ("snapshot-large", |report, _| large_snapshot::measure(report)),
     ("backup-restic", |report, args| backup::against_restic(report, args.backup_rounds)),
     ("backup-latency", |report, args| backup::s3::measure_latency(report, args.backup_rounds)),
     ("backup-large", |report, _| report.repeat(backup::memory)),

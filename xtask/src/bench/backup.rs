@@ -209,7 +209,7 @@ fn daemon_with_vm(size: &str, format: &str) -> Result<(Daemon, PathBuf)> {
     Ok((daemon, file))
 }
 
-fn volume_file(daemon: &Daemon, name: &str, format: &str) -> Result<PathBuf> {
+pub(super) fn volume_file(daemon: &Daemon, name: &str, format: &str) -> Result<PathBuf> {
     let volume = daemon.client()?.get(&format!("/v1/projects/default/volumes/{name}"))?;
     let uid = volume["meta"]["uid"].as_str().context("the volume has no uid")?;
     Ok(daemon.data().join(format!("pools/default/volumes/{uid}.{format}")))
