@@ -265,6 +265,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_guest_that_fits_no_cell_sees_its_split() {
+        let shares = [(0, 3, 6, ""), (1, 2, 6, "")];
+        let count = |spec| guest_node_count(&host(), &vm(spec, &shares));
+        assert_eq!(count(serde_json::json!({"cpus": 4, "memory": "8GiB"})), None);
+        assert_eq!(count(serde_json::json!({"cpus": 5, "memory": "12GiB"})), Some(2));
+
+        let cells = unbound_cells(2, 5, Bytes::mib(1026));
+        let sizes: Vec<_> = cells.iter().map(|cell| (cell.cpus, cell.memory.0 >> 20)).collect();
+        assert_eq!(sizes, [(3, 514), (2, 512)]);
+    }
+
+    #[test]
     fn threads_stay_in_their_cells_and_avoid_pinned_cpus() {
         let anywhere = vm(serde_json::json!({}), &[]);
         assert_eq!(summary(&anywhere, ""), "0-7 0-7 / 0-7");

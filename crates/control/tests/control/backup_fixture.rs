@@ -23,6 +23,8 @@ pub struct Site {
     pub unbootable: BTreeSet<&'static str>,
     /// The space in use that a prune reports.
     pub usage: u64,
+    /// Jobs of this kind do not end.
+    pub stalled: Option<BackupOperation>,
     /// The backups, jobs and boot tests that were carried out, in order.
     pub work: Vec<String>,
 }
@@ -50,7 +52,7 @@ impl Site {
         }
         world.run_event_driven();
         let (failing, unbootable) = (BTreeSet::new(), BTreeSet::new());
-        Self { world, failing, unbootable, usage: 0, work: Vec::new() }
+        Self { world, failing, unbootable, usage: 0, stalled: None, work: Vec::new() }
     }
 
     /// Runs the control loop and the agents until both are idle.
@@ -138,7 +140,11 @@ impl Site {
 
     fn work_on_job(&mut self) -> bool {
         let mut jobs = self.world.list::<BackupJob>().into_iter();
-        let Some(job) = jobs.find(|job| job.status.result.is_none()) else { return false };
+        let Some(job) = jobs
+            .find(|job| job.status.result.is_none() && Some(job.spec.operation) != self.stalled)
+        else {
+            return false;
+        };
         if job.spec.operation != BackupOperation::Scan {
             self.work.push(format!("{:?} {}", job.spec.operation, job.spec.repository));
         }

@@ -1,6 +1,7 @@
 //! Backup policies: timing, steps, retention, quota, failures and overdue VMs.
 
 use novacron_control::backup::{policy, series};
+use novacron_model::backup::job::BackupOperation;
 use novacron_model::backup::policy::BackupPolicyState;
 use novacron_model::monitoring::collect::Scrape;
 use novacron_model::{Backup, BackupPolicy, BootTest, Quota, Repository, Vm};
@@ -278,4 +279,23 @@ fn a_policy_follows_its_chosen_vms_and_never_widens_when_they_are_gone() {
         .set::<BackupPolicy>("nightly", &json!({"selector": {"tier": "db"}, "vms": ["shop"]}))
         .unwrap();
     assert_eq!(covered(&mut site), ["db", "shop"]);
+}
+
+#[test]
+fn no_maintenance_delays_a_backup_and_none_expires_while_it_waits_for_replication() {
+    use BackupOperation::{Prune, Sync, Verify};
+
+    for (operation, kept) in [(Verify, 1), (Prune, 1), (Sync, 4)] {
+        let spec = json!({"scrub": true, "replicate_to": "offsite", "keep": {"last": 1}});
+        let mut site = site(&["db"], &spec);
+        site.stalled = Some(operation);
+        run_days(&mut site, 16..=19);
+        assert_eq!(site.work.iter().filter(|work| *work == "back up db").count(), 4);
+        assert_eq!(backups(&site).len(), kept, "{operation:?}");
+
+        site.stalled = None;
+        run_until(&mut site, "2027-01-19T03:00:00Z");
+        let maintenance = site.world.get::<BackupPolicy>("nightly").status.maintenance;
+        assert!(maintenance.background_steps.is_empty() && maintenance.scrubbed.is_some());
+    }
 }

@@ -125,3 +125,44 @@ fn settings_that_older_nodes_would_ignore_wait_for_cluster_version_5() {
     let refused = error_text(world.create::<novacron_model::BulkImport>("wave", plan));
     assert!(refused.contains("requires cluster version 5"), "{refused}");
 }
+
+#[test]
+fn settings_for_large_guests_and_volumes_wait_for_cluster_version_6() {
+    let mut world = two_nodes();
+    world.add_member("large", 1, MemberRole::Auto);
+    world.activate_version(5);
+    for spec in [
+        json!({"freeze_timeout": 90}),
+        json!({"shutdown_timeout": 90}),
+        json!({"nics": vec![json!({}); 9]}),
+        json!({"max_memory": "2TiB"}),
+    ] {
+        let refused = error_text(world.create::<Vm>("web", spec));
+        assert!(refused.contains("requires cluster version 6"), "{refused}");
+    }
+
+    world.create::<Volume>("old", json!({"size": "1TiB"})).unwrap();
+    world.activate_version(6);
+    world.create::<Volume>("new", json!({"size": "1TiB"})).unwrap();
+    let [old, new] = ["old", "new"].map(|name| world.get::<Volume>(name));
+    assert_eq!((old.spec.cluster_size, old.status.warnings.len()), (None, 1));
+    assert_eq!((new.spec.cluster_size, new.status.warnings.len()), (Some(Bytes::mib(2)), 0));
+}
+
+#[test]
+fn a_stop_waits_for_the_vms_shutdown_timeout_unless_it_has_its_own() {
+    for (spec, body, seconds) in [
+        (json!({"preset": "windows"}), json!({}), 300),
+        (json!({"shutdown_timeout": 900}), json!({}), 900),
+        (json!({"shutdown_timeout": 900}), json!({"timeout": 5}), 5),
+    ] {
+        let mut world = two_nodes();
+        world.create::<Vm>("web", spec).unwrap();
+        world.run_event_driven();
+        world.vm_action("web", vm::start).unwrap();
+
+        let body = from_value(body).unwrap();
+        world.vm_action("web", |request, web| vm::stop(request, web, &body)).unwrap();
+        assert_eq!(world.get::<Vm>("web").status.orders.stop.timeout.0, seconds);
+    }
+}
