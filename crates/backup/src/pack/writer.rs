@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::transfer::Throttle;
 use crate::{Format, Namespace, Result, Transfer};
 
-const PARALLEL_UPLOADS: usize = 2;
+const PARALLEL_UPLOADS: usize = 4;
 /// After a crash, the next attempt uploads the packs of at most this time again.
 const INDEX_INTERVAL: Duration = Duration::from_mins(1);
 

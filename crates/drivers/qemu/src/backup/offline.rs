@@ -86,6 +86,8 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     // Only a path can be flushed again, so Ceph must acknowledge each write instead.
     let cache = if disk.source.path().is_some() { "writeback" } else { "none" };
     command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
+    // The most requests that it allows at once, which hides the latency of the repository.
+    command.args(["-m", "16"]);
     command.args(is_empty.then_some("--target-is-zero"));
     keys::pass(&mut command, &disk.key)?;
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
