@@ -18,7 +18,7 @@ fn a_volume_is_moved_resized_and_cloned_and_its_snapshots_reach_the_other_copy()
         site.until(&["volume", "show", VOLUME], "no copies", |volume| {
             volume["status"]["replica_set"].is_null()
         })?;
-        site.run(&["volume", "move", VOLUME, "--pool", POOL])?;
+        site.run(&["volume", "move", VOLUME, "--pool", POOL, "--cluster-size", "2MiB"])?;
         site.wait_until_synced(VOLUME)?;
 
         let before_snapshot = writes.wait_for_more()?;

@@ -12,7 +12,7 @@ fn a_volume_is_moved_cloned_resized_backed_up_and_restored() {
     with_lun(2, |site| {
         let (first, mut writes) = launch_writer(site, &[])?;
         for pool in ["default", POOL] {
-            site.run(&["volume", "move", VOLUME, "--pool", pool])?;
+            site.run(&["volume", "move", VOLUME, "--pool", pool, "--cluster-size", "2MiB"])?;
             writes.wait_for_more()?;
         }
         site.run(&["snapshot", "create", VM, "early"])?;
