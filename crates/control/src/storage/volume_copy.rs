@@ -24,7 +24,7 @@ use crate::events::display_ref;
 use crate::index::{self, row};
 
 /// Status section of a copy in progress.
-const COPYING: &str = "copying";
+pub(super) const COPYING: &str = "copying";
 
 /// A snapshot of this VM, not of an earlier one with its name.
 pub(crate) fn snapshot_of_vm(

@@ -183,6 +183,12 @@ fn adopt_content(
         Some(stored) => archive::adopt(state, txn, volume, stored)?,
         None => delete_section(txn, state, volume_key, ARCHIVE),
     }
+
+    // Such a volume was complete once, so it no longer holds on to the source of its copy.
+    if found.archive.is_some() || found.restore.is_some() {
+        delete_section(txn, state, volume_key, super::volume_copy::COPYING);
+    }
+
     let is_unusable = match &found.restore {
         Some(restore) => restore.mode == RestoreMode::Copy,
         None => found.archive.is_some(),

@@ -268,3 +268,24 @@ fn a_resize_in_a_restored_state_ends_when_its_volume_is_found_in_an_archive() {
 
     assert_eq!(restored.outcome(resize), "cancelled: volume \"web-root\" was archived meanwhile");
 }
+
+#[test]
+fn a_copy_in_a_restored_state_releases_its_source_when_it_is_found_in_an_archive() {
+    let mut later = Site::new(&["web"]).world;
+    let archiving = start(&mut later).unwrap();
+    report(&mut later, archiving, "stored", None);
+    let archive = later.get::<Volume>(VOLUME).status.archive;
+
+    let mut restored = Site::new(&["web"]).world;
+    restored.create::<Volume>("copy", json!({"source": {"volume": VOLUME}})).unwrap();
+    assert!(restored.get::<Volume>("copy").status.copying.is_some());
+
+    let volume_key = restored.key::<Volume>("copy");
+    let found =
+        json!({"pool": "default", "format": "qcow2", "independent": true, "archive": archive});
+    restored.report(&volume_key, REQUESTED_AT, &json!(restored.now));
+    restored.report(&volume_key, RESULT, &json!({"found": found}));
+    restored.run_control_loop();
+
+    assert_eq!(restored.get::<Volume>("copy").status.copying, None);
+}
