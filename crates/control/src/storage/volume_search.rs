@@ -137,6 +137,7 @@ fn adopt_spec(
 ) -> Result<()> {
     let old = volume.clone();
     (volume.spec.pool, volume.spec.format) = (found.pool.clone(), found.format);
+    volume.spec.cluster_size = volume.spec.qcow2_cluster_size().and(old.spec.cluster_size);
     if let Some(size) = found.size.filter(|size| fits_quota(state, project, &old, *size, now)) {
         volume.spec.size = volume.spec.size.max(size);
     }
