@@ -31,7 +31,7 @@ pub struct Capture {
     pub disks: Vec<CaptureDisk>,
     /// The name of the bitmap to create on every disk.
     pub new_bitmap: String,
-    /// Per disk; they share the sum. When it is used up, the export fails and the guest continues.
+    /// Per disk. When it is used up, the export fails and the guest continues.
     pub scratch_limit: Option<Bytes>,
 }
 

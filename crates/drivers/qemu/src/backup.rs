@@ -4,7 +4,7 @@
 mod fill;
 mod live;
 pub(crate) mod offline;
-mod scratch;
+pub(crate) mod scratch;
 mod server;
 
 use std::sync::Arc;
@@ -101,8 +101,11 @@ impl Backups for QemuHypervisor {
             return Ok(());
         };
         let guest = self.guest(handle)?;
-        let space = self.claim_scratch(&guest, capture)?;
-        guest.prepare_capture(&open_disks, &capture.new_bitmap, &space).await
+        self.add_scratch_images(&guest, &open_disks, capture.scratch_limit).await?;
+        for (node, disk) in &open_disks {
+            guest.prepare_capture(node, disk, &capture.new_bitmap).await?;
+        }
+        Ok(())
     }
 
     async fn capture(&self, capture: &Capture) -> Result<()> {

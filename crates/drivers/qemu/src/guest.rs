@@ -18,6 +18,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::backup::scratch::ScratchClaim;
 use super::log::Log;
 use super::qga::Qga;
 use super::qmp::{Event, Qmp, QmpError};
@@ -57,8 +58,8 @@ pub(super) struct Guest {
     pub agent: Mutex<AgentCache>,
     /// Held while QEMU is queried for its counters.
     pub stats_query: Arc<tokio::sync::Mutex<()>>,
-    /// The bytes that the scratch files of a running backup may grow to.
-    pub scratch_claim: AtomicU64,
+    /// The scratch space of a running backup.
+    pub scratch_claim: Mutex<Option<ScratchClaim>>,
 }
 
 /// The cached state of the guest agent.

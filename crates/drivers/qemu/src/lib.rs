@@ -629,7 +629,7 @@ impl Shared {
             link: tokio::sync::watch::channel(None).0,
             agent: Mutex::default(),
             stats_query: Arc::default(),
-            scratch_claim: 0.into(),
+            scratch_claim: Mutex::default(),
         });
         guests.insert(uid, Arc::clone(&guest));
         guest.keep_connected(self.stop.clone());

@@ -1,8 +1,8 @@
-//! Point-in-time views of a live guest's disks, by copy-before-write to a scratch file.
+//! Point-in-time views of a live guest's disks, by copy-before-write to scratch files.
 //!
 //! ```text
 //!  device ─▶ switch ─▶ filter ─▶ disk         NBD ─▶ view ─▶ filter
-//!                        └─▶ scratch ─▶ shared image ─▶ window ─▶ unlinked file
+//!                        └─▶ scratch ─▶ window ─▶ unlinked file
 //! ```
 //!
 //! Each `switch` first points at its disk. One `blockdev-reopen` points all of them at their
@@ -12,36 +12,26 @@
 //! `window` bounds the scratch file even while no daemon runs. A failed or slow copy breaks the
 //! view, never the guest's write. A `blockdev-backup` job cannot do that before QEMU 10.1.
 
-use std::fs::{self, File};
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use novacron_driver::backup::{CaptureDisk, DirtyBitmap, DiskExport, NbdExport};
-use novacron_model::storage::encryption::VolumeKey;
+use novacron_model::Result;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Error, Result};
-use novacron_storage::{keys, qcow2};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::scratch::ScratchSpace;
-use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 
 pub(super) const SOCKET: &str = "backup.sock";
-/// The block nodes that all disks share.
-const SCRATCH_IMAGE: &str = "backup-scratch";
-const WINDOW: &str = "backup-window";
 /// The disabled copy of the base bitmap; NBD cannot export one that still changes.
 const EXPORTED_BITMAP: &str = "novacron-export";
 /// How long a guest's write may wait for the scratch file, in seconds.
 const COPY_TIMEOUT: u32 = 5;
 
 /// The name of a helper node of a disk's node. QEMU allows 31 characters.
-fn helper(role: &str, disk: &str) -> String {
+pub(super) fn helper(role: &str, disk: &str) -> String {
     let hash = Sha256::digest(disk);
     format!("backup-{role}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
 }
@@ -86,44 +76,17 @@ impl Guest {
         Ok(any_left)
     }
 
-    /// Prepares the disks that the guest has open, which come with the names of their block nodes.
+    /// The disk must have its scratch image.
     pub(super) async fn prepare_capture(
         &self,
-        disks: &[(String, &CaptureDisk)],
+        node: &str,
+        disk: &CaptureDisk,
         new_bitmap: &str,
-        space: &ScratchSpace,
     ) -> Result<()> {
-        let nodes = self.block_nodes().await?;
-        let mut slices = Vec::new();
-        let mut end = 0;
-        for (node, _) in disks {
-            let info = nodes.iter().find(|info| info["node-name"] == *node);
-            let size = info.and_then(|info| info["image"]["virtual-size"].as_u64());
-            let size =
-                size.ok_or_else(|| Error::internal(format!("QEMU reports no size of {node}")))?;
-            slices.push(json!({
-                "driver": "raw", "node-name": helper("scratch", node), "file": SCRATCH_IMAGE,
-                "offset": end, "size": size,
-            }));
-            end += size.next_multiple_of(Bytes::MIB);
-        }
+        let persistent = disk.layers.format == DiskFormat::Qcow2;
+        let bitmap = json!({"node": node, "name": new_bitmap, "persistent": persistent});
+        self.call("block-dirty-bitmap-add", bitmap).await?;
 
-        // The scratch image of encrypted disks has a key that only QEMU keeps.
-        let is_encrypted = disks.iter().any(|(_, disk)| disk.layers.key.is_some());
-        let key = is_encrypted.then(keys::generate).transpose()?;
-        self.add_scratch_image(space, Bytes(end), key.as_ref()).await?;
-
-        for ((node, disk), slice) in disks.iter().zip(slices) {
-            let persistent = disk.layers.format == DiskFormat::Qcow2;
-            let bitmap = json!({"node": node, "name": new_bitmap, "persistent": persistent});
-            self.call("block-dirty-bitmap-add", bitmap).await?;
-            self.call("blockdev-add", slice).await?;
-            self.add_filter(node).await?;
-        }
-        Ok(())
-    }
-
-    async fn add_filter(&self, node: &str) -> Result<()> {
         self.call("blockdev-add", switch_options(node, node)).await?;
         self.redirect_device(node, &helper("switch", node)).await?;
         let filter = json!({
@@ -132,40 +95,6 @@ impl Guest {
             "on-cbw-error": "break-snapshot", "cbw-timeout": COPY_TIMEOUT,
         });
         self.call("blockdev-add", filter).await.map(drop)
-    }
-
-    async fn add_scratch_image(
-        &self,
-        space: &ScratchSpace,
-        size: Bytes,
-        key: Option<&VolumeKey>,
-    ) -> Result<()> {
-        let ScratchSpace { path, limit } = space;
-        let create = || {
-            // A daemon that died here left a file that QEMU may have open.
-            let _ = fs::remove_file(path);
-            let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-            qcow2::create_with_key(&file, qcow2::Geometry::new(size), None, key)?;
-            file.set_len(*limit)
-        };
-        create().map_err(|error| io_failed("create", path, &error))?;
-
-        self.remove_fdset(path).await?;
-        let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
-        let window = json!({"driver": "raw", "node-name": WINDOW, "size": limit, "file": file});
-        let added = self.add_block(window).await;
-        fs::remove_file(path).map_err(|error| io_failed("remove", path, &error))?;
-        added?;
-
-        // The image ignores trims, for which it would allocate the tables of whole disks.
-        let mut image = json!({
-            "driver": "qcow2", "node-name": SCRATCH_IMAGE, "file": WINDOW, "backing": null,
-        });
-        if let Some(key) = key {
-            self.set_key(SCRATCH_IMAGE, key).await?;
-            image["encrypt"] = encrypt_option(SCRATCH_IMAGE);
-        }
-        self.call("blockdev-add", image).await.map(drop)
     }
 
     /// Connects the device that uses node `from`, if there is one, to node `to`.
@@ -270,8 +199,7 @@ impl Guest {
 
         let names = self.node_names().await?;
         for node in &names {
-            // A guest that an earlier release was backing up has a window for each disk.
-            for role in ["view", "switch", "filter", "scratch", "window"] {
+            for role in ["view", "switch", "filter", "scratch", "window", "file"] {
                 let name = helper(role, node);
                 if !names.contains(&name) {
                     continue;
@@ -285,18 +213,13 @@ impl Guest {
                 self.delete_block(&name).await?;
             }
         }
-        for shared in [SCRATCH_IMAGE, WINDOW] {
-            if names.iter().any(|name| name == shared) {
-                self.delete_block(shared).await?;
-            }
-        }
 
         for (node, bitmap) in self.dirty_bitmaps().await? {
             if bitmap.name == EXPORTED_BITMAP {
                 self.remove_bitmap(&node, &bitmap.name).await?;
             }
         }
-        self.scratch_claim.store(0, Ordering::Relaxed);
+        crate::lock(&self.scratch_claim).take();
         Ok(())
     }
 }

@@ -3,66 +3,213 @@
 //! The files are sparse, so each backup claims the size that they may grow to. It gets at most half
 //! of the space that is neither used nor claimed. The rest stays for the guests' own disks, which
 //! may be on the same file system.
+//!
+//! Disks cannot share a file, because they may be in different I/O threads. Each starts with a small
+//! part of the claim as its window, and the windows that fill up get the rest.
 
-use std::io;
-use std::path::{self, PathBuf};
-use std::sync::atomic::Ordering;
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{self, Path};
+use std::sync::Arc;
+use std::time::Duration;
 
-use novacron_driver::backup::Capture;
+use novacron_driver::backup::CaptureDisk;
+use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::{Bytes, Code, Error, Result};
+use novacron_storage::{keys, qcow2};
+use serde_json::{Value, json};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::live::helper;
+use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 use crate::{QemuHypervisor, lock};
 
-const SCRATCH_MIN: Bytes = Bytes::mib(4);
+const WINDOW_MIN_MIB: u64 = 4;
 /// Below the file size limit of ext4.
-const SCRATCH_MAX: Bytes = Bytes::gib(15 << 10);
+const WINDOW_MAX_MIB: u64 = 15 << 20;
+/// The windows start with this part of a claim that is too small for all of them.
+const INITIAL_DIVISOR: u64 = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The scratch file of one backup.
-pub(super) struct ScratchSpace {
-    pub path: PathBuf,
-    /// The size that it may grow to, in bytes.
-    pub limit: u64,
+/// Dropping it frees the space for other backups, and stops the growth of the windows.
+pub(crate) struct ScratchClaim {
+    mib: u64,
+    _growth: DropGuard,
 }
 
-impl QemuHypervisor {
-    /// Claims scratch space until the capture is released.
-    pub(super) fn claim_scratch(&self, guest: &Guest, capture: &Capture) -> Result<ScratchSpace> {
-        let directory =
-            self.shared.config.backup_scratch_dir.as_deref().unwrap_or(guest.run.path());
-        let failed = |error: io::Error| io_failed("use the scratch directory", directory, &error);
-        let path =
-            path::absolute(directory.join(format!("{}.scratch", capture.vm))).map_err(failed)?;
-        let stats = rustix::fs::statvfs(directory).map_err(|error| failed(error.into()))?;
-        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+/// The part of a disk's scratch file that QEMU may write.
+struct Window {
+    /// The disk's block node.
+    disk: String,
+    mib: u64,
+    max_mib: u64,
+}
 
-        // A copy of all disks, with qcow2's tables, is always enough.
-        let total: u64 = capture.disks.iter().map(|disk| disk.size.0).sum();
-        let mut wanted = total + total / 1000 + Bytes::mib(64).0;
-        if let Some(per_disk) = capture.scratch_limit {
-            wanted = wanted.min(per_disk.0.saturating_mul(capture.disks.len() as u64));
-        }
+impl Window {
+    /// A window for a copy of the whole disk with qcow2's tables, unless that exceeds `limit`.
+    fn new(disk: &str, disk_size: Bytes, limit: Option<Bytes>) -> Self {
+        let whole = disk_size.0 + disk_size.0 / 1000 + Bytes::mib(64).0;
+        let bytes = limit.map_or(whole, |limit| limit.0.min(whole));
+        let mib = (bytes / Bytes::MIB).clamp(WINDOW_MIN_MIB, WINDOW_MAX_MIB);
+        Self { disk: disk.to_owned(), mib, max_mib: mib }
+    }
 
-        // The lock orders the claims of backups that start together.
-        let guests = lock(&self.shared.guests);
-        let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
-        let claimed: u64 = others.map(|other| other.scratch_claim.load(Ordering::Relaxed)).sum();
-        let limit = file_limit(free, claimed, wanted)?;
-        guest.scratch_claim.store(limit, Ordering::Relaxed);
-        Ok(ScratchSpace { path, limit })
+    fn options(&self) -> Value {
+        json!({
+            "driver": "raw", "node-name": helper("window", &self.disk),
+            "file": helper("file", &self.disk), "size": self.mib * Bytes::MIB,
+        })
     }
 }
 
-fn file_limit(free: u64, claimed: u64, wanted: u64) -> Result<u64> {
-    let limit = wanted.min(free.saturating_sub(claimed) / 2).min(SCRATCH_MAX.0);
-    if limit < SCRATCH_MIN.0 {
-        let message = "the node has no space for the backup's scratch file";
+fn total_mib(windows: &[Window]) -> u64 {
+    windows.iter().map(|window| window.mib).sum()
+}
+
+/// Returns the MiB to claim of those that are `available`, and shrinks the windows to fit in them.
+fn fit_windows(windows: &mut [Window], available: u64) -> Result<u64> {
+    let claim = available / 2;
+    if total_mib(windows) <= claim {
+        return Ok(total_mib(windows));
+    }
+
+    let count = windows.len() as u64;
+    if claim < count * WINDOW_MIN_MIB {
+        let message = "the node has no space for the backup's scratch files";
         return Err(Error::new(Code::StorageFull, message).hint(
             "free space on it, set [qemu] backup_scratch_dir, or run fewer backups at once",
         ));
     }
-    Ok(limit - limit % Bytes::MIB)
+
+    let share = if count == 1 { claim } else { claim / count / INITIAL_DIVISOR };
+    for window in windows {
+        window.mib = share.clamp(WINDOW_MIN_MIB, window.max_mib);
+    }
+    Ok(claim)
+}
+
+impl QemuHypervisor {
+    /// Claims space until the capture is released, and adds a scratch image for each disk, which
+    /// comes with the name of its block node. `limit` is per disk.
+    pub(super) async fn add_scratch_images(
+        &self,
+        guest: &Arc<Guest>,
+        disks: &[(String, &CaptureDisk)],
+        limit: Option<Bytes>,
+    ) -> Result<()> {
+        let directory =
+            self.shared.config.backup_scratch_dir.as_deref().unwrap_or(guest.run.path());
+        let failed = |error| io_failed("use the scratch directory", directory, &error);
+        let stats = rustix::fs::statvfs(directory).map_err(|error| failed(error.into()))?;
+        let free_mib = stats.f_bavail.saturating_mul(stats.f_frsize) / Bytes::MIB;
+
+        let mut windows: Vec<_> =
+            disks.iter().map(|(node, disk)| Window::new(node, disk.size, limit)).collect();
+        let released = self.shared.stop.child_token();
+        let claim = {
+            // The lock orders the claims of backups that start together.
+            let guests = lock(&self.shared.guests);
+            let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
+            let claimed = others.filter_map(|other| Some(lock(&other.scratch_claim).as_ref()?.mib));
+            let mib = fit_windows(&mut windows, free_mib.saturating_sub(claimed.sum()))?;
+            *lock(&guest.scratch_claim) =
+                Some(ScratchClaim { mib, _growth: released.clone().drop_guard() });
+            mib
+        };
+
+        let path = path::absolute(directory.join(format!("{}.scratch", guest.handle.uid)))
+            .map_err(failed)?;
+        for (window, (_, disk)) in windows.iter_mut().zip(disks) {
+            window.max_mib = window.max_mib.min(claim);
+            // The scratch image of an encrypted disk has a key that only QEMU keeps.
+            let key = disk.layers.key.as_ref().map(|_| keys::generate()).transpose()?;
+            guest.add_scratch_image(&path, window, key.as_ref()).await?;
+        }
+
+        let guest = Arc::clone(guest);
+        tokio::spawn(async move {
+            if let Err(error) = guest.grow_windows(windows, claim, released).await {
+                tracing::debug!(uid = %guest.handle.uid, %error, "scratch space no longer grows");
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Guest {
+    async fn add_scratch_image(
+        &self,
+        path: &Path,
+        window: &Window,
+        key: Option<&VolumeKey>,
+    ) -> Result<()> {
+        let node = &window.disk;
+        let nodes = self.block_nodes().await?;
+        let info = nodes.iter().find(|info| info["node-name"] == *node);
+        let size = info.and_then(|info| info["image"]["virtual-size"].as_u64());
+        let size =
+            size.ok_or_else(|| Error::internal(format!("QEMU reports no size of {node}")))?;
+
+        let create = || {
+            // A daemon that died here left a file that QEMU may have open.
+            let _ = fs::remove_file(path);
+            let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+            qcow2::create_with_key(&file, qcow2::Geometry::new(Bytes(size)), None, key)?;
+            file.set_len(window.max_mib * Bytes::MIB)
+        };
+        create().map_err(|error| io_failed("create", path, &error))?;
+
+        // The file is a separate node, so that QEMU does not open it again when the window grows.
+        self.remove_fdset(path).await?;
+        let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
+        let added = self
+            .add_block(json!({"driver": "raw", "node-name": helper("file", node), "file": file}))
+            .await;
+        fs::remove_file(path).map_err(|error| io_failed("remove", path, &error))?;
+        added?;
+        self.call("blockdev-add", window.options()).await?;
+
+        // The image ignores trims, for which it would allocate the tables of the whole disk.
+        let name = helper("scratch", node);
+        let mut image = json!({
+            "driver": "qcow2", "node-name": name, "file": helper("window", node), "backing": null,
+        });
+        if let Some(key) = key {
+            self.set_key(&name, key).await?;
+            image["encrypt"] = encrypt_option(&name);
+        }
+        self.call("blockdev-add", image).await.map(drop)
+    }
+
+    /// Doubles each window that is half full, until the claim is used up or released.
+    async fn grow_windows(
+        &self,
+        mut windows: Vec<Window>,
+        claim_mib: u64,
+        released: CancellationToken,
+    ) -> Result<()> {
+        let mut spare = claim_mib - total_mib(&windows);
+        while spare > 0 && !released.is_cancelled() {
+            let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
+            for window in &mut windows {
+                let name = helper("window", &window.disk);
+                let node =
+                    nodes.as_array().into_iter().flatten().find(|node| node["node-name"] == name);
+                let used = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
+
+                let more = window.mib.min(window.max_mib - window.mib).min(spare);
+                if more > 0 && used >= Some(window.mib * Bytes::MIB / 2) {
+                    window.mib += more;
+                    spare -= more;
+                    self.call("blockdev-reopen", json!({"options": [window.options()]})).await?;
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -71,11 +218,13 @@ mod tests {
 
     #[test]
     fn concurrent_backups_cannot_fill_the_file_system() {
-        let (free, mut claimed, mut backups) = (Bytes::mib(1024).0, 0, 0);
-        while let Ok(limit) = file_limit(free, claimed, u64::MAX) {
-            claimed += limit;
-            backups += 1;
+        let mut available = 1024;
+        loop {
+            let mut windows = ["a", "b"].map(|disk| Window::new(disk, Bytes::gib(4), None));
+            let Ok(claim) = fit_windows(&mut windows, available) else { break };
+            assert!(total_mib(&windows) <= claim);
+            available -= claim;
         }
-        assert_eq!((backups, free - claimed), (8, Bytes::mib(4).0));
+        assert_eq!(available, 8);
     }
 }

@@ -1,7 +1,8 @@
 //! Backups and restores whose cost must follow the data, with rate limits in place of size.
 
 use super::{daemon_with_repository, qemu_io, run};
-use crate::backup::fixture::{back_up, device};
+use crate::backup::fixture::{back_up, create_repository, device};
+use crate::node::disk_full::SmallDisk;
 use crate::support::daemon::{Daemon, run_on_host};
 
 /// Fills the start of a volume with data that neither compresses nor deduplicates.
@@ -11,35 +12,43 @@ fn scramble(daemon: &Daemon, volume: &str, mib: u32) {
 
 #[test]
 fn scratch_space_is_shared_and_holds_only_what_the_backup_reads() {
-    let (daemon, _vault) = daemon_with_repository();
+    // The backup claims half of this file system.
+    let directory = tempfile::tempdir().unwrap();
+    let scratch = SmallDisk::mount(&directory.path().join("scratch"), 100);
+    let settings = directory.path().join("settings.toml");
+    std::fs::write(&settings, format!("qemu.backup_scratch_dir = '{}'", scratch.0.display()))
+        .unwrap();
+    let daemon = Daemon::start_with(&["--config", settings.to_str().unwrap()]);
+    daemon.import_micro();
+    create_repository(&daemon, &directory.path().join("vault"));
+
     run(&daemon, "volume create idle --size 1TiB");
     run(&daemon, "volume create data --size 256MiB");
     qemu_io(&daemon, "data", "write -P 7 0 256M");
     run(
         &daemon,
-        "vm create web --image micro --cpus 1 --memory 256MiB --volume idle --volume data",
+        "vm create web --image micro --cpus 2 --memory 256MiB --volume idle --volume data",
     );
     back_up(&daemon, "full");
-    scramble(&daemon, "data", 32);
-    qemu_io(&daemon, "data", "write -P 8 32M 32M");
+    scramble(&daemon, "data", 64);
+    qemu_io(&daemon, "data", "write -P 8 64M 32M");
     run(&daemon, "start web");
     let disk = device(&daemon, "data");
 
-    // The guest overwrites 32 MiB that the backup has yet to read, and 192 MiB that it never will.
-    let task = run(
-        &daemon,
-        "backup create web --name next --bandwidth 2MiB --scratch-limit 20MiB --no-wait",
-    );
+    // The guest overwrites 32 MiB that the backup has yet to read, and 160 MiB that it never will.
+    let task = run(&daemon, "backup create web --name next --bandwidth 2MiB --no-wait");
     daemon.until(&["task", "show", task.trim()], "uploading", |task| {
         task["status"]["live"]["done"].as_u64() > Some(0)
     });
     daemon
-        .sh("web", &format!("dd if=/dev/zero of=/dev/{disk} bs=1M seek=32 count=224 oflag=direct"));
+        .sh("web", &format!("dd if=/dev/zero of=/dev/{disk} bs=1M seek=96 count=160 oflag=direct"));
+    let write = format!("dd if=/dev/zero of=/dev/{disk} bs=1M seek=$mib count=1 oflag=direct");
+    daemon.sh("web", &format!("for mib in $(seq 64 95); do {write}; sleep 0.2; done"));
     daemon.run(&["task", "wait", task.trim()]);
 
     run(&daemon, "backup restore next --disk data --name restored");
-    qemu_io(&daemon, "restored", "read -P 8 32M 32M");
-    qemu_io(&daemon, "restored", "read -P 7 64M 192M");
+    qemu_io(&daemon, "restored", "read -P 8 64M 32M");
+    qemu_io(&daemon, "restored", "read -P 7 96M 160M");
 }
 
 #[test]
