@@ -8,14 +8,11 @@ import { FormDialog } from '../../components/form/FormDialog'
 import { count } from '../../components/format'
 import { notify } from '../../components/notices'
 
-/** The server's default. */
-const TIMEOUT_S = 60
-
 export function StopGuests({ node, onClose }: { node: Node; onClose: () => void }) {
   const [force, setForce] = useState(false)
   const { name } = node.meta
   const submit = async () => {
-    await stopGuests(node, { force, timeout: TIMEOUT_S })
+    await stopGuests(node, { force })
     notify({ tone: 'ok', title: `Stopping all guests on ${name}` })
   }
   return (
@@ -35,7 +32,7 @@ export function StopGuests({ node, onClose }: { node: Node; onClose: () => void 
           </p>
           <Checkbox
             multiline
-            label={`Force off guests that have not shut down after ${TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.`}
+            label="Force off guests that exceed their shutdown timeout; unsaved data is lost. Otherwise they keep running."
             checked={force}
             onChange={setForce}
           />

@@ -260,7 +260,8 @@ impl FrozenGuest {
     /// The guest gets the stop's whole timeout, in which it may be thawed and shut down.
     fn is_forced_stop_due(&mut self, state: &Snapshot, vm: &Object<Vm>) -> bool {
         let of_vm = (vm.spec.run == Run::Stopped).then_some(vm.status.orders.stop);
-        let of_node = stop_guests::hold_on_vm(&self.node, state, vm).map(|hold| hold.stop);
+        let of_node =
+            stop_guests::hold_on_vm(&self.node, state, vm).map(|hold| hold.stop_options(&vm.spec));
         let Some(stop) = of_vm.into_iter().chain(of_node).find(|stop| stop.force) else {
             self.stop_seen_at = None;
             return false;

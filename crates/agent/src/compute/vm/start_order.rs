@@ -98,7 +98,7 @@ impl StartOrder {
                     && waited.as_secs() < START_LIMIT.0 + delay.0
             }
             Direction::Stop(hold) => {
-                let timeout = view.hold.map_or(0, |hold| hold.stop.timeout.0);
+                let timeout = view.hold.map_or(0, |hold| hold.stop_options(&other.spec).timeout.0);
                 runtime.has_guest()
                     && runtime.done.hold < hold
                     && waited < Duration::from_secs(drain.0 + timeout) + STOP_MARGIN
