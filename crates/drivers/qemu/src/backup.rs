@@ -2,7 +2,7 @@
 //! serve the others (`offline`).
 
 mod fill;
-mod live;
+pub(crate) mod live;
 pub(crate) mod offline;
 pub(crate) mod scratch;
 mod server;

@@ -17,6 +17,7 @@ use novacron_model::{Bytes, Error, Result};
 use novacron_storage::io_error;
 use serde_json::{Value, json};
 
+use super::live::helper;
 use super::offline;
 use crate::guest::Guest;
 use crate::run_dir::RunDir;
@@ -52,10 +53,10 @@ impl Guest {
         self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
 
         // A guest of an earlier release has no such node, and its job is running already.
-        let backup = format!("{node}-backup");
+        let backup = helper("served", node);
         if self.node_names().await?.contains(&backup) && self.fill_job(&id).await?.is_none() {
             let cut_off = json!({
-                "node-name": backup, "driver": "raw", "file": format!("{node}-nbd"), "size": 512,
+                "node-name": backup, "driver": "raw", "file": helper("nbd", node), "size": 512,
                 "read-only": true,
             });
             self.call("blockdev-reopen", json!({"options": [cut_off]})).await?;

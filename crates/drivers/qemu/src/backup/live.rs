@@ -31,7 +31,7 @@ const EXPORTED_BITMAP: &str = "novacron-export";
 const COPY_TIMEOUT: u32 = 5;
 
 /// The name of a helper node of a disk's node. QEMU allows 31 characters.
-pub(super) fn helper(role: &str, disk: &str) -> String {
+pub(crate) fn helper(role: &str, disk: &str) -> String {
     let hash = Sha256::digest(disk);
     format!("backup-{role}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
 }

@@ -10,6 +10,7 @@ use novacron_storage::layers::protocol_node;
 use serde_json::{Value, json};
 
 use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
+use crate::backup::live::helper;
 use crate::disk_keys::{encrypt_option, secret_id};
 use novacron_driver::{CdromDrive, Drive};
 
@@ -158,8 +159,8 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
             block["backing"] = backing(source, *format)?;
             // The end of an instant restore changes these nodes.
             if matches!(source, DiskSource::Nbd(_)) {
-                block["backing"]["node-name"] = json!(format!("{node}-backup"));
-                block["backing"]["file"]["node-name"] = json!(format!("{node}-nbd"));
+                block["backing"]["node-name"] = json!(helper("served", node));
+                block["backing"]["file"]["node-name"] = json!(helper("nbd", node));
             }
         }
         // Never open a backing file that the file's header names.
