@@ -117,7 +117,12 @@ impl Backups for QemuHypervisor {
         let mut exports = Vec::new();
         for disk in &capture.disks {
             exports.push(match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
-                Some((guest, node)) => guest.export_capture(&node, disk).await?,
+                Some((guest, node)) => {
+                    // A disk that is being filled stops an NBD server that has no export yet.
+                    let lock = self.shared.guest_lock(capture.vm);
+                    let _guard = lock.lock().await;
+                    guest.export_capture(&node, disk).await?
+                }
                 None => {
                     offline::export(self.qemu_img_binary(), &self.run_dir(capture.vm), disk).await?
                 }
