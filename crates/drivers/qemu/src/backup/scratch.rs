@@ -18,7 +18,7 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_storage::{keys, qcow2};
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::DropGuard;
 
 use super::live::helper;
 use crate::disk_keys::encrypt_option;
@@ -130,8 +130,14 @@ impl QemuHypervisor {
 
         let guest = Arc::clone(guest);
         tokio::spawn(async move {
-            if let Err(error) = guest.grow_windows(windows, claim, released).await {
-                tracing::debug!(uid = %guest.handle.uid, %error, "scratch space no longer grows");
+            while total_mib(&windows) < claim
+                && !released.is_cancelled()
+                && !guest.exited.is_cancelled()
+            {
+                if let Err(error) = guest.grow_windows(&mut windows, claim).await {
+                    tracing::debug!(uid = %guest.handle.uid, %error, "cannot grow the scratch space");
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Ok(())
@@ -183,30 +189,23 @@ impl Guest {
         self.call("blockdev-add", image).await.map(drop)
     }
 
-    /// Doubles each window that is half full, until the claim is used up or released.
-    async fn grow_windows(
-        &self,
-        mut windows: Vec<Window>,
-        claim_mib: u64,
-        released: CancellationToken,
-    ) -> Result<()> {
-        let mut spare = claim_mib - total_mib(&windows);
-        while spare > 0 && !released.is_cancelled() {
-            let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
-            for window in &mut windows {
-                let name = helper("window", &window.disk);
-                let node =
-                    nodes.as_array().into_iter().flatten().find(|node| node["node-name"] == name);
-                let used = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
+    /// Doubles each window that is half full, as far as the claim allows.
+    async fn grow_windows(&self, windows: &mut [Window], claim_mib: u64) -> Result<()> {
+        let mut spare = claim_mib - total_mib(windows);
+        let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
+        for window in windows {
+            let name = helper("window", &window.disk);
+            let node =
+                nodes.as_array().into_iter().flatten().find(|node| node["node-name"] == name);
+            let used = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
 
-                let more = window.mib.min(window.max_mib - window.mib).min(spare);
-                if more > 0 && used >= Some(window.mib * Bytes::MIB / 2) {
-                    window.mib += more;
-                    spare -= more;
-                    self.call("blockdev-reopen", json!({"options": [window.options()]})).await?;
-                }
+            let more = window.mib.min(window.max_mib - window.mib).min(spare);
+            if more > 0 && used >= Some(window.mib * Bytes::MIB / 2) {
+                // Counted first, because a command that times out may still complete.
+                window.mib += more;
+                spare -= more;
+                self.call("blockdev-reopen", json!({"options": [window.options()]})).await?;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
