@@ -84,7 +84,11 @@ fn a_change_that_the_guest_cannot_take_is_pending_with_its_reason() {
     daemon.sh("web", "echo 0 > /sys/firmware/acpi/hotplug/memory/enabled");
     let pending = set(&daemon, &["--memory", "256MiB"]);
     assert!(pending.contains("the guest did not release the memory"), "{pending}");
-    assert_eq!(daemon.vm("web")["status"]["placement"]["memory"], 512 << 20);
+    assert_eq!(
+        daemon.vm("web")["status"]["placement"]["memory"],
+        (512 + 74) << 20,
+        "with QEMU's own"
+    );
     daemon.run(&["revert", "web"]);
     assert_eq!(pid_of(&daemon.vm("web")), pid);
 }
