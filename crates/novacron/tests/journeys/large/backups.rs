@@ -128,3 +128,37 @@ fn a_long_scrub_delays_no_backup_and_resumes_after_a_kill() {
     daemon.up();
     assert!(bytes_to_read(&daemon) < before);
 }
+
+/// Once the file `qemu-nbd.slow` exists, this reads a disk's file 100 times per second.
+const SLOW_QEMU_NBD: &str = r#"#!/bin/bash
+PATH=${PATH#*:}
+[[ -e $0.slow ]] || exec qemu-nbd "$@"
+set -- "${@//,file./,file.file.}"
+exec qemu-nbd --object throttle-group,id=t,x-iops-read=100 \
+    "${@/driver=qcow2/driver=qcow2,file.driver=throttle,file.throttle-group=t}"
+"#;
+
+#[test]
+fn an_incremental_backup_keeps_its_second_disk_while_the_first_is_slow() {
+    let directory = tempfile::tempdir().unwrap();
+    let wrapper = directory.path().join("qemu-nbd");
+    std::fs::write(&wrapper, SLOW_QEMU_NBD).unwrap();
+    run_on_host("chmod", &["+x", wrapper.to_str().unwrap()]);
+    let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap());
+    let mut daemon = Daemon::stopped(&directory.path().join("data"), &[]).env("PATH", &path);
+    daemon.up();
+    create_repository(&daemon, &directory.path().join("vault"));
+
+    // Its tables take longer to read than QEMU waits for the handshake of the second disk.
+    run(&daemon, "volume create data --size 500GiB --cluster-size 64KiB");
+    for number in 1..=100 {
+        qemu_io(&daemon, "data", &format!("write -P 7 {}G 64k", number * 4));
+    }
+    run(&daemon, "volume create logs --size 16MiB");
+    run(&daemon, "vm create web --cpus 1 --memory 64MiB --volume data --volume logs");
+    back_up(&daemon, "full");
+
+    qemu_io(&daemon, "logs", "write -P 8 0 64k");
+    std::fs::write(wrapper.with_extension("slow"), "").unwrap();
+    assert_eq!(back_up(&daemon, "next")["read"], 65_536);
+}
