@@ -25,6 +25,7 @@ mod address_bits;
 mod affinity;
 mod agent;
 mod backup;
+mod bitmap_migration;
 mod bridges;
 mod cgroup;
 mod clock;

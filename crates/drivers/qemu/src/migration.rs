@@ -93,6 +93,8 @@ impl Migration for QemuHypervisor {
             "max-postcopy-bandwidth": bandwidth,
         });
         guest.configure_migration(params.method, &capabilities, limits).await?;
+        // An earlier attempt may have set it.
+        guest.set_switchover_bandwidth(0).await;
         let streams = guest.migrate(false).await?;
         guest.run.mark_sending(params.id, false)?;
         let drive = guest.drive_migration(params.max_downtime, with_disks);
@@ -196,6 +198,7 @@ impl Guest {
     async fn try_drive_migration(&self, max_downtime: Duration) -> Result<()> {
         let mut events = self.events.subscribe();
         let mut uses_short_downtime = true;
+        let mut allows_for_bitmaps = false;
         loop {
             let info = self.call("query-migrate", Value::Null).await?;
             let passes = info["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
@@ -208,6 +211,10 @@ impl Guest {
                 }
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
                 Some(status) if status.starts_with("postcopy") => return Ok(()),
+                Some("active") if !allows_for_bitmaps && info["ram"]["remaining"] == 0 => {
+                    self.allow_for_bitmaps(&info, max_downtime).await?;
+                    allows_for_bitmaps = true;
+                }
                 // The dirty rate is higher than was measured.
                 Some(_) if uses_short_downtime && passes > SHORT_PASSES => {
                     let limit = json!({"downtime-limit": millis(max_downtime)});
@@ -284,7 +291,7 @@ impl Guest {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -122,3 +122,16 @@ fn a_state_from_before_a_migration_leaves_the_migrated_disk_alone() {
     assert_eq!(list_dir(&site.voter.data().join("pools/default/volumes")), [""; 0]);
     assert_eq!(list_dir(&volumes), files);
 }
+
+#[test]
+fn a_guest_migrates_with_the_dirty_bitmap_of_a_terabyte() {
+    let site = Site::start();
+    site.run("create db --cpus 1 --memory 64MiB --disk 1TiB");
+    site.run("backup create db --repository vault");
+    site.run("start db");
+
+    site.run("node restore a");
+    site.run("migrate db --to a --deadline 30s");
+    let backup = site.voter.json(&["backup", "create", "db", "--repository", "vault"]);
+    assert_eq!(super::fixture::rescan_reason(&backup["status"]["data"]), "");
+}
