@@ -114,7 +114,10 @@ impl Actor {
         self.changes = Some(store.watch(uid));
         let copy = &store.observe(uid).await?;
         let is_location = volume.status.location.iter().any(|location| location.node == *here);
-        self.track(copy, is_location, &pool, uid);
+
+        // A copy that is being removed is not measured: the open device would fail each demotion.
+        self.track(copy, is_location && placement.nodes.contains(here), &pool, uid);
+
         let peer_report =
             placement.peer_of(here).and_then(|peer| volume.status.replica_report(peer));
         let peer = peer_report.and_then(|report| peer_of(state, here, report));
