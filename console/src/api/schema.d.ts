@@ -9620,6 +9620,11 @@ export interface components {
             driver?: components["schemas"]["VmDriver"];
             /** @description The firmware that the guest was started with. */
             firmware?: components["schemas"]["Firmware"];
+            /**
+             * Format: int32
+             * @description The `hardware_version` that the guest was started with.
+             */
+            hardware_version?: number | null;
             /** @description Absent if the guest was started without CPU, memory and NIC hot-plug. */
             layout?: components["schemas"]["HardwareLayout"] | null;
             /**
@@ -9663,7 +9668,7 @@ export interface components {
             fixed_size?: boolean;
             /**
              * Format: int32
-             * @description The number of those nodes. Each is a socket if they divide the CPUs evenly. Absent for a guest that started before cluster version 6.
+             * @description The number of those nodes. Each is a socket if they divide the CPUs evenly. Absent before hardware version 2.
              */
             numa_nodes?: number | null;
         };
@@ -16613,6 +16618,11 @@ export interface components {
             groups?: components["schemas"]["Name"][];
             /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"];
+            /**
+             * Format: int32
+             * @description The version of the virtual hardware; 1 if absent. A new QEMU VM gets the latest, and keeps it until this field is changed.
+             */
+            hardware_version?: number | null;
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
             /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
@@ -16657,7 +16667,7 @@ export interface components {
             restart_order?: number;
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"];
-            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset and hardware version 2. */
             shutdown_timeout?: components["schemas"]["Seconds"] | null;
             /**
              * Format: uuid
@@ -16711,6 +16721,11 @@ export interface components {
             groups?: components["schemas"]["Name"][];
             /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"];
+            /**
+             * Format: int32
+             * @description The version of the virtual hardware; 1 if absent. A new QEMU VM gets the latest, and keeps it until this field is changed.
+             */
+            hardware_version?: number | null;
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
             /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
@@ -16761,7 +16776,7 @@ export interface components {
             restart_policy?: components["schemas"]["RestartPolicy"];
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"];
-            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset and hardware version 2. */
             shutdown_timeout?: components["schemas"]["SecondsInput"] | null;
             /**
              * Format: uuid
@@ -16814,6 +16829,8 @@ export interface components {
             groups?: components["schemas"]["Name"][] | null;
             /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"] | null;
+            /** @description The version of the virtual hardware; 1 if absent. A new QEMU VM gets the latest, and keeps it until this field is changed. */
+            hardware_version?: (number | null) | null;
             /** @description The image that the VM was created from. A bundle's kernel is booted directly. */
             image?: components["schemas"]["ImageName"] | null;
             /** @description The VM that this one is a copy of. Neither starts with a connected NIC while the other runs. It can be removed. Setting it needs the permission `discovered-vm:export`. */
@@ -16858,7 +16875,7 @@ export interface components {
             restart_policy?: components["schemas"]["RestartPolicy"] | null;
             /** @description The desired run state. Defaults to `stopped`; a new VM cannot be `paused`. */
             run?: components["schemas"]["Run"] | null;
-            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset. */
+            /** @description How long the guest may take to shut down, unless the request gives a time. At most an hour. Defaults to a minute, or to five with the `windows` preset and hardware version 2. */
             shutdown_timeout?: components["schemas"]["SecondsInput"] | null;
             /** @description The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to the VM's UID. It cannot be changed. */
             smbios_uuid?: (string | null) | null;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use novacron_driver::Handle;
 use novacron_driver::{Affinity, CpuAffinity, GuestCell};
 use novacron_model::cluster::node::Cell;
+use novacron_model::compute::vm::hardware_version::NUMA_TOPOLOGY;
 use novacron_model::compute::vm::{CellShare, NumaPolicy, Placement, VmSpec};
 use novacron_model::{Bytes, CpuSet, Object, Vm, key};
 use novacron_store::{Key, Snapshot, object};
@@ -197,11 +198,15 @@ pub(crate) fn cells(host: &[Cell], vm: &Object<Vm>) -> Vec<GuestCell> {
 /// They rule out hot-plug, so a VM that is only split because the host is full does not get them.
 pub(crate) fn guest_node_count(host: &[Cell], vm: &Object<Vm>) -> Option<u32> {
     let spec = &vm.spec;
+    if spec.hardware_version < Some(NUMA_TOPOLOGY) {
+        return None;
+    }
+
     let fits =
         |cell: &Cell| spec.memory <= cell.memory && spec.cpus as usize <= cell.cpus.iter().count();
     let is_exposed = match spec.numa {
         NumaPolicy::Strict => true,
-        NumaPolicy::Preferred => spec.driver.is_qemu() && !host.iter().any(fits),
+        NumaPolicy::Preferred => !host.iter().any(fits),
         NumaPolicy::Interleave => false,
     };
     u32::try_from(shares(vm).len()).ok().filter(|count| is_exposed && *count > 1)
@@ -267,9 +272,14 @@ mod tests {
     #[test]
     fn only_a_guest_that_fits_no_cell_sees_its_split() {
         let shares = [(0, 3, 6, ""), (1, 2, 6, "")];
-        let count = |spec| guest_node_count(&host(), &vm(spec, &shares));
-        assert_eq!(count(serde_json::json!({"cpus": 4, "memory": "8GiB"})), None);
-        assert_eq!(count(serde_json::json!({"cpus": 5, "memory": "12GiB"})), Some(2));
+        let count = |version, cpus, memory| {
+            let spec =
+                serde_json::json!({"hardware_version": version, "cpus": cpus, "memory": memory});
+            guest_node_count(&host(), &vm(spec, &shares))
+        };
+        assert_eq!(count(Some(2), 4, "8GiB"), None);
+        assert_eq!(count(Some(2), 5, "12GiB"), Some(2));
+        assert_eq!(count(None, 5, "12GiB"), None, "an older VM keeps its hot-plug");
 
         let cells = unbound_cells(2, 5, Bytes::mib(1026));
         let sizes: Vec<_> = cells.iter().map(|cell| (cell.cpus, cell.memory.0 >> 20)).collect();

@@ -80,6 +80,7 @@ fn vm_is_stored_with_defaults() {
           "restart": "on_failure",
           "ha": "none",
           "restart_order": 0,
+          "hardware_version": 2,
           "preset": "linux",
           "firmware": "bios",
           "tpm": false,

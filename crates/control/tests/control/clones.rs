@@ -114,6 +114,7 @@ fn clone_copies_the_machine_but_not_its_identity() {
           "restart": "on_failure",
           "ha": "none",
           "restart_order": 0,
+          "hardware_version": 2,
           "preset": "linux",
           "firmware": "bios",
           "tpm": false,

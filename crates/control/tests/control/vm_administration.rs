@@ -132,6 +132,7 @@ fn settings_for_large_guests_and_volumes_wait_for_cluster_version_6() {
     world.add_member("large", 1, MemberRole::Auto);
     world.activate_version(5);
     for spec in [
+        json!({"hardware_version": 2}),
         json!({"freeze_timeout": 90}),
         json!({"shutdown_timeout": 90}),
         json!({"nics": vec![json!({}); 9]}),
@@ -153,6 +154,7 @@ fn settings_for_large_guests_and_volumes_wait_for_cluster_version_6() {
 fn a_stop_waits_for_the_vms_shutdown_timeout_unless_it_has_its_own() {
     for (spec, body, seconds) in [
         (json!({"preset": "windows"}), json!({}), 300),
+        (json!({"preset": "windows", "hardware_version": 1}), json!({}), 60),
         (json!({"shutdown_timeout": 900}), json!({}), 900),
         (json!({"shutdown_timeout": 900}), json!({"timeout": 5}), 5),
     ] {
@@ -165,4 +167,21 @@ fn a_stop_waits_for_the_vms_shutdown_timeout_unless_it_has_its_own() {
         world.vm_action("web", |request, web| vm::stop(request, web, &body)).unwrap();
         assert_eq!(world.get::<Vm>("web").status.orders.stop.timeout.0, seconds);
     }
+}
+
+#[test]
+fn only_a_new_vm_gets_the_latest_hardware_unasked() {
+    let mut world = two_nodes();
+    world.add_member("large", 1, MemberRole::Auto);
+    world.activate_version(5);
+    world.create::<Vm>("old", json!({})).unwrap();
+    world.activate_version(6);
+    world.create::<Vm>("new", json!({})).unwrap();
+
+    for (name, version) in [("old", None), ("new", Some(2))] {
+        world.set::<Vm>(name, &json!({"notes": "changed", "hardware_version": null})).unwrap();
+        assert_eq!(world.get::<Vm>(name).spec.hardware_version, version);
+    }
+    let refused = error_text(world.set::<Vm>("old", &json!({"hardware_version": 3})));
+    assert!(refused.contains("between 1 and 2"), "{refused}");
 }

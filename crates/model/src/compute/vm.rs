@@ -44,6 +44,7 @@ mod fields;
 pub mod firmware_state;
 mod guest_agent_setup;
 pub mod hardware;
+pub mod hardware_version;
 pub mod layout;
 pub mod live;
 pub mod mac;
@@ -288,13 +289,18 @@ pub struct VmSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_agent: bool,
     /// How long the guest may take to shut down, unless the request gives a time. At most an hour.
-    /// Defaults to a minute, or to five with the `windows` preset.
+    /// Defaults to a minute, or to five with the `windows` preset and hardware version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown_timeout: Option<Seconds>,
     /// How long the guest may take to freeze its file systems for a snapshot or a backup, which is
     /// crash-consistent otherwise. At most ten minutes. Defaults to a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub freeze_timeout: Option<Seconds>,
+    /// The version of the virtual hardware; 1 if absent. A new QEMU VM gets the latest, and keeps it
+    /// until this field is changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub hardware_version: Option<u32>,
     /// The guest OS preset, which selects default devices.
     #[serde(default)]
     pub preset: Preset,
@@ -378,6 +384,7 @@ impl Default for VmSpec {
             shutdown_timeout: None,
             freeze_timeout: None,
             wait_for_agent: false,
+            hardware_version: None,
             preset: Preset::default(),
             firmware: Firmware::default(),
             smbios_uuid: None,

@@ -1,4 +1,4 @@
-// A VM's machine settings: OS preset, firmware, CPU model and TPM.
+// A VM's machine settings: hardware version, OS preset, firmware, CPU model and TPM.
 import type { CpuModel, Firmware, Preset, Vm } from '../../../api/types'
 import { Checkbox } from '../../../components/form/Checkbox'
 import { SelectField } from '../../../components/form/Field'
@@ -7,7 +7,13 @@ import { DetailList } from '../../../components/Page'
 import { CPU_MODELS, FIRMWARES, PRESETS } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
+const HARDWARE_VERSIONS = [
+  { value: '1', label: '1' },
+  { value: '2', label: '2 (latest)' },
+]
+
 interface MachineForm {
+  hardware_version: number | undefined
   preset: Preset
   firmware: Firmware
   cpu_model: CpuModel
@@ -16,6 +22,8 @@ interface MachineForm {
 
 export function Machine({ vm }: { vm: Vm }) {
   const { preset, firmware, cpu_model, tpm } = vm.spec
+  const isQemu = (vm.spec.driver ?? 'qemu') === 'qemu'
+  const version: [string, string] = ['Hardware version', String(vm.spec.hardware_version ?? 1)]
   const cpu = vm.status.runtime?.hardware?.cpu
   const machineType = vm.status.runtime?.hardware?.platform?.machine_type
   return (
@@ -23,16 +31,18 @@ export function Machine({ vm }: { vm: Vm }) {
       title="Machine"
       vm={vm}
       initial={({ spec }) => ({
+        hardware_version: spec.hardware_version ?? undefined,
         preset: spec.preset,
         firmware: spec.firmware,
         cpu_model: spec.cpu_model,
         tpm: spec.tpm,
       })}
       read={(form: MachineForm) => ({ spec: form })}
-      fields={(props) => <Fields {...props} />}
+      fields={(props) => <Fields {...props} isQemu={isQemu} />}
     >
       <DetailList
         details={[
+          ...(isQemu ? [version] : []),
           ['OS preset', PRESETS.find((item) => item.value === preset)?.label ?? preset],
           ['Firmware', FIRMWARES.find((item) => item.value === firmware)?.label ?? firmware],
           ['CPU', CPU_MODELS.find((item) => item.value === cpu_model)?.label ?? cpu_model],
@@ -52,9 +62,18 @@ export function Machine({ vm }: { vm: Vm }) {
   )
 }
 
-function Fields({ form, set, problem }: FormProps<MachineForm>) {
+function Fields({ form, set, problem, isQemu }: FormProps<MachineForm> & { isQemu: boolean }) {
   return (
     <div className="space-y-3">
+      {isQemu && (
+        <SelectField
+          label="Hardware version"
+          value={String(form.hardware_version ?? 1)}
+          options={HARDWARE_VERSIONS}
+          error={errorAt(problem, 'spec.hardware_version')}
+          onChange={(event) => set({ hardware_version: Number(event.target.value) })}
+        />
+      )}
       <SelectField
         label="OS preset"
         value={form.preset}

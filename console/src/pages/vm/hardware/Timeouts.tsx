@@ -48,7 +48,7 @@ function Fields({ form, set, problem }: FormProps<Form>) {
         label="Shutdown"
         value={form.shutdown}
         error={errorAt(problem, 'spec.shutdown_timeout')}
-        hint="Empty: 1m, or 5m for Windows"
+        hint="Empty: 1m, or 5m for Windows with hardware version 2"
         onChange={(event) => set({ shutdown: event.target.value })}
       />
       <TextField

@@ -396,8 +396,7 @@ impl Actor {
             snapshots: &observations.snapshots,
             cpu: observations.cpu.as_ref(),
             platform: observations.platform.as_ref(),
-            numa_nodes: guest_node_count(&node.config.host.cells, vm)
-                .filter(|_| node.has_version(version::LARGE_GUESTS)),
+            numa_nodes: guest_node_count(&node.config.host.cells, vm),
             nics: &observations.nics,
             hold: None,
             predecessor: None,

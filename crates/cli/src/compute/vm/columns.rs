@@ -45,6 +45,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Preset", |vm| for_local_machine(vm, text(&vm.spec.preset))),
     Column::detail("Firmware", |vm| unless_container(vm, firmware(vm))),
     Column::detail("CPU model", |vm| for_local_machine(vm, hardware::cpu(vm))),
+    Column::detail("Hardware version", hardware::version),
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
     Column::detail("TPM", |vm| for_local_machine(vm, tpm(vm))),

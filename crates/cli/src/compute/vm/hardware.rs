@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use novacron_model::compute::host_device::DeviceRequest;
-use novacron_model::compute::vm::Pending;
+use novacron_model::compute::vm::{Pending, hardware_version};
 use novacron_model::text::count;
 use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
@@ -22,6 +22,9 @@ pub struct HardwareArgs {
     /// clock
     #[arg(long, value_enum)]
     pub preset: Option<Preset>,
+    /// Version of the virtual hardware [default for a new VM: the latest]
+    #[arg(long, value_name = "N")]
+    pub hardware_version: Option<u32>,
     /// Boot firmware
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
@@ -96,6 +99,12 @@ pub fn cpu(vm: &Object<Vm>) -> String {
     }
 }
 
+/// The hardware version; empty for a driver without them.
+pub fn version(vm: &Object<Vm>) -> String {
+    let number = vm.spec.hardware_version.unwrap_or(hardware_version::FIRST);
+    text(&vm.spec.driver.is_qemu().then_some(number))
+}
+
 /// The versioned machine type of a running guest.
 pub fn machine_type(vm: &Object<Vm>) -> String {
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
@@ -121,6 +130,7 @@ impl HardwareArgs {
     /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
     pub fn put(&self, spec: &mut Value) {
         put(spec, "preset", self.preset.as_ref().map(api_name));
+        put(spec, "hardware_version", self.hardware_version);
         put(spec, "firmware", self.firmware.as_ref().map(api_name));
         put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
         put(spec, "max_cpus", self.max_cpus);

@@ -80,6 +80,7 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
     // Only the server marks a volume as the VM's own.
     spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
     driver::check_spec(spec)?;
+    super::hardware_version::fill_new(request.state, spec);
     super::version_gate::check(request.state, spec)?;
     spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;

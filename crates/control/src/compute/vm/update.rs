@@ -20,6 +20,7 @@ pub(super) fn update(
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
     crate::compute::profile::assign_to_changed(request.state, &old.spec, &mut new.spec)?;
+    super::hardware_version::keep_omitted(&old.spec, &mut new.spec);
     super::restore::check_update(request.state, old, &new)?;
     update_spec(request, old, new, true)
 }

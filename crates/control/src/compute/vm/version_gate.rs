@@ -35,6 +35,7 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.max_memory", spec.max_memory > Some(spec.memory.max(Bytes::gib(896)))),
     ];
     require(state, LARGE_GUESTS, &settings)?;
+    super::hardware_version::check(state, spec)?;
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }

@@ -10,7 +10,7 @@ use super::cpu::{Cpu, CpuModel};
 use super::device::{Disk, Nic};
 use super::layout::{self, Layout};
 use super::platform::Platform;
-use super::{ContainerSpec, LiveChange, Runtime, VmSpec, VmState};
+use super::{ContainerSpec, LiveChange, Runtime, VmSpec, VmState, hardware_version};
 use crate::compute::driver::Driver;
 use crate::compute::host_device::DeviceRequest;
 use crate::compute::profile::ProfileSpec;
@@ -113,6 +113,9 @@ pub struct Hardware {
     pub tuning: Option<ProfileSpec>,
     /// The guest's memory, in bytes, including hot-plugged memory.
     pub memory: Bytes,
+    /// The `hardware_version` that the guest was started with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware_version: Option<u32>,
     /// The guest OS preset that selected the default devices.
     #[serde(default)]
     pub preset: Preset,
@@ -172,6 +175,7 @@ impl VmSpec {
             profile: self.profile.clone(),
             tuning: self.tuning,
             memory: self.memory,
+            hardware_version: self.hardware_version,
             preset: self.preset,
             firmware: self.firmware,
             tpm: self.tpm,
@@ -193,6 +197,7 @@ impl VmSpec {
         (self.firmware, self.tpm, self.cpu_model) =
             (running.firmware, running.tpm, running.cpu_model);
         (self.max_cpus, self.max_memory) = (running.max_cpus, running.max_memory);
+        self.hardware_version = running.hardware_version;
         (self.profile, self.tuning) = (running.profile.clone(), running.tuning);
         let (disks, cdroms) = (&self.disks, &self.cdroms);
         let drives = disks.iter().map(|disk| disk.name.as_str());
@@ -280,20 +285,8 @@ impl Hardware {
             let change = from_to(self.max_memory.unwrap_or(self.memory), max);
             note("max_memory", format!("maximum memory {change}"));
         }
-        if self.preset != wanted.preset {
-            let (from, to) = (variant_name(&self.preset), variant_name(&wanted.preset));
-            note("preset", format!("preset {from} → {to}"));
-        }
-        if self.firmware != wanted.firmware {
-            let text = format!(
-                "firmware {} → {}",
-                variant_name(&self.firmware),
-                variant_name(&wanted.firmware)
-            );
-            note("firmware", text);
-        }
-        if self.tpm != wanted.tpm {
-            note("tpm", if wanted.tpm { "TPM added" } else { "TPM removed" }.to_owned());
+        for (field, text) in self.machine_changes(wanted) {
+            note(field, text);
         }
         if (&self.profile, self.tuning) != (&wanted.profile, wanted.tuning) {
             note("profile", profile_change(self.profile.as_ref(), wanted.profile.as_ref()));
@@ -314,6 +307,27 @@ impl Hardware {
         all.extend(nics(&self.nics, &wanted.nics));
         all.extend(host_devices(&self.devices, &wanted.devices));
         all
+    }
+
+    /// The changed fields of the mainboard and its firmware, each with a description.
+    fn machine_changes(&self, wanted: &Self) -> Vec<(&'static str, String)> {
+        let mut changes = Vec::new();
+        let mut compare = |field, noun, describe: fn(&Self) -> String| {
+            let [from, to] = [self, wanted].map(describe);
+            if from != to {
+                changes.push((field, format!("{noun} {from} → {to}")));
+            }
+        };
+        compare("hardware_version", "hardware version", |hardware| {
+            hardware.hardware_version.unwrap_or(hardware_version::FIRST).to_string()
+        });
+        compare("preset", "preset", |hardware| variant_name(&hardware.preset));
+        compare("firmware", "firmware", |hardware| variant_name(&hardware.firmware));
+
+        if self.tpm != wanted.tpm {
+            changes.push(("tpm", if wanted.tpm { "TPM added" } else { "TPM removed" }.to_owned()));
+        }
+        changes
     }
 }
 

@@ -44,8 +44,8 @@ pub struct Layout {
     /// The guest has several NUMA nodes, so its CPUs and memory cannot change.
     #[serde(default)]
     pub fixed_size: bool,
-    /// The number of those nodes. Each is a socket if they divide the CPUs evenly. Absent for a guest
-    /// that started before cluster version 6.
+    /// The number of those nodes. Each is a socket if they divide the CPUs evenly. Absent before
+    /// hardware version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub numa_nodes: Option<u32>,
     /// The sizes of the hot-plugged memory modules, by slot.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::hardware_version::LONG_WINDOWS_SHUTDOWN;
 use super::{Preset, StopOptions, VmSpec};
 use crate::{Error, Result, Seconds};
 
@@ -19,10 +20,10 @@ impl VmSpec {
 
     /// How the guest is stopped unless a request says otherwise.
     pub fn stop_options(&self) -> StopOptions {
-        let default = match self.preset {
-            Preset::Linux => StopOptions::default().timeout,
-            Preset::Windows => WINDOWS_SHUTDOWN_DEFAULT,
-        };
+        let is_long =
+            self.preset == Preset::Windows && self.hardware_version >= Some(LONG_WINDOWS_SHUTDOWN);
+        let default =
+            if is_long { WINDOWS_SHUTDOWN_DEFAULT } else { StopOptions::default().timeout };
         StopOptions { timeout: self.shutdown_timeout.unwrap_or(default), force: false }
     }
 
