@@ -11,7 +11,6 @@ use crate::key::random_name;
 use crate::pack::{self, PackRef, Row, list_packs, read_tables, session_of};
 use crate::parallel::in_parallel;
 use crate::repository::{INDEX, INDEX_MARKER};
-use crate::storage::TEMPORARY;
 use crate::{Error, Namespace, Result};
 
 /// A writer closes a segment with the table that takes it beyond this size.
@@ -24,7 +23,7 @@ type Tables = Vec<(PackRef, Vec<Row>)>;
 pub(super) struct Segment {
     pub name: String,
     pub size: u64,
-    /// `None` if it is damaged, or was deleted after the listing.
+    /// `None` if it is damaged or unreadable, or was deleted after the listing.
     pub tables: Option<Tables>,
 }
 
@@ -76,7 +75,9 @@ pub(crate) async fn list(namespace: &Namespace) -> Result<(SegmentSizes, bool)> 
         objects.into_iter().map(|object| (object.name, object.size)).collect();
 
     let is_complete = sizes.contains_key(INDEX_MARKER);
-    sizes.retain(|name, _| !name.starts_with('.') && !name.ends_with(TEMPORARY));
+
+    // File servers and their clients add files of their own, such as thumbnails.
+    sizes.retain(|name, _| name.bytes().all(|byte| byte.is_ascii_hexdigit()));
     Ok((sizes, is_complete))
 }
 
@@ -92,6 +93,11 @@ pub(super) fn read_all(
 async fn read(namespace: Namespace, name: String, size: u64) -> Result<Segment> {
     let sealed = match namespace.get_object(INDEX, &name, Some(0..SEGMENT_BYTES_MAX)).await {
         Err(Error::NotFound(_) | Error::Damaged(_)) => Bytes::new(),
+        // The packs' own tables take its place. If those cannot be read either, that is the error.
+        Err(error @ (Error::Denied(_) | Error::Storage(_))) => {
+            tracing::warn!(%error, "cannot read a segment of a backup index");
+            Bytes::new()
+        }
         other => other?,
     };
 

@@ -147,3 +147,36 @@ async fn only_an_unused_cache_expires() {
 
     assert_eq!(caches.map(|cache| fs::read_dir(cache).unwrap().count()), [2, 1]);
 }
+
+#[tokio::test]
+async fn a_foreign_file_in_the_index_causes_no_scan_of_the_packs() {
+    for name in ["Thumbs.db", "@eaDir/segment@SynoEAStream"] {
+        let (storage, namespace) = empty().await;
+        back_up(&namespace, "a", &disk(&[1, 2])).await;
+        namespace.put_object("index", name, "foreign".into()).await.unwrap();
+
+        storage.take_reads("");
+        back_up(&namespace, "b", &disk(&[3])).await;
+        assert_eq!(storage.take_reads("/packs"), 0, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_segment_that_cannot_be_opened_fails_no_operation() {
+    let root = tempfile::tempdir().unwrap();
+    let location = crate::Location::Directory(root.path().into());
+    let repository = Repository::create(&location).await.unwrap();
+    let namespace = repository.create_namespace(&key()).await.unwrap();
+    let data = disk(&[1, 2]);
+    back_up(&namespace, "a", &data).await;
+
+    // Root ignores file modes, but cannot open a link to itself.
+    let segment = namespace.list_objects("index").await.unwrap().remove(0);
+    let path = root.path().join(namespace.path("index", &segment.name));
+    fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+
+    assert!(holds(&namespace, "a", &data).await.unwrap());
+    assert_eq!(back_up(&namespace, "b", &data).await.statistics.new_bytes, 0);
+    prune_twice(&namespace, false).await;
+}

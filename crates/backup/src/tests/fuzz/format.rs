@@ -50,7 +50,7 @@ fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 3] {
 
     let size = (pack.len() as u32).to_le_bytes();
     let segment = [&[PACK.len() as u8], PACK.as_bytes(), &size, &table].concat();
-    let segment = seal(b"index segment s", &change(Part::IndexSegment, segment));
+    let segment = seal(b"index segment 5", &change(Part::IndexSegment, segment));
 
     let manifest = json!({
         "id": "a", "time_ms": 1, "source_id": "vm-1", "source_name": "web", "metadata": [[1], 2],
@@ -64,7 +64,7 @@ fn objects(change: Change<'_>) -> [(&'static str, &'static str, Vec<u8>); 3] {
     let map = [&0_u64.to_le_bytes()[..], &ids[0], &3_u64.to_le_bytes(), &ids[1]].concat();
     let sections = [section(0, &change(Part::ChunkMap, map)), section(1, b"abc")].concat();
     let backup = [&(header.len() as u32).to_le_bytes()[..], &header, &sections].concat();
-    [("packs", PACK, pack), ("index", "s", segment), ("backups", "a", backup)]
+    [("packs", PACK, pack), ("index", "5", segment), ("backups", "a", backup)]
 }
 
 /// Checks that a restore writes only inside the disk of this size.
