@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::TryStreamExt;
 
@@ -21,6 +21,9 @@ pub(super) const RUN_SUFFIX: &str = ".run";
 /// Each update truncates it, which records the time.
 const LOCK: &str = "backup-index.lock";
 const UNUSED_MAX: Duration = Duration::from_hours(31 * 24);
+/// How long to wait for the lock, whose holder may be stuck. The operation then downloads what the
+/// cache lacks for itself.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 60 });
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// For large temporary files, if there is no cache directory. `/tmp` is often in memory.
 const TEMPORARY_DIRECTORY: &str = "/var/tmp";
@@ -43,7 +46,12 @@ impl IndexCache {
     pub fn read_only(directory: &Path) -> Self {
         // A merge must not replace runs between the listing and their opening.
         let lock = File::open(directory.join(LOCK));
-        let _locked = lock.as_ref().map(File::lock_shared);
+        let is_held = |lock: &File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        while lock.as_ref().is_ok_and(is_held) && Instant::now() < deadline {
+            std::thread::sleep(LOCK_POLL_INTERVAL);
+        }
+
         Self { directory: None, opened: open_runs(directory) }
     }
 
@@ -113,9 +121,13 @@ impl IndexCache {
         let open =
             move || create_directory(&directory).and_then(|()| File::create(directory.join(LOCK)));
         let lock = cache_io(open).await.ok()?;
+
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             match lock.try_lock() {
-                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_POLL_INTERVAL).await,
+                Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                    tokio::time::sleep(LOCK_POLL_INTERVAL).await;
+                }
                 result => return result.ok().map(|()| lock),
             }
         }
@@ -124,7 +136,8 @@ impl IndexCache {
     fn builder(&self, lock: Option<File>, listed: &SegmentSizes) -> RunBuilder {
         let Some(directory) = self.directory.clone().filter(|_| lock.is_some()) else {
             let mut builder = self.temporary_builder();
-            builder.runs = useful_runs(self.opened.clone(), listed);
+            let runs = self.directory.as_deref().map_or_else(|| self.opened.clone(), open_runs);
+            builder.runs = useful_runs(runs, listed);
             return builder;
         };
 

@@ -180,3 +180,20 @@ async fn a_segment_that_cannot_be_opened_fails_no_operation() {
     assert_eq!(back_up(&namespace, "b", &data).await.statistics.new_bytes, 0);
     prune_twice(&namespace, false).await;
 }
+
+#[tokio::test]
+async fn a_stuck_holder_of_the_cache_lock_blocks_no_restore() {
+    let (storage, _) = empty().await;
+    let cache = tempfile::tempdir().unwrap();
+    let namespace = open_cached(&storage, cache.path()).await;
+    let data = disk(&[1, 2]);
+    back_up(&namespace, "a", &data).await;
+    namespace.update_cache().await.unwrap();
+
+    let lock = fs::File::open(cache.path().join("backup-index.lock")).unwrap();
+    lock.lock().unwrap();
+
+    let time_limit = std::time::Duration::from_secs(30);
+    let restored = tokio::time::timeout(time_limit, holds(&namespace, "a", &data)).await;
+    assert!(restored.expect("the restore still waits for the lock").unwrap());
+}
