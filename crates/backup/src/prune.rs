@@ -98,7 +98,12 @@ impl Namespace {
         let earlier_backups = self.backup_ids().await?;
         let scan = Arc::new(PackScan::read(self, None).await?);
         let writers = list_names(self, SESSIONS).await?;
-        let references = self.find_references(&scan, earlier_backups, options).await?;
+        let references = self.find_references(&scan, earlier_backups, options).await;
+        if matches!(references, Err(Error::DamagedManifest(_))) {
+            // The repair may be weeks away, and each backup until then adds a segment.
+            self.rebuild_index(&writers).await?;
+        }
+        let references = references?;
 
         // A copy that is to stay may have been found damaged since the scan.
         let damaged = list_names(self, DAMAGED).await?;

@@ -197,3 +197,17 @@ async fn a_stuck_holder_of_the_cache_lock_blocks_no_restore() {
     let restored = tokio::time::timeout(time_limit, holds(&namespace, "a", &data)).await;
     assert!(restored.expect("the restore still waits for the lock").unwrap());
 }
+
+#[tokio::test]
+async fn segments_are_merged_while_a_damaged_manifest_stops_prune() {
+    let (storage, namespace) = empty().await;
+    for day in 1..=30 {
+        back_up(&namespace, &day.to_string(), &disk(&[day])).await;
+    }
+    storage.flip_bit(&storage.paths("/backups/")[0], 400);
+
+    let pruned = namespace.prune(&super::fixtures::no_grace()).await;
+
+    assert!(matches!(pruned, Err(crate::Error::DamagedManifest(_))));
+    assert!(storage.paths("/index/").len() < 10);
+}
