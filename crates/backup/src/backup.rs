@@ -176,7 +176,13 @@ impl Namespace {
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
         let mut statistics = Statistics::default();
-        let maps = store_disks(&plans, read, &mut writer, &mut statistics, transfer).await?;
+        let maps = store_disks(&plans, read, &mut writer, &mut statistics, transfer).await;
+        // After other errors, the repository may not answer.
+        if matches!(maps, Err(Error::Full(_) | Error::Disk(_))) {
+            writer.packs.index_uploaded().await;
+        }
+        let maps = maps?;
+
         let mut inherited = Vec::new();
         for (plan, map) in plans.into_iter().zip(&maps) {
             inherited.extend(plan.parent.map(|parent| Inheritance {
@@ -185,7 +191,6 @@ impl Namespace {
                 is_inline: map.is_inline || parent.info.nodes.is_none(),
             }));
         }
-        writer.packs.flush().await?;
 
         statistics.stored_bytes = writer.packs.stored_bytes;
         statistics.duration_ms = started.elapsed().as_millis() as u64;
@@ -234,6 +239,7 @@ async fn store_disks(
     for builder in builders {
         maps.push(builder.finish(writer).await?);
     }
+    writer.packs.flush().await?;
     Ok(maps)
 }
 

@@ -72,6 +72,15 @@ impl PackWriter {
         self.store_segment().await
     }
 
+    /// After a failure, indexes the packs that did arrive, so that the next attempt reuses them.
+    /// Errors are ignored, because the next prune does the same.
+    pub async fn index_uploaded(&mut self) {
+        while !self.uploads.is_empty() {
+            let _ = self.wait_for_uploads(0).await;
+        }
+        let _ = self.store_segment().await;
+    }
+
     async fn start_upload(&mut self) -> Result<()> {
         self.wait_for_uploads(PARALLEL_UPLOADS - 1).await?;
 

@@ -150,3 +150,17 @@ async fn a_backup_that_did_not_fit_does_not_block_prune() {
     namespace.delete("a").await.unwrap();
     assert_eq!(prune_twice(&namespace, false).await.deleted_packs, 1);
 }
+
+#[tokio::test]
+async fn a_retried_backup_reuses_the_packs_of_the_failed_attempt() {
+    let (storage, namespace) = empty().await;
+    let data = disk(&(1..=12).collect::<Vec<_>>());
+    *storage.capacity.lock().unwrap() = Some(10 * CHUNK);
+    assert!(matches!(submit(&namespace, request("a", &data)).await, Err(Error::Full(_))));
+    assert_leases_released(&storage).await;
+
+    // The backup fits, but a second copy of its first packs does not.
+    *storage.capacity.lock().unwrap() = Some(14 * CHUNK);
+    back_up(&namespace, "a", &data).await;
+    assert!(holds(&namespace, "a", &data).await.unwrap());
+}
