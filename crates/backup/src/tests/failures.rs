@@ -95,3 +95,27 @@ async fn a_failed_sync_leaves_only_complete_backups() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_interrupted_prune_does_not_repack_its_finished_steps_again() {
+    let (base, namespace) = empty().await;
+    back_up(&namespace, "deleted", &disk(&(1..=90).collect::<Vec<_>>())).await;
+    back_up(&namespace, "kept", &disk(&(1..=90).step_by(3).collect::<Vec<_>>())).await;
+    namespace.delete("deleted").await.unwrap();
+    let whole = open(&base.fork()).await.prune(&no_grace()).await.unwrap().repacked_bytes;
+
+    // Dropping the future is what a restart of the daemon does.
+    let options = no_grace();
+    let first_step = async {
+        while base.paths("/marks/").len() < 10 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        _ = namespace.prune(&options) => panic!("the prune was not interrupted"),
+        () = first_step => {}
+    }
+
+    let rest = namespace.prune(&options).await.unwrap().repacked_bytes;
+    assert!((1..whole * 3 / 4).contains(&rest), "{rest} of {whole}");
+}

@@ -143,3 +143,17 @@ async fn a_disk_that_contains_a_map_node_does_not_hide_it_from_prune() {
     prune_twice(&namespace, false).await;
     assert!(holds(&namespace, "parent", &disk(&SEEDS)).await.unwrap());
 }
+
+#[tokio::test]
+async fn a_lost_pack_is_not_inherited_once_a_restore_has_missed_it() {
+    for pack in ["0", "2"] {
+        let (storage, namespace) = with_parent().await;
+        let lost = storage.pack(pack);
+        storage.objects().remove(&lost);
+        let restored = holds(&namespace, "parent", &disk(&SEEDS)).await;
+        assert!(matches!(restored, Err(Error::Damaged(_))));
+
+        let refused = back_up_unchanged(&namespace, "child").await;
+        assert!(matches!(refused, Err(Error::ParentUnusable { .. })));
+    }
+}

@@ -211,3 +211,46 @@ async fn segments_are_merged_while_a_damaged_manifest_stops_prune() {
     assert!(matches!(pruned, Err(crate::Error::DamagedManifest(_))));
     assert!(storage.paths("/index/").len() < 10);
 }
+
+#[tokio::test]
+async fn a_cache_that_is_newer_than_its_repository_loses_nothing() {
+    let (storage, _) = empty().await;
+    let cache = tempfile::tempdir().unwrap();
+    let namespace = open_cached(&storage, cache.path()).await;
+    back_up(&namespace, "a", &disk(&[1, 2, 3])).await;
+    let older_copy = storage.fork();
+    let data = disk(&[1, 4]);
+    back_up(&namespace, "b", &data).await;
+    namespace.update_cache().await.unwrap();
+
+    let rolled_back = open_cached(&older_copy, cache.path()).await;
+    assert_eq!(back_up(&rolled_back, "c", &data).await.statistics.new_bytes, CHUNK_SIZE);
+
+    assert!(holds(&open(&older_copy).await, "c", &data).await.unwrap());
+    assert!(holds(&namespace, "b", &data).await.unwrap());
+    assert!(older_copy.paths("/damaged/").is_empty());
+}
+
+#[tokio::test]
+async fn prune_frees_what_a_damaged_cache_made_a_backup_store_again() {
+    const ENTRY_SIZE: usize = 28;
+
+    let (storage, _) = empty().await;
+    let cache = tempfile::tempdir().unwrap();
+    let namespace = open_cached(&storage, cache.path()).await;
+    let data = disk(&[1, 2]);
+    back_up(&namespace, "a", &data).await;
+    namespace.update_cache().await.unwrap();
+
+    let mut files = fs::read_dir(cache.path()).unwrap().map(|entry| entry.unwrap().path());
+    let run = files.find(|path| path.extension().unwrap() == "run").unwrap();
+    let mut bytes = fs::read(&run).unwrap();
+    let entries_start = bytes.len() - 2 * ENTRY_SIZE;
+    bytes[entries_start..].fill(0);
+    fs::write(&run, bytes).unwrap();
+
+    back_up(&namespace, "b", &data).await;
+    prune_twice(&namespace, false).await;
+    assert!(namespace.usage().await.unwrap() < 3 * CHUNK_SIZE);
+    assert!(holds(&namespace, "b", &data).await.unwrap());
+}
