@@ -25,25 +25,41 @@ static HOST_BITS: LazyLock<u32> = LazyLock::new(host_bits);
 
 /// The bits to give QEMU, unless its default suffices. Fails if this host has too few.
 pub(super) fn choose(machine: &Machine, accelerator: Accelerator) -> Result<Option<u32>> {
+    let max_memory = machine.slots.as_ref().map_or(machine.memory, |slots| slots.max_memory);
     let available = match accelerator {
         // The host's own CPU model comes with the host's bits.
-        Accelerator::Kvm if machine.cpu.is_none() => return Ok(None),
+        Accelerator::Kvm if machine.cpu.is_none() => {
+            return require(least_bits(max_memory), *HOST_BITS).map(|()| None);
+        }
         Accelerator::Kvm => *HOST_BITS,
         Accelerator::Tcg => BITS_MAX,
     };
 
-    let max_memory = machine.slots.as_ref().map_or(machine.memory, |slots| slots.max_memory);
     let has_pci_device = machine.devices.iter().any(|device| device.bus != DeviceBus::Usb);
     let for_devices = has_pci_device.then_some(DEVICE_BITS.min(available));
     let recorded = machine.platform.as_ref().and_then(|platform| platform.address_bits);
 
-    match recorded.or(for_memory(machine.memory, max_memory).max(for_devices)) {
-        Some(bits) if bits > available => Err(Error::unsupported(format!(
-            "the guest needs {bits} physical address bits, and this host's CPU has {available}"
-        ))
-        .hint("use another node, or lower the VM's max_memory")),
-        bits => Ok(bits),
+    let bits = recorded.or(for_memory(machine.memory, max_memory).max(for_devices));
+
+    // Some hosts have fewer bits than QEMU's default.
+    require(bits.unwrap_or(least_bits(machine.memory)), available)?;
+    Ok(bits)
+}
+
+fn require(bits: u32, available: u32) -> Result<()> {
+    if bits <= available {
+        return Ok(());
     }
+    let message = format!(
+        "the guest needs {bits} physical address bits, and this host's CPU has {available}"
+    );
+    Err(Error::unsupported(message)
+        .hint("use another node, or lower the VM's memory and max_memory"))
+}
+
+/// The bits without which a guest cannot reach this much memory and any device.
+fn least_bits(memory: Bytes) -> u32 {
+    (memory.0 + 1).next_power_of_two().ilog2()
 }
 
 fn for_memory(memory: Bytes, max_memory: Bytes) -> Option<u32> {
@@ -68,6 +84,13 @@ fn host_bits() -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_must_fit_a_host_with_few_bits() {
+        assert!(require(least_bits(Bytes::gib(256)), 39).is_ok());
+        assert!(require(least_bits(Bytes::gib(512)), 39).is_err());
+        assert!(require(least_bits(Bytes::gib(64)), 36).is_err());
+    }
 
     #[test]
     fn only_memory_beyond_the_default_address_space_adds_bits() {
