@@ -23,6 +23,11 @@ pub trait BlockSource: Send + Sync {
     /// Reads exactly `length` bytes.
     async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes>;
 
+    /// Like [`Self::read_at`], in consecutive parts. A source can save the copy that joins them.
+    async fn read_parts(&self, offset: u64, length: usize) -> Result<Vec<Bytes>> {
+        Ok(vec![self.read_at(offset, length).await?])
+    }
+
     /// The sorted, disjoint parts of `range` that may hold data. The rest must read as zeros.
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
         Ok(vec![range])

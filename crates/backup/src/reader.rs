@@ -163,20 +163,22 @@ impl DiskReader {
         placed.collect()
     }
 
-    /// Reads exactly `length` bytes without the cache or read-ahead, for a caller that reads the
-    /// disk once in large pieces.
-    pub async fn read_uncached(&self, offset: u64, length: usize) -> Result<Bytes> {
+    /// Reads exactly `length` bytes in consecutive parts, without the cache or read-ahead, for a
+    /// caller that reads the disk once in large pieces.
+    pub async fn read_uncached(&self, offset: u64, length: usize) -> Result<Vec<Bytes>> {
         let range = checked_range(offset, length as u64, self.0.size)?;
-        let chunks = self.read_chunks(range.clone()).await?;
-        let mut data: Vec<u8> = Vec::with_capacity(length);
-        for (start, chunk) in chunks {
-            data.resize(start.saturating_sub(offset) as usize, 0);
+        let hole = |from: u64, to: u64| (from < to).then(|| vec![0; (to - from) as usize].into());
+
+        let mut parts = Vec::new();
+        let mut position = offset;
+        for (start, chunk) in self.read_chunks(range.clone()).await? {
+            parts.extend(hole(position, start));
+            position = range.end.min(start + chunk.len() as u64);
             let from = offset.saturating_sub(start) as usize;
-            let to = chunk.len().min((range.end - start) as usize);
-            data.extend_from_slice(&chunk[from..to]);
+            parts.push(chunk.slice(from..(position - start) as usize));
         }
-        data.resize(length, 0);
-        Ok(data.into())
+        parts.extend(hole(position, range.end));
+        Ok(parts)
     }
 
     /// The block's cell in the cache, and whether this call added it.

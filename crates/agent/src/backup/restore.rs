@@ -271,21 +271,28 @@ impl BlockSource for Source {
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> novacron_backup::Result<bytes::Bytes> {
+        Ok(self.read_parts(offset, length).await?.concat().into())
+    }
+
+    async fn read_parts(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> novacron_backup::Result<Vec<bytes::Bytes>> {
         let left = self.reader.size().saturating_sub(offset);
         let stored = usize::try_from(left).map_or(length, |left| left.min(length));
-        let mut data = bytes::Bytes::new();
+        let mut parts = Vec::new();
         if stored > 0 {
             self.throttle.lock().await.admit(stored as u64).await;
             let read = self.reader.read_uncached(offset, stored).await;
-            data = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
+            parts = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
         }
         self.done.fetch_add(stored as u64, Ordering::Relaxed);
-        if stored == length {
-            return Ok(data);
+
+        if stored < length {
+            parts.push(vec![0; length - stored].into());
         }
-        let mut padded = data.to_vec();
-        padded.resize(length, 0);
-        Ok(padded.into())
+        Ok(parts)
     }
 
     async fn allocated(&self, range: Range<u64>) -> novacron_backup::Result<Vec<Range<u64>>> {

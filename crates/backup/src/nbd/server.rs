@@ -1,6 +1,6 @@
 //! A read-only NBD server for one disk.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::protocol::{
     PAYLOAD_MAX, Request, SIMPLE_REPLY_MAGIC, STATE_HOLE, STATE_ZERO, STRUCTURED_REPLY_MAGIC,
-    chunk, command, ensure, send,
+    chunk, command, ensure,
 };
 use super::server_handshake::{ALLOCATION_CONTEXT, Features, negotiate};
 use crate::block::checked_range;
@@ -96,22 +96,44 @@ where
         handlers.spawn(async move {
             let (header, payload) = respond(&*disk, features, request).await;
             let mut writer = writer.lock().await;
-            writer.write_all(&header).await?;
-            send(&mut *writer, &payload).await?;
+            send_reply(&mut *writer, &header, &payload).await?;
             drop(permit);
             Ok(())
         });
     }
 }
 
+async fn send_reply(
+    writer: &mut (impl AsyncWrite + Unpin),
+    header: &[u8],
+    payload: &[Bytes],
+) -> io::Result<()> {
+    let mut slices = vec![IoSlice::new(header)];
+    slices.extend(payload.iter().map(|part| IoSlice::new(part)));
+
+    let mut unsent = &mut slices[..];
+    while !unsent.is_empty() {
+        match writer.write_vectored(unsent).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            sent => IoSlice::advance_slices(&mut unsent, sent),
+        }
+    }
+    writer.flush().await
+}
+
 /// Returns the header and the payload of the reply.
-async fn respond(disk: &dyn BlockSource, features: Features, request: Request) -> (Vec<u8>, Bytes) {
+async fn respond(
+    disk: &dyn BlockSource,
+    features: Features,
+    request: Request,
+) -> (Vec<u8>, Vec<Bytes>) {
     if features.structured && is_read_of_hole(disk, request).await {
         let hole = [&request.offset.to_be_bytes()[..], &request.length.to_be_bytes()].concat();
-        return (chunk_header(chunk::OFFSET_HOLE, request, hole.len()), hole.into());
+        return (chunk_header(chunk::OFFSET_HOLE, request, hole.len()), vec![hole.into()]);
     }
     let result = execute(disk, features, request).await;
-    let header = reply_header(features, request, result.as_ref().map(Bytes::len));
+    let length = result.as_ref().map(|parts| parts.iter().map(Bytes::len).sum());
+    let header = reply_header(features, request, length);
     (header, result.unwrap_or_default())
 }
 
@@ -129,18 +151,18 @@ async fn execute(
     disk: &dyn BlockSource,
     features: Features,
     request: Request,
-) -> Result<Bytes, u32> {
+) -> Result<Vec<Bytes>, u32> {
     let Request { offset, length, flags, .. } = request;
     let range = checked_range(offset, length.into(), disk.size()).map_err(|_| EINVAL);
     let result = match request.command {
         command::WRITE | command::TRIM | command::WRITE_ZEROES => return Err(EPERM),
         command::READ if flags == 0 && (1..=PAYLOAD_MAX).contains(&length) => {
-            disk.read_at(range?.start, length as usize).await
+            disk.read_parts(range?.start, length as usize).await
         }
         command::BLOCK_STATUS
             if features.allocation && length > 0 && flags & !command::FLAG_REQ_ONE == 0 =>
         {
-            block_status(disk, range?, flags != 0).await
+            block_status(disk, range?, flags != 0).await.map(|extents| vec![extents])
         }
         _ => return Err(EINVAL),
     };

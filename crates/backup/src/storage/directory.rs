@@ -1,9 +1,8 @@
 //! Objects as files in a local or mounted directory.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -141,16 +140,20 @@ fn publish(temporary: &Path, path: &Path, data: &[u8], replace: bool) -> io::Res
 }
 
 fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
-    let file = File::open(path)?;
+    let mut file = File::open(path)?;
     let size = file.metadata()?.len();
     if range.is_none() && size > WHOLE_OBJECT_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let range = range.unwrap_or(0..size);
     let length = range.end.min(size).saturating_sub(range.start) as usize;
+
+    // Unlike `read_exact_at`, this need not zero the buffer first.
     let mut data = read_buffer(length);
-    data.resize(length, 0);
-    file.read_exact_at(&mut data, range.start)?;
+    file.seek(SeekFrom::Start(range.start.min(size)))?;
+    if file.take(length as u64).read_to_end(&mut data)? < length {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
     Ok(data.into())
 }
 

@@ -176,7 +176,7 @@ async fn random_and_sequential_reads_match() {
         }
         let length = random.below(5 * CHUNK).min(data.len() - offset);
         let read = reader.read_at(offset as u64, length).await.unwrap();
-        assert_eq!(reader.read_uncached(offset as u64, length).await.unwrap(), read);
+        assert_eq!(reader.read_uncached(offset as u64, length).await.unwrap().concat(), read);
         assert!(read.eq(&data[offset..offset + length]), "{length} bytes at {offset}");
         offset += length;
     }

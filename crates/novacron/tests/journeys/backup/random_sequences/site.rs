@@ -343,7 +343,9 @@ impl Site {
     pub fn read_backup(&self, from: &Namespace, id: &str, disk: &str) -> Result<Content, String> {
         let read = async {
             let disk = from.open_disk(id, disk).await?;
-            disk.read_uncached(0, usize::try_from(disk.size()).unwrap()).await
+            disk.read_uncached(0, usize::try_from(disk.size()).unwrap())
+                .await
+                .map(|parts| parts.concat())
         };
         Content::parse(&self.runtime.block_on(read).map_err(|error| error.to_string())?)
     }
