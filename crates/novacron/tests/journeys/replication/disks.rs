@@ -2,7 +2,7 @@
 
 use std::io::Result;
 
-use novacron_lab::site::{Host, Layout, VOLUME, items, other};
+use novacron_lab::site::{Host, Layout, POOL, VOLUME, items, other};
 use serde_json::Value;
 
 use super::site::{REPLICATION_PACKETS, wait_for_copy, wait_for_one_primary, with_site};
@@ -166,5 +166,28 @@ fn a_guest_waits_while_both_thin_pools_are_full_and_loses_no_write() {
         }
         assert_eq!(site.verify(VOLUME)?, 0);
         assert_keeps_writes(site, writes)
+    });
+}
+
+#[test]
+fn a_copy_that_waits_for_its_deletion_is_not_opened_again() {
+    with_site(Layout::TwoWorkers, |site| {
+        let options = ["--size", "64MiB", "--pool", POOL, "--cluster-size", "2MiB"];
+        site.run(&[&["volume", "create", "data"][..], &options].concat())?;
+        site.wait_until_synced("data")?;
+        let primary = site.primary("data")?;
+        let hold = "exec 3</dev/drbd$minor; setsid sleep 600 >/dev/null 2>&1 & echo $! >/run/holder; exec 3<&-";
+        on_copy(site.host(primary)?, hold)?;
+
+        site.run(&["volume", "delete", "data", "--yes", "--no-wait"])?;
+        let count_reads = "
+            timeout 60 sh -c 'until grep -q StandAlone.*r----- /proc/drbd; do sleep 1; done'
+            for pause in 5 10; do sleep $pause; grep -o 'dr:[0-9]*' /proc/drbd; done | uniq";
+        let counts = site.host(primary)?.run(count_reads)?;
+        assert_eq!(counts.lines().count(), 1, "{counts}");
+
+        site.host(primary)?.run("kill $(cat /run/holder)")?;
+        site.until(&["volume", "list"], "the deletion", |list| list[0].is_null())?;
+        Ok(())
     });
 }
