@@ -3,6 +3,7 @@
 mod backups;
 mod disks;
 mod guests;
+mod hosts;
 
 use crate::support::daemon::{Daemon, run_on_host};
 
@@ -25,7 +26,10 @@ fn qemu_io(daemon: &Daemon, volume: &str, command: &str) {
 
 /// A daemon with the image `micro` and the repository `vault`.
 fn daemon_with_repository() -> (Daemon, tempfile::TempDir) {
-    let daemon = Daemon::start();
+    add_repository(Daemon::start())
+}
+
+fn add_repository(daemon: Daemon) -> (Daemon, tempfile::TempDir) {
     let vault = tempfile::tempdir().unwrap();
     daemon.import_micro();
     crate::backup::fixture::create_repository(&daemon, vault.path());

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use super::{daemon_with_repository, qemu_io, run, volume_file};
+use super::{add_repository, daemon_with_repository, qemu_io, run, volume_file};
 use crate::backup::fixture::{back_up, rescan_reason};
+use crate::migration::qemu_versions::old_qemu_settings;
 use crate::support::daemon::{Daemon, pid_of, run_on_host};
 
 fn cluster_size(daemon: &Daemon, volume: &str) -> u64 {
@@ -24,7 +25,17 @@ fn read_mark(daemon: &Daemon) -> String {
 
 #[test]
 fn a_guest_with_a_full_terabyte_answers_through_snapshots_and_backups() {
-    let (daemon, _vault) = daemon_with_repository();
+    snapshot_and_back_up_a_full_terabyte(&[]);
+}
+
+#[test]
+fn a_full_terabyte_works_with_qemu_7_2() {
+    let dir = tempfile::tempdir().unwrap();
+    snapshot_and_back_up_a_full_terabyte(&["--config", &old_qemu_settings(dir.path())]);
+}
+
+fn snapshot_and_back_up_a_full_terabyte(server_args: &[&str]) {
+    let (daemon, _vault) = add_repository(Daemon::start_with(server_args));
     run(&daemon, "volume create data --size 1TiB");
 
     // The tables of a disk that has been written once, without the data.

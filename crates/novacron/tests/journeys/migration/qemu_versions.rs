@@ -10,7 +10,7 @@ use crate::support::daemon::{Daemon, eventually, pid_of};
 use crate::support::debs;
 
 /// Writes settings that select QEMU 7.2 with its own BIOS, and returns their path.
-fn old_qemu_settings(dir: &Path) -> String {
+pub fn old_qemu_settings(dir: &Path) -> String {
     let packages = ["qemu-system-x86", "qemu-system-common", "qemu-system-data", "seabios"];
     let binary = debs::unpacked("qemu-7.2", &packages).join("usr/bin/qemu-system-x86_64");
     let (wrapper, settings) = (dir.join("qemu"), dir.join("settings.toml"));
