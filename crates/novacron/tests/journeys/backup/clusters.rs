@@ -124,14 +124,18 @@ fn a_state_from_before_a_migration_leaves_the_migrated_disk_alone() {
 }
 
 #[test]
-fn a_guest_migrates_with_the_dirty_bitmap_of_a_terabyte() {
+fn a_writing_guest_migrates_with_the_dirty_bitmap_of_a_terabyte() {
     let site = Site::start();
-    site.run("create db --cpus 1 --memory 64MiB --disk 1TiB");
+    site.voter.import_micro();
+    site.run("create db --image micro --cpus 1 --memory 256MiB --disk 1TiB");
     site.run("backup create db --repository vault");
     site.run("start db");
+    let write = "dd if=/dev/urandom of=/dev/vda bs=1M count=1 seek=$RANDOM conv=fsync";
+    site.voter.sh("db", &format!("(while {write}; do sleep 0.2; done) >/dev/null 2>&1 &"));
 
     site.run("node restore a");
-    site.run("migrate db --to a --deadline 30s");
+    site.run("migrate db --to a --deadline 60s");
     let backup = site.voter.json(&["backup", "create", "db", "--repository", "vault"]);
     assert_eq!(super::fixture::rescan_reason(&backup["status"]["data"]), "");
+    assert!(backup["status"]["data"]["read"].as_u64() > Some(2 << 20));
 }
