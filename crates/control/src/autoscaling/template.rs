@@ -51,6 +51,7 @@ impl Resource for Template {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut template =
             Object::<Self> { meta, spec: draft.spec, status: TemplateStatus::default() };
+        vm::hardware_version::fill_new(request.state, &mut template.spec.vm);
         let (rows, task) = add_version(request, &mut txn, &mut template, 1, None)?;
         request.put_new(&mut txn, &template, rows)?;
         Ok(Admitted { txn, task })
@@ -62,6 +63,7 @@ impl Resource for Template {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
+        vm::hardware_version::keep_omitted(&old.spec.vm, &mut new.spec.vm);
         new.spec.vm.drop_credentials_of_old_registry(&old.spec.vm);
         let stored = old.spec.vm.password_kept_by(&new.spec.vm).cloned();
         if let Some(password) = new.spec.vm.password_mut() {

@@ -38,7 +38,7 @@ mod from_backup;
 mod guest_agent;
 mod ha;
 mod hardware;
-mod hardware_version;
+pub(crate) mod hardware_version;
 mod image_defaults;
 mod mac;
 mod max_size;

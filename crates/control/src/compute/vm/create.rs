@@ -14,7 +14,8 @@ use crate::index::{self, row};
 use crate::storage::{catalogue, volume, volume_copy};
 use crate::{reference, task};
 
-pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
+pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<Admitted> {
+    super::hardware_version::fill_new(request.state, &mut draft.spec);
     create_with_secrets(request, draft, &CloudInit::default())
 }
 
@@ -80,7 +81,6 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
     // Only the server marks a volume as the VM's own.
     spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
     driver::check_spec(spec)?;
-    super::hardware_version::fill_new(request.state, spec);
     super::version_gate::check(request.state, spec)?;
     spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;

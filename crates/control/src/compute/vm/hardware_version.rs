@@ -10,16 +10,31 @@ use crate::cluster::member::version;
 
 const FIELD: &str = "spec.hardware_version";
 
-/// Clones and restored VMs are not new in this sense: they keep the hardware that their guest knows.
-pub(super) fn fill_new(state: &Snapshot, spec: &mut VmSpec) {
+/// Completes a new VM or template. Their copies keep the hardware that the guest knows.
+pub(crate) fn fill_new(state: &Snapshot, spec: &mut VmSpec) {
     if spec.driver.is_qemu() && version::is_active(state, HARDWARE_VERSIONS) {
         spec.hardware_version.get_or_insert(LATEST);
     }
 }
 
-/// A client that does not know the field must not change it.
-pub(super) fn keep_omitted(old: &VmSpec, new: &mut VmSpec) {
-    new.hardware_version = new.hardware_version.or(old.hardware_version);
+/// A client that does not know the field must not change it, or be refused because of it.
+pub(crate) fn keep_omitted(old: &VmSpec, new: &mut VmSpec) {
+    if new.driver.is_qemu() {
+        new.hardware_version = new.hardware_version.or(old.hardware_version);
+    } else if new.hardware_version == old.hardware_version {
+        new.hardware_version = None;
+    }
+}
+
+/// Lowers the version of a VM from a newer cluster's backup, and returns a line for the log.
+pub(super) fn lower_to_supported(state: &Snapshot, spec: &mut VmSpec) -> Option<String> {
+    let supported = version::is_active(state, HARDWARE_VERSIONS).then_some(LATEST);
+    if spec.hardware_version <= supported {
+        return None;
+    }
+
+    spec.hardware_version = supported;
+    Some(format!("the hardware version is {}, this cluster's latest", supported.unwrap_or(FIRST)))
 }
 
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
