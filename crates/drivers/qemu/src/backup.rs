@@ -101,6 +101,7 @@ impl Backups for QemuHypervisor {
             return Ok(());
         };
         let guest = self.guest(handle)?;
+        guest.check_io_threads().await?;
         self.add_scratch_images(&guest, &open_disks, capture.scratch_limit).await?;
         for (node, disk) in &open_disks {
             guest.prepare_capture(node, disk, &capture.new_bitmap).await?;

@@ -74,7 +74,14 @@ impl Hotplug for QemuHypervisor {
         machine: &Machine,
         drive: &Drive,
     ) -> Result<()> {
-        self.guest(handle)?.attach_in_slot(&self.shared.supported(machine), drive).await
+        let guest = self.guest(handle)?;
+        let mut machine = self.shared.supported(machine);
+        if let Some(tuning) = &mut machine.tuning
+            && !guest.has_io_threads().await?
+        {
+            tuning.io_threads = 0;
+        }
+        guest.attach_in_slot(&machine, drive).await
     }
 
     async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()> {

@@ -45,6 +45,7 @@ mod freeze;
 mod guest;
 mod hotplug;
 mod installed;
+mod io_threads;
 mod log;
 mod memory_snapshot;
 mod metrics;
@@ -188,6 +189,8 @@ struct Shared {
     features: probe::QemuFeatures,
     /// Why the kernel offers no `io_uring`.
     no_io_uring: Option<&'static str>,
+    /// Why guests cannot have I/O threads.
+    no_io_threads: Option<&'static str>,
     /// See [`user`].
     own_users: bool,
     /// `<data>/run`.
@@ -242,6 +245,7 @@ impl QemuHypervisor {
         let as_root = user::why_unavailable(config.own_users, &version).filter(|_| root);
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
+            no_io_threads: io_threads::why_unavailable(&version),
             accelerator,
             features,
             no_io_uring: novacron_host::features::why_no_io_uring(),

@@ -50,6 +50,7 @@ impl Shared {
         let tuning = machine.tuning.map(|wanted| ProfileSpec {
             io_uring: wanted.io_uring && self.why_no_io_uring().is_none(),
             vhost_net: wanted.vhost_net && self.why_no_vhost_net(machine).is_none(),
+            io_threads: if self.no_io_threads.is_some() { 0 } else { wanted.io_threads },
             ..wanted
         });
         let huge_pages =
@@ -91,7 +92,7 @@ impl Shared {
             let plural = if wanted.io_threads == 1 { "" } else { "s" };
             let text = format!("{} I/O thread{plural}", wanted.io_threads);
             let virtio = machine.drives.iter().any(|drive| drive.bus == DiskBus::Virtio);
-            let reason = (!virtio).then_some("the VM has no virtio disk");
+            let reason = (!virtio).then_some("the VM has no virtio disk").or(self.no_io_threads);
             states.push(TuningState::new("io_threads", text, reason));
         }
         if wanted.io_uring {
