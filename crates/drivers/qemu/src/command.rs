@@ -4,6 +4,7 @@
 //! option. Where QEMU accepts only `key=value` lists, commas are doubled. Every disk has an
 //! explicit format and backing file; nothing is probed.
 
+mod chipset;
 mod drives;
 mod firmware;
 pub(crate) mod host_devices;
@@ -90,6 +91,8 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
         ..Args::default()
     };
     args.identity(machine, context)?;
+    args.timers(machine, context.accelerator);
+    args.sleep_states(machine);
     args.tuning(machine);
     args.memory(machine);
     args.hotplug_slots(machine);
@@ -200,11 +203,6 @@ impl Args {
         self.option("-cpu", cpu);
         self.option("-smp", machine.cpus.to_string());
         self.option("-m", format!("size={}k", machine.memory.0 / 1024));
-        let clock = match machine.preset {
-            Preset::Linux => "base=utc",
-            Preset::Windows => "base=localtime",
-        };
-        self.option("-rtc", clock);
         Ok(())
     }
 

@@ -16,4 +16,5 @@ pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;
 pub mod rename;
+mod windows;
 pub mod yaml_limits;

@@ -351,6 +351,7 @@ mod tests {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            hardware_version: None,
         }
     }
 

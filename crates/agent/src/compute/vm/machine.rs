@@ -200,6 +200,7 @@ pub(super) fn without_storage(
         slots: None,
         test_boot: None,
         uefi_loader: None,
+        hardware_version: vm.spec.hardware_version,
     })
 }
 

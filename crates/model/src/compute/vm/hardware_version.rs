@@ -10,3 +10,5 @@ pub const LATEST: u32 = 2;
 pub const NUMA_TOPOLOGY: u32 = 2;
 /// By default, Windows has the time to install updates while it shuts down.
 pub const LONG_WINDOWS_SHUTDOWN: u32 = 2;
+/// Windows gets the timers that it expects, and no guest is offered a sleep state.
+pub const TIMERS_AND_NO_SLEEP: u32 = 2;
