@@ -289,7 +289,7 @@ impl Definition {
     }
 
     pub(crate) fn drop_generation_id(&mut self, setting: &str) {
-        self.dropped(setting, "the VM has no generation ID, which a domain controller notices");
+        self.dropped(setting, "the VM gets a new generation ID, which a domain controller notices");
     }
 
     /// Records the parts of a CPU's description that are not kept.

@@ -148,7 +148,7 @@ pub const BACKGROUND_STEPS: u32 = 6;
 /// Added two more NICs, a guest's address bits and NUMA nodes, the memory overhead of guests, and the
 /// alert on memory pressure.
 pub const LARGE_GUESTS: u32 = 6;
-/// Added a VM's hardware version.
+/// Added a VM's hardware version, and the time of its latest rollback.
 pub const HARDWARE_VERSIONS: u32 = 6;
 
 /// Key of the record that holds the active version.

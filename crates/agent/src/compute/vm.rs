@@ -15,6 +15,7 @@ mod effect;
 mod events;
 mod fencing;
 pub(crate) mod firmware;
+mod generation_id;
 mod guest_agent;
 mod guest_network;
 mod hotplug;

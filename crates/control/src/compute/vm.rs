@@ -67,6 +67,7 @@ pub use migrate::migrate;
 pub(crate) use migrate::migration_operation;
 pub use power::{pause, reset, restart, resume, start, stop};
 pub(crate) use power::{set_run_state, stop_order};
+pub(crate) use restore::renew_generation_id;
 pub use restore::restore;
 pub use update::revert;
 

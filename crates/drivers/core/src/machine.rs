@@ -72,6 +72,8 @@ pub struct Machine {
     /// The path of a boot loader on an EFI system partition, such as `\EFI\debian\shimx64.efi`. UEFI
     /// variables that are created for this start get a boot entry for it.
     pub uefi_loader: Option<String>,
+    /// The VM generation ID. An incoming guest is notified if it had another.
+    pub generation_id: Option<Uuid>,
     /// The VM's `hardware_version`.
     pub hardware_version: Option<u32>,
 }

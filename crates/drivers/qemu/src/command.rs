@@ -174,6 +174,9 @@ impl Args {
         let name = escape_commas(&printable(&machine.name));
         self.option("-name", format!("guest={name},process=vm-{name}"));
         self.option("-uuid", machine.smbios_uuid.unwrap_or(machine.uid).to_string());
+        if let Some(id) = machine.generation_id {
+            self.json("-device", json!({"driver": "vmgenid", "guid": id}));
+        }
         self.arg("-nodefaults");
         self.arg("-no-user-config");
         // Keep the process alive after shutdown; otherwise the reason would be lost with it.

@@ -42,6 +42,7 @@ pub mod cpu;
 pub mod device;
 mod fields;
 pub mod firmware_state;
+pub mod generation_id;
 mod guest_agent_setup;
 pub mod hardware;
 pub mod hardware_version;

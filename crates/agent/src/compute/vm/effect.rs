@@ -287,6 +287,7 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<()
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
     let disks = snapshot::covered_disks(vm, &snapshot);
+    super::generation_id::renew(context).await?;
     SnapshotDisks::of(context, &disks).await?.restore(snapshot.meta.uid).await?;
     context.firmware().restore(name).await?;
     // A restore shrinks a disk to its size at the time of the snapshot.
@@ -351,6 +352,7 @@ mod tests {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            generation_id: None,
             hardware_version: None,
         }
     }

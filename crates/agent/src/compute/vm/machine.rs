@@ -159,6 +159,7 @@ pub(crate) async fn build(
         cdroms: cdroms(node, state, key, vm).await?,
         cidata: cidata(node, state, key, vm).await?,
         container: Box::pin(super::container::build(node, state, key, vm)).await?,
+        generation_id: super::generation_id::current(state, key, vm)?,
         paused,
         ..without_storage(node, state, key, vm)?
     })
@@ -200,6 +201,7 @@ pub(super) fn without_storage(
         slots: None,
         test_boot: None,
         uefi_loader: None,
+        generation_id: None,
         hardware_version: vm.spec.hardware_version,
     })
 }

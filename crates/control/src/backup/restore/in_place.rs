@@ -43,6 +43,7 @@ pub(super) fn restore_in_place(
     let volume_key =
         |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
     let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
+    vm::renew_generation_id(request, txn, &target)?;
     source.start_restore(request, txn, task, &targets)?;
     let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
     request.record_event(txn, "vm.restoring", &target.reference(), text)?;

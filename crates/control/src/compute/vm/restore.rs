@@ -1,6 +1,7 @@
 //! Returns a VM to a snapshot: its disks, and optionally its hardware and its memory.
 
 use novacron_model::compute::driver::Capability;
+use novacron_model::compute::vm::generation_id::ROLLED_BACK_AT;
 use novacron_model::compute::vm::{
     Disk, Hardware, Nic, RequestCounters, Run, SpecBeforeRestore, StopOptions, VmState,
 };
@@ -84,6 +85,19 @@ pub fn restore(
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
     admitted.txn.merge(no_conflict);
     Ok(admitted)
+}
+
+/// Gives a new VM generation ID to a VM that has no guest, and whose disks go back in time.
+pub(crate) fn renew_generation_id(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    if version::active(request.state.state()) < version::HARDWARE_VERSIONS {
+        return Ok(());
+    }
+    let vm_key = key::object::<Vm>(request.scope::<Vm>(), vm.name());
+    object::put_section(txn, request.state, &vm_key, ROLLED_BACK_AT, &request.now, Vec::new())
 }
 
 /// Refuses other hardware for a live guest whose restore is being checked. That restore would

@@ -72,6 +72,7 @@ pub fn promote(
     let mut txn = Txn::new();
     if let Some(vm) = &vm {
         require_guest_is_gone(state, &mut txn, vm, node)?;
+        crate::compute::vm::renew_generation_id(request, &mut txn, vm)?;
     }
     for mut sibling in peer::siblings(state, &replicated, vm.as_ref())? {
         if sibling.set.contains(node) {

@@ -73,6 +73,7 @@ impl Fixture for Sim {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            generation_id: None,
             hardware_version: None,
         }
     }

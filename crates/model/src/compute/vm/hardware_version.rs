@@ -12,3 +12,5 @@ pub const NUMA_TOPOLOGY: u32 = 2;
 pub const LONG_WINDOWS_SHUTDOWN: u32 = 2;
 /// Windows gets the timers that it expects, and no guest is offered a sleep state.
 pub const TIMERS_AND_NO_SLEEP: u32 = 2;
+/// The guest has a VM generation ID.
+pub const GENERATION_ID: u32 = 2;

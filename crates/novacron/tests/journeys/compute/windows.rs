@@ -1,5 +1,10 @@
 //! The virtual hardware that Windows depends on, as a Linux guest sees it.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::backup::fixture::create_repository;
+use crate::cluster::membership::{server, token};
 use crate::support::daemon::Daemon;
 
 const RESTART: &str = "restart web --timeout 0s --force --yes";
@@ -13,6 +18,16 @@ fn launch(daemon: &Daemon, options: &str) {
     run(daemon, &format!("launch micro web --cpus 1 --memory 256MiB {options}"));
 }
 
+/// The voter `a` and the worker `w`.
+fn two_nodes(dir: &Path) -> [Daemon; 2] {
+    let mut voter = server(dir, "a", &[]);
+    voter.up();
+    let mut worker = server(dir, "w", &["--join", &token(&voter, &["--role", "worker"])]);
+    worker.up();
+    voter.until(&["node", "show", "w"], "ready", |node| node["status"]["state"] == "ready");
+    [voter, worker]
+}
+
 #[test]
 fn the_hpet_and_the_sleep_states_go_only_with_hardware_version_2() {
     let daemon = Daemon::start();
@@ -23,4 +38,46 @@ fn the_hpet_and_the_sleep_states_go_only_with_hardware_version_2() {
     run(&daemon, "set web --hardware-version 2");
     run(&daemon, RESTART);
     assert_eq!(daemon.sh("web", list), "_S5_");
+}
+
+/// Reads the ID as Windows does. ACPI's `VGIA` has the address of its page (QEMU's
+/// `docs/specs/vmgenid.rst`).
+fn generation_id(daemon: &Daemon, vm: &str) -> String {
+    let tables = daemon.sh(vm, "cat /sys/firmware/acpi/tables/SSDT* | xxd -p").replace('\n', "");
+    let (_, after_name) = tables.split_once("564749410c").expect("the guest has no VGIA");
+    let address = u32::from_str_radix(&after_name[..8], 16).unwrap().swap_bytes() + 40;
+
+    let id = daemon.sh(vm, &format!("dd if=/dev/mem bs=1 skip={address} count=16 | xxd -p"));
+    assert_eq!(id.trim().len(), 32, "{id}");
+    id
+}
+
+#[test]
+fn the_generation_id_changes_exactly_when_the_disks_go_back_or_are_copied() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, _worker] = &two_nodes(dir.path());
+    create_repository(a, &dir.path().join("vault"));
+    launch(a, "--disk 32MiB --node a");
+
+    let mut current = generation_id(a, "web");
+    let mut seen = BTreeSet::from([current.clone()]);
+    let stop = "stop web --timeout 0s --force --yes";
+    for (commands, changes) in [
+        (&["migrate web --to w"][..], false),
+        (&["snapshot create web one --memory", "backup create web --name one", RESTART], false),
+        (&["snapshot restore web one --stop --yes"], true),
+        (&["snapshot restore web one --stop --yes"], true),
+        (&["snapshot restore web one --no-memory --stop --yes"], true),
+        (&["snapshot delete web one --yes", "migrate web --to a"], false),
+        (&[stop, "backup restore one --in-place --yes", "start web"], true),
+        (&[stop, "vm rename web old", "vm rename old web", "start web"], false),
+        (&[stop, "vm rename web old", "clone old web", "start web"], true),
+    ] {
+        for command in commands {
+            run(a, command);
+        }
+        let before = std::mem::replace(&mut current, generation_id(a, "web"));
+        assert_eq!(current != before, changes, "{commands:?}");
+        assert_eq!(seen.insert(current.clone()), changes, "{commands:?}");
+    }
 }
