@@ -150,6 +150,8 @@ pub const BACKGROUND_STEPS: u32 = 6;
 pub const LARGE_GUESTS: u32 = 6;
 /// Added a VM's hardware version, and the time of its latest rollback.
 pub const HARDWARE_VERSIONS: u32 = 6;
+/// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.
+pub const WINDOWS_GUESTS: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -52,6 +52,8 @@ impl Resource for Template {
         let mut template =
             Object::<Self> { meta, spec: draft.spec, status: TemplateStatus::default() };
         vm::hardware_version::fill_new(request.state, &mut template.spec.vm);
+        vm::machine_type::resolve(request.state, None, &mut template.spec.vm)
+            .map_err(within_template)?;
         let (rows, task) = add_version(request, &mut txn, &mut template, 1, None)?;
         request.put_new(&mut txn, &template, rows)?;
         Ok(Admitted { txn, task })
@@ -64,6 +66,8 @@ impl Resource for Template {
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
         vm::hardware_version::keep_omitted(&old.spec.vm, &mut new.spec.vm);
+        vm::machine_type::resolve(request.state, Some(&old.spec.vm), &mut new.spec.vm)
+            .map_err(within_template)?;
         new.spec.vm.drop_credentials_of_old_registry(&old.spec.vm);
         let stored = old.spec.vm.password_kept_by(&new.spec.vm).cloned();
         if let Some(password) = new.spec.vm.password_mut() {

@@ -41,6 +41,7 @@ mod hardware;
 pub(crate) mod hardware_version;
 mod image_defaults;
 mod mac;
+pub(crate) mod machine_type;
 mod max_size;
 mod migrate;
 pub(crate) mod ports;

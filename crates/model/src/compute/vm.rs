@@ -313,6 +313,11 @@ pub struct VmSpec {
     /// the VM's UID. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smbios_uuid: Option<uuid::Uuid>,
+    /// QEMU's versioned machine type, such as `pc-q35-10.0`. Without it, each start takes the newest
+    /// that the nodes have in common. A new VM with the `windows` preset is pinned to that one. In a
+    /// request, `latest` stands for it too, and `none` removes the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_type: Option<String>,
     /// Adds a TPM 2.0, emulated by swtpm.
     #[serde(default)]
     pub tpm: bool,
@@ -389,6 +394,7 @@ impl Default for VmSpec {
             preset: Preset::default(),
             firmware: Firmware::default(),
             smbios_uuid: None,
+            machine_type: None,
             tpm: false,
             cdroms: Vec::new(),
             devices: Vec::new(),

@@ -1,9 +1,10 @@
 // A VM's machine settings: hardware version, OS preset, firmware, CPU model and TPM.
 import type { CpuModel, Firmware, Preset, Vm } from '../../../api/types'
 import { Checkbox } from '../../../components/form/Checkbox'
-import { SelectField } from '../../../components/form/Field'
+import { SelectField, TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
+import { driverOf } from '../../../components/vm/driver'
 import { CPU_MODELS, FIRMWARES, PRESETS } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
@@ -14,6 +15,7 @@ const HARDWARE_VERSIONS = [
 
 interface MachineForm {
   hardware_version: number | undefined
+  machine_type: string
   preset: Preset
   firmware: Firmware
   cpu_model: CpuModel
@@ -22,22 +24,27 @@ interface MachineForm {
 
 export function Machine({ vm }: { vm: Vm }) {
   const { preset, firmware, cpu_model, tpm } = vm.spec
-  const isQemu = (vm.spec.driver ?? 'qemu') === 'qemu'
+  const isQemu = driverOf(vm) === 'qemu'
   const version: [string, string] = ['Hardware version', String(vm.spec.hardware_version ?? 1)]
   const cpu = vm.status.runtime?.hardware?.cpu
-  const machineType = vm.status.runtime?.hardware?.platform?.machine_type
+  const machineType = vm.spec.machine_type
+    ? `${vm.spec.machine_type} (pinned)`
+    : vm.status.runtime?.hardware?.platform?.machine_type
   return (
     <Section
       title="Machine"
       vm={vm}
       initial={({ spec }) => ({
         hardware_version: spec.hardware_version ?? undefined,
+        machine_type: spec.machine_type ?? '',
         preset: spec.preset,
         firmware: spec.firmware,
         cpu_model: spec.cpu_model,
         tpm: spec.tpm,
       })}
-      read={(form: MachineForm) => ({ spec: form })}
+      read={(form: MachineForm) => ({
+        spec: { ...form, machine_type: form.machine_type.trim() || 'none' },
+      })}
       fields={(props) => <Fields {...props} isQemu={isQemu} />}
     >
       <DetailList
@@ -72,6 +79,16 @@ function Fields({ form, set, problem, isQemu }: FormProps<MachineForm> & { isQem
           options={HARDWARE_VERSIONS}
           error={errorAt(problem, 'spec.hardware_version')}
           onChange={(event) => set({ hardware_version: Number(event.target.value) })}
+        />
+      )}
+      {isQemu && (
+        <TextField
+          label="Pinned machine type"
+          value={form.machine_type}
+          suggestions={['latest']}
+          hint="Empty: the newest at each start. Windows finds new devices when it changes."
+          error={errorAt(problem, 'spec.machine_type')}
+          onChange={(event) => set({ machine_type: event.target.value })}
         />
       )}
       <SelectField

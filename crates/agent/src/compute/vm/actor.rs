@@ -362,7 +362,7 @@ impl Actor {
             return (None, None);
         }
         let baseline = self.node.baseline.get(self.node.config.hypervisor.capabilities(), state);
-        (cpu::for_new_guest(&baseline, vm), baseline.platform.clone())
+        (cpu::for_new_guest(&baseline, vm), super::platform::for_new_guest(&baseline, vm))
     }
 
     /// Reads the machine type and the tuning of this node's guest, once per process and

@@ -8,7 +8,15 @@ use novacron_store::version::{LARGE_GUESTS, NETWORK_SETTINGS};
 use novacron_store::{Snapshot, object};
 
 use super::view::Guest;
+use crate::cluster::baseline::Baseline;
 use crate::node::Node;
+
+/// The platform of a guest that starts now.
+pub(super) fn for_new_guest(baseline: &Baseline, vm: &Object<Vm>) -> Option<Platform> {
+    let common = baseline.platform.clone()?;
+    let machine_type = vm.spec.machine_type.clone().unwrap_or(common.machine_type);
+    Some(Platform { machine_type, ..common })
+}
 
 /// The platform that a guest has, or is about to be started with.
 pub(super) fn recorded(runtime: &Runtime) -> Option<Platform> {

@@ -25,6 +25,9 @@ pub struct HardwareArgs {
     /// Version of the virtual hardware [default for a new VM: the latest]
     #[arg(long, value_name = "N")]
     pub hardware_version: Option<u32>,
+    /// Pin QEMU's machine type (pc-q35-10.0) [default: latest for a new Windows VM, or else none]
+    #[arg(long, value_name = "NAME|latest|none")]
+    pub machine_type: Option<String>,
     /// Boot firmware
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
@@ -105,8 +108,12 @@ pub fn version(vm: &Object<Vm>) -> String {
     text(&vm.spec.driver.is_qemu().then_some(number))
 }
 
-/// The versioned machine type of a running guest.
+/// The versioned machine type to which the VM is pinned, or else that of its guest.
 pub fn machine_type(vm: &Object<Vm>) -> String {
+    if let Some(pinned) = &vm.spec.machine_type {
+        return format!("{pinned} (pinned)");
+    }
+
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let platform = hardware.and_then(|hardware| hardware.platform.as_ref());
     platform.map(|platform| platform.machine_type.clone()).unwrap_or_default()
@@ -131,6 +138,7 @@ impl HardwareArgs {
     pub fn put(&self, spec: &mut Value) {
         put(spec, "preset", self.preset.as_ref().map(api_name));
         put(spec, "hardware_version", self.hardware_version);
+        put(spec, "machine_type", self.machine_type.as_deref());
         put(spec, "firmware", self.firmware.as_ref().map(api_name));
         put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
         put(spec, "max_cpus", self.max_cpus);

@@ -45,6 +45,7 @@ pub(crate) struct PlacementConstraints {
     pub(super) networks: Vec<Object<Network>>,
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
+    pub(super) machine_type: Option<String>,
     pub(super) on: Option<VmNodeSelector>,
     /// The only node that a VM without a node may be placed on.
     pub(super) initial_node: Option<Name>,
@@ -154,6 +155,7 @@ pub(crate) fn placement_constraints(
     let mut constraints = PlacementConstraints {
         driver: vm.spec.driver,
         features: vm.spec.required_features(),
+        machine_type: vm.spec.machine_type.clone(),
         on: vm.spec.on.clone(),
         initial_node: vm
             .spec

@@ -24,6 +24,7 @@ pub(crate) enum Rejection<'a> {
     AssumedDown,
     /// The node lacks this machine feature.
     MissingFeature(&'static str),
+    MissingMachineType(&'a str),
     /// The node cannot access this pool.
     Pool(&'a str),
     /// This pool has no space for the disks to copy.
@@ -68,6 +69,7 @@ impl fmt::Display for Rejection<'_> {
                 f.write_str("it has no UEFI firmware with secure boot")
             }
             Self::MissingFeature(_) => f.write_str("it has no UEFI firmware"),
+            Self::MissingMachineType(name) => write!(f, "its QEMU has no machine type {name}"),
             Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
             Self::PoolFull(pool) => {
                 write!(f, "its pool \"{pool}\" has no space for the VM's disks")

@@ -16,6 +16,7 @@ use crate::{reference, task};
 
 pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<Admitted> {
     super::hardware_version::fill_new(request.state, &mut draft.spec);
+    super::machine_type::resolve(request.state, None, &mut draft.spec)?;
     create_with_secrets(request, draft, &CloudInit::default())
 }
 

@@ -81,6 +81,7 @@ pub(crate) fn create_from_backup(
         log.push("high availability is off, because the disks are not on shared storage".into());
     }
     log.extend(super::hardware_version::lower_to_supported(state, &mut spec));
+    log.extend(super::machine_type::replace_unavailable(state, &mut spec));
     super::max_size::for_new_vm(state, &mut spec)?;
     check_spec(state, &project, &spec, &disks)?;
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };

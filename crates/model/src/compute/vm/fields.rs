@@ -29,6 +29,7 @@ pub(super) const RULES: &[FieldRule] = &[
     FieldRule::mutable("nics.network").server_default(),
     FieldRule::mutable("nics.mac").server_default(),
     FieldRule::mutable("hardware_version").server_default(),
+    FieldRule::mutable("machine_type").server_default(),
     FieldRule::mutable("max_cpus").server_default(),
     FieldRule::mutable("max_memory").server_default(),
     FieldRule::mutable("profile").server_default(),

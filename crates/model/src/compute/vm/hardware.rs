@@ -122,6 +122,9 @@ pub struct Hardware {
     /// The firmware that the guest was started with.
     #[serde(default)]
     pub firmware: Firmware,
+    /// The machine type to which the VM was pinned when the guest started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_type: Option<String>,
     /// Whether the guest has a TPM 2.0.
     #[serde(default)]
     pub tpm: bool,
@@ -178,6 +181,7 @@ impl VmSpec {
             hardware_version: self.hardware_version,
             preset: self.preset,
             firmware: self.firmware,
+            machine_type: self.machine_type.clone(),
             tpm: self.tpm,
             boot: self.boot.clone(),
             disks: self.disks.clone(),
@@ -198,6 +202,7 @@ impl VmSpec {
             (running.firmware, running.tpm, running.cpu_model);
         (self.max_cpus, self.max_memory) = (running.max_cpus, running.max_memory);
         self.hardware_version = running.hardware_version;
+        self.machine_type.clone_from(&running.machine_type);
         (self.profile, self.tuning) = (running.profile.clone(), running.tuning);
         let (disks, cdroms) = (&self.disks, &self.cdroms);
         let drives = disks.iter().map(|disk| disk.name.as_str());
@@ -320,6 +325,9 @@ impl Hardware {
         };
         compare("hardware_version", "hardware version", |hardware| {
             hardware.hardware_version.unwrap_or(hardware_version::FIRST).to_string()
+        });
+        compare("machine_type", "machine type", |hardware| {
+            hardware.machine_type.as_deref().unwrap_or("not pinned").to_owned()
         });
         compare("preset", "preset", |hardware| variant_name(&hardware.preset));
         compare("firmware", "firmware", |hardware| variant_name(&hardware.firmware));

@@ -81,7 +81,7 @@ impl HypervisorReport {
         implied.or_else(|| recorded.cloned())
     }
 
-    fn has_machine_type(&self, name: &str) -> bool {
+    pub fn has_machine_type(&self, name: &str) -> bool {
         self.machine_types.iter().any(|known| known == name)
             || self.implied_machine_type().is_some_and(|implied| implied == name)
     }

@@ -32,11 +32,12 @@ pub fn unmet(
     // A running guest keeps its machine type when it migrates back.
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let platform = hardware.and_then(|hardware| hardware.platform.as_ref());
-    if let Some(wanted) = platform.map(|platform| &platform.machine_type)
-        && !machine_types.is_empty()
-        && !machine_types.contains(wanted)
+    let running = platform.map(|platform| &platform.machine_type);
+    let mut needed = running.into_iter().chain(&vm.spec.machine_type);
+    if !machine_types.is_empty()
+        && let Some(name) = needed.find(|name| !machine_types.contains(name))
     {
-        unmet.push(format!("the machine type {wanted} is missing"));
+        unmet.push(format!("the machine type {name} is missing"));
     }
     unmet
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::backup::fixture::create_repository;
 use crate::cluster::membership::{server, token};
+use crate::migration::qemu_versions::old_qemu_settings;
 use crate::support::daemon::Daemon;
 
 const RESTART: &str = "restart web --timeout 0s --force --yes";
@@ -80,4 +81,28 @@ fn the_generation_id_changes_exactly_when_the_disks_go_back_or_are_copied() {
         assert_eq!(current != before, changes, "{commands:?}");
         assert_eq!(seen.insert(current.clone()), changes, "{commands:?}");
     }
+}
+
+#[test]
+fn only_a_windows_vm_keeps_its_machine_type_through_an_upgrade_of_qemu() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = old_qemu_settings(dir.path());
+    let mut daemon = Daemon::start_with(&["--config", &settings]);
+    run(&daemon, "create linux --memory 64MiB --disk 8MiB");
+    run(&daemon, "create web --memory 64MiB --disk 8MiB --preset windows");
+
+    daemon.stop();
+    std::fs::write(&settings, "").unwrap();
+    daemon.up();
+    run(&daemon, "start linux web");
+    let machine_type =
+        |vm| daemon.vm(vm)["status"]["runtime"]["hardware"]["platform"]["machine_type"].take();
+    assert_eq!(machine_type("web"), "pc-q35-7.2");
+    assert_ne!(machine_type("linux"), "pc-q35-7.2");
+
+    let refused = daemon.fails_with(2, &["set", "web", "--machine-type", "q35,smm=off"]);
+    assert!(refused.contains("no node has the machine type"), "{refused}");
+    run(&daemon, "set web --machine-type latest");
+    run(&daemon, RESTART);
+    assert_eq!(machine_type("web"), machine_type("linux"));
 }

@@ -14,6 +14,11 @@ pub(super) fn check<'a>(
     if !reports.is_empty() && !reports.iter().any(|report| report.serves(driver)) {
         return Err(Rejection::MissingDriver(driver));
     }
+    if let Some(name) = &request.constraints.machine_type
+        && !reports.iter().any(|report| report.has_machine_type(name))
+    {
+        return Err(Rejection::MissingMachineType(name));
+    }
     let missing = request.features.iter().find(|feature| lacks(candidate, driver, feature));
     missing.map_or(Ok(()), |feature| Err(Rejection::MissingFeature(feature)))
 }

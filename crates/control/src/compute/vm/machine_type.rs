@@ -1,0 +1,72 @@
+//! Pins a VM's machine type. With another one, Windows finds new devices: it may ask for activation
+//! again, and loses the settings of its NICs.
+
+use std::collections::BTreeSet;
+
+use novacron_model::cluster::node::HypervisorReport;
+use novacron_model::compute::driver::Driver;
+use novacron_model::compute::vm::{Platform, Preset, VmSpec};
+use novacron_model::{Error, Node, Result, text};
+use novacron_store::version::WINDOWS_GUESTS;
+use novacron_store::{Snapshot, object};
+
+use crate::cluster::member::version;
+
+const FIELD: &str = "spec.machine_type";
+
+/// Completes and checks the machine type of a VM or template. `old` is absent for a new one.
+pub(crate) fn resolve(state: &Snapshot, old: Option<&VmSpec>, spec: &mut VmSpec) -> Result<()> {
+    let current = old.and_then(|old| old.machine_type.clone());
+    let requested = spec.machine_type.take().filter(|name| Some(name) != current.as_ref());
+
+    spec.machine_type = match requested.as_deref() {
+        Some("none") => None,
+        Some(name) => Some(find(state, spec.driver, name).map_err(|error| error.at(FIELD))?),
+        None if !spec.driver.is_qemu() => None,
+        None if old.is_none() && spec.preset == Preset::Windows => latest(state),
+        None => current,
+    };
+    Ok(())
+}
+
+/// Replaces the machine type of a restored VM if no node has it, and returns a line for the log.
+pub(super) fn replace_unavailable(state: &Snapshot, spec: &mut VmSpec) -> Option<String> {
+    let error = find(state, spec.driver, spec.machine_type.as_ref()?).err()?;
+    spec.machine_type = latest(state);
+    Some(format!("the VM has another machine type: {}", error.message))
+}
+
+fn find(state: &Snapshot, driver: Driver, name: &str) -> Result<String> {
+    if !driver.is_qemu() {
+        return Err(Error::unsupported(format!("driver {driver} has no machine types")));
+    }
+    version::require(state, WINDOWS_GUESTS, "pinning a machine type")?;
+
+    let found = if name == "latest" {
+        latest(state)
+    } else {
+        hypervisors(state).iter().any(|report| report.has_machine_type(name)).then(|| name.into())
+    };
+    found.ok_or_else(|| {
+        Error::invalid(FIELD, format!("no node has the machine type \"{}\"", text::excerpt(name)))
+            .hint("use a name such as pc-q35-7.2, or latest")
+    })
+}
+
+/// The newest machine type that the most nodes have, once the cluster can store it.
+fn latest(state: &Snapshot) -> Option<String> {
+    if !version::is_active(state, WINDOWS_GUESTS) {
+        return None;
+    }
+
+    let reports = hypervisors(state);
+    let known = reports.iter().flat_map(|report| &report.machine_types);
+    let mut seen = BTreeSet::new();
+    let distinct: Vec<_> = known.filter(|name| seen.insert(*name)).cloned().collect();
+    Platform::common(&distinct, true, &reports).map(|platform| platform.machine_type)
+}
+
+fn hypervisors(state: &Snapshot) -> Vec<HypervisorReport> {
+    let nodes = object::list::<Node>(state, None).into_iter();
+    nodes.filter_map(|node| node.status.report).flat_map(|report| report.hypervisors).collect()
+}
