@@ -3,6 +3,7 @@
 
 mod archive;
 mod boot_entry;
+mod variable_store;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -131,7 +132,7 @@ impl VmStateDir {
 fn initial_variables(template: &str, loader: Option<&str>) -> std::io::Result<Vec<u8>> {
     let template = fs::read(template)?;
     let Some(loader) = loader else { return Ok(template) };
-    Ok(boot_entry::add(template.clone(), loader).unwrap_or_else(|| {
+    Ok(boot_entry::add(&template, loader).unwrap_or_else(|| {
         tracing::warn!(loader, "cannot add a boot entry to this firmware's variables");
         template
     }))
