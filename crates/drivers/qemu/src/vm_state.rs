@@ -3,6 +3,7 @@
 
 mod archive;
 mod boot_entry;
+mod secure_boot;
 mod variable_store;
 
 use std::fs;
@@ -131,6 +132,9 @@ impl VmStateDir {
 
 fn initial_variables(template: &str, loader: Option<&str>) -> std::io::Result<Vec<u8>> {
     let template = fs::read(template)?;
+    // A template without Secure Boot has no keys to add to.
+    let template = secure_boot::enroll_2023(&template).unwrap_or(template);
+
     let Some(loader) = loader else { return Ok(template) };
     Ok(boot_entry::add(&template, loader).unwrap_or_else(|| {
         tracing::warn!(loader, "cannot add a boot entry to this firmware's variables");

@@ -16,5 +16,6 @@ pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;
 pub mod rename;
+mod secure_boot;
 mod windows;
 pub mod yaml_limits;

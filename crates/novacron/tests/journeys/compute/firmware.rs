@@ -114,9 +114,11 @@ fn secure_boot_refuses_what_plain_uefi_boots() {
         let vm = daemon.vm(name);
         let state_dir = daemon.data().join("vms").join(vm["meta"]["uid"].as_str().unwrap());
         // The variables, including boot entries, are writable only in system management mode.
-        let template = std::fs::read("/usr/share/OVMF/OVMF_VARS_4M.ms.fd").unwrap();
+        let dhcp_variable: Vec<u8> = "ClientId".bytes().flat_map(|byte| [byte, 0]).collect();
         let variables = || std::fs::read(state_dir.join("variables-secure.fd")).unwrap();
-        eventually("variables written by the firmware", || variables() != template);
+        eventually("variables written by the firmware", || {
+            variables().windows(dhcp_variable.len()).any(|bytes| bytes == dhcp_variable)
+        });
 
         daemon.kill();
         let mut qmp = Qmp::of(&daemon, &vm);

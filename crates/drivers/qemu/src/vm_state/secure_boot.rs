@@ -1,0 +1,102 @@
+//! The certificates that Secure Boot trusts, in a file of UEFI variables.
+//!
+//! Microsoft's authorities of 2011 expired in 2026, and newer boot loaders are signed under those
+//! of 2023. The templates of many distributions have only the former.
+
+use uuid::{Uuid, uuid};
+
+use super::variable_store::{GLOBAL_VARIABLE, VariableStore, number};
+
+/// `EFI_IMAGE_SECURITY_DATABASE_GUID`, the vendor of `db`.
+const SECURITY_DATABASE: Uuid = uuid!("d719b2cb-3d3a-4596-a3bc-dad00e67656f");
+/// `EFI_CERT_X509_GUID`.
+const X509: Uuid = uuid!("a5c059a1-94e4-4aa7-87b5-ab155c2bf072");
+/// The owner of Microsoft's entries. By it, Windows Update recognizes those that it would add.
+const MICROSOFT: Uuid = uuid!("77fa9abd-0359-4d32-bd60-28f4e78f784b");
+/// Of an `EFI_SIGNATURE_LIST` (UEFI 2.10, 32.4.1): its type, its size, the size of a further header,
+/// and that of each entry. An entry is an owner and its data.
+const LIST_HEADER: usize = 28;
+const OWNER_SIZE: usize = 16;
+
+const CERTIFICATES_2023: [(Uuid, &str, &[u8]); 4] = [
+    (GLOBAL_VARIABLE, "KEK", include_bytes!("certificates/ms-kek-2023.der")),
+    (SECURITY_DATABASE, "db", include_bytes!("certificates/windows-2023.der")),
+    (SECURITY_DATABASE, "db", include_bytes!("certificates/ms-uefi-2023.der")),
+    (SECURITY_DATABASE, "db", include_bytes!("certificates/ms-uefi-rom-2023.der")),
+];
+
+/// Adds the certificates that the file lacks. `None` if it is damaged or full, or has no keys.
+pub(super) fn enroll_2023(file: &[u8]) -> Option<Vec<u8>> {
+    let mut store = VariableStore::parse(file)?;
+    let mut is_changed = false;
+    for (vendor, name, certificate) in CERTIFICATES_2023 {
+        let lists = store.get(vendor, name)?;
+        if !certificates_in(lists)?.contains(&certificate) {
+            store.set(vendor, name, [lists, &signature_list(certificate)?].concat());
+            is_changed = true;
+        }
+    }
+    if is_changed { store.encode() } else { Some(file.to_vec()) }
+}
+
+/// The certificates in a sequence of signature lists, as DER.
+fn certificates_in(mut lists: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut certificates = Vec::new();
+    while !lists.is_empty() {
+        let list = lists.split_off(..number(lists, 16, 4)?)?;
+        let entries = list.get(LIST_HEADER + number(list, 20, 4)?..)?;
+        let entry_size = number(list, 24, 4).filter(|size| *size >= OWNER_SIZE)?;
+        if list.starts_with(&X509.to_bytes_le()) {
+            certificates.extend(entries.chunks_exact(entry_size).map(|entry| &entry[OWNER_SIZE..]));
+        }
+    }
+    Some(certificates)
+}
+
+fn signature_list(certificate: &[u8]) -> Option<Vec<u8>> {
+    let entry = [&MICROSOFT.to_bytes_le(), certificate].concat();
+    let mut list = X509.to_bytes_le().to_vec();
+    for size in [LIST_HEADER + entry.len(), 0, entry.len()] {
+        list.extend(u32::try_from(size).ok()?.to_le_bytes());
+    }
+    list.extend(entry);
+    Some(list)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vm_state::{UEFI_SECURE, find};
+
+    fn template() -> Vec<u8> {
+        std::fs::read(find(&UEFI_SECURE).unwrap().1).unwrap()
+    }
+
+    #[test]
+    fn enrollment_keeps_the_other_keys_and_adds_nothing_twice() {
+        let template = template();
+        let enrolled = enroll_2023(&template).unwrap();
+        assert!(enroll_2023(&enrolled).unwrap() == enrolled);
+
+        let [old, new] = [&template, &enrolled].map(|file| VariableStore::parse(file).unwrap());
+        for (vendor, name, certificate) in CERTIFICATES_2023 {
+            let lists = new.get(vendor, name).unwrap();
+            assert!(lists.starts_with(old.get(vendor, name).unwrap()));
+            assert!(certificates_in(lists).unwrap().contains(&certificate));
+        }
+        assert_eq!(
+            new.get(SECURITY_DATABASE, "dbx").unwrap(),
+            old.get(SECURITY_DATABASE, "dbx").unwrap()
+        );
+    }
+
+    #[test]
+    fn damaged_variables_are_refused_or_keep_their_size() {
+        let mut file = enroll_2023(&template()).unwrap();
+        for position in (0..20_000).step_by(2) {
+            file[position] ^= 0xff;
+            assert!(enroll_2023(&file).is_none_or(|new| new.len() == file.len()));
+            file[position] ^= 0xff;
+        }
+    }
+}
