@@ -31,6 +31,7 @@ mod placement;
 mod remote;
 mod screen;
 mod search;
+mod secure_boot;
 mod send_keys;
 mod set;
 mod ssh;

@@ -39,6 +39,7 @@ impl Controlled for Vm {
             writes: &[
                 ("runtime", Write::Assigned),
                 (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
+                (novacron_model::compute::vm::firmware_state::CERTIFICATES, Write::Assigned),
                 (novacron_model::compute::vm::generation_id::ROLLED_BACK_AT, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
                 (network::balancer::target::FORWARDS, Write::Assigned),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::vm::GuestAgent;
+use novacron_model::compute::vm::firmware_state::SecureBootCertificate;
 use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::disk_source::DiskSource;
@@ -153,6 +154,9 @@ pub trait FirmwareState: Send + Sync {
 
     /// Replaces the state with an archive, which may come from a user. The guest must be stopped.
     async fn write(&self, uid: Uuid, archive: &[u8]) -> Result<()>;
+
+    /// The certificates that Secure Boot trusts with this state.
+    fn certificates(&self, archive: &[u8]) -> Vec<SecureBootCertificate>;
 }
 
 /// The online resize capability, reported as `growth`.

@@ -487,6 +487,10 @@ pub struct VmStatus {
     /// Derived: the capabilities that the VM's driver lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsupported: Vec<Capability>,
+    /// The first 32 certificates that Secure Boot trusts, once the VM has run. Writer: the agent of
+    /// the VM's node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secure_boot_certificates: Option<Vec<firmware_state::SecureBootCertificate>>,
     /// Set while an import plan controls the VM. Writer: the import controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<ImportLock>,

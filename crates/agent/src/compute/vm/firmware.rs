@@ -9,8 +9,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::TryStreamExt;
-use novacron_model::compute::vm::firmware_state::{SECTION, SavedFirmware, prefix};
+use novacron_model::compute::vm::Firmware::UefiSecure;
+use novacron_model::compute::vm::firmware_state::{CERTIFICATES, SECTION, SavedFirmware, prefix};
 use novacron_model::{Error, Image, Object, Result, Snapshot as VmSnapshot, Vm, key};
+use novacron_store::version::WINDOWS_GUESTS;
 use novacron_store::{Key, Snapshot, Txn, object};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -135,11 +137,22 @@ impl Firmware<'_> {
     async fn save(self) -> Result<u64> {
         let Some(archive) = self.read_files().await? else { return Ok(0) };
         let saved = self.saved(self.key.as_str())?;
-        if saved.is_some_and(|saved| self.owns(saved.epoch) && saved.digest == digest(&archive)) {
+        let is_saved =
+            saved.is_some_and(|saved| self.owns(saved.epoch) && saved.digest == digest(&archive));
+        let lists_certificates =
+            self.vm.spec.firmware == UefiSecure && self.node.has_version(WINDOWS_GUESTS);
+        let lacks_list = lists_certificates && self.vm.status.secure_boot_certificates.is_none();
+        if is_saved && !lacks_list {
             return Ok(0);
         }
+
         let Some(saved) = self.seal(&archive).await? else { return Ok(0) };
         let mut txn = report::section(self.state, self.key, SECTION, &saved)?;
+        if lists_certificates && let Some(driver) = self.node.config.hypervisor.firmware_state() {
+            let certificates = driver.certificates(&archive);
+            txn.merge(report::section(self.state, self.key, CERTIFICATES, &certificates)?);
+        }
+
         // A node that has lost the VM must not overwrite its successor's state.
         let placement = key::section(self.key.as_str(), "placement");
         txn.preconditions.push(report::unchanged(self.state, &placement));

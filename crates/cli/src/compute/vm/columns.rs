@@ -44,6 +44,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Host devices", crate::compute::device_class::of_vm),
     Column::detail("Preset", |vm| for_local_machine(vm, text(&vm.spec.preset))),
     Column::detail("Firmware", |vm| unless_container(vm, firmware(vm))),
+    Column::detail("Certificates", super::secure_boot::certificates),
     Column::detail("CPU model", |vm| for_local_machine(vm, hardware::cpu(vm))),
     Column::detail("Hardware version", hardware::version),
     Column::detail("Machine type", hardware::machine_type),

@@ -10,10 +10,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use novacron_base::file::AtomicFile;
 use novacron_driver::{FirmwareState, still_running};
+use novacron_model::compute::vm::firmware_state::SecureBootCertificate;
 use novacron_model::{Code, Error, Result};
 use uuid::Uuid;
 
-use super::{VARIABLES, VARIABLES_SECURE, VmStateDir};
+use super::{VARIABLES, VARIABLES_SECURE, VmStateDir, secure_boot};
 use crate::run_dir::io_failed;
 use crate::{QemuHypervisor, tpm};
 
@@ -40,6 +41,11 @@ impl FirmwareState for QemuHypervisor {
         let dir = VmStateDir::new(&self.shared.config.data_dir, uid);
         tpm::stop(&dir.tpm_path()).await?;
         dir.unpack(archive)
+    }
+
+    fn certificates(&self, archive: &[u8]) -> Vec<SecureBootCertificate> {
+        let variables = decode(archive).and_then(|mut files| files.remove(VARIABLES_SECURE));
+        secure_boot::certificates(&variables.unwrap_or_default())
     }
 }
 

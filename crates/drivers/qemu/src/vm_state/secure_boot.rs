@@ -3,6 +3,10 @@
 //! Microsoft's authorities of 2011 expired in 2026, and newer boot loaders are signed under those
 //! of 2023. The templates of many distributions have only the former.
 
+use novacron_model::Time;
+use novacron_model::compute::vm::firmware_state::SecureBootCertificate;
+use novacron_storage::image::hex;
+use sha2::{Digest, Sha256};
 use uuid::{Uuid, uuid};
 
 use super::variable_store::{GLOBAL_VARIABLE, VariableStore, number};
@@ -17,6 +21,9 @@ const MICROSOFT: Uuid = uuid!("77fa9abd-0359-4d32-bd60-28f4e78f784b");
 /// and that of each entry. An entry is an owner and its data.
 const LIST_HEADER: usize = 28;
 const OWNER_SIZE: usize = 16;
+/// These limit what a guest can put into the store.
+const LISTED_MAX: usize = 32;
+const NAME_CHARS_MAX: usize = 64;
 
 const CERTIFICATES_2023: [(Uuid, &str, &[u8]); 4] = [
     (GLOBAL_VARIABLE, "KEK", include_bytes!("certificates/ms-kek-2023.der")),
@@ -37,6 +44,33 @@ pub(super) fn enroll_2023(file: &[u8]) -> Option<Vec<u8>> {
         }
     }
     if is_changed { store.encode() } else { Some(file.to_vec()) }
+}
+
+/// Lists the certificates that can be read.
+pub(super) fn certificates(file: &[u8]) -> Vec<SecureBootCertificate> {
+    let Some(store) = VariableStore::parse(file) else { return Vec::new() };
+
+    let mut listed = Vec::new();
+    for (vendor, name) in
+        [(GLOBAL_VARIABLE, "PK"), (GLOBAL_VARIABLE, "KEK"), (SECURITY_DATABASE, "db")]
+    {
+        let found = store.get(vendor, name).and_then(certificates_in).unwrap_or_default();
+        listed.extend(found.into_iter().filter_map(|der| describe(name, der)));
+    }
+    listed.truncate(LISTED_MAX);
+    listed
+}
+
+fn describe(variable: &str, der: &[u8]) -> Option<SecureBootCertificate> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
+    let printable = name.unwrap_or_default().chars().filter(|letter| !letter.is_control());
+    Some(SecureBootCertificate {
+        variable: variable.to_owned(),
+        common_name: printable.take(NAME_CHARS_MAX).collect(),
+        expires_at: Time(certificate.validity().not_after.timestamp() * 1000),
+        sha256: hex(&Sha256::digest(der)),
+    })
 }
 
 /// The certificates in a sequence of signature lists, as DER.

@@ -2,10 +2,12 @@
 //! each snapshot, that the API never returns.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{Firmware, VmSpec};
 use crate::secret::Secret;
+use crate::units::Time;
 
 /// The name of the section. Writer: the agent of the VM's node.
 pub const SECTION: &str = "firmware";
@@ -18,6 +20,22 @@ pub struct SavedFirmware {
     pub digest: String,
     /// [`prefix`], then the archive in base64.
     pub archive: Secret,
+}
+
+/// The name of the VM's section with its [`SecureBootCertificate`]s.
+pub const CERTIFICATES: &str = "secure_boot_certificates";
+
+/// A certificate in a VM's UEFI variables.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecureBootCertificate {
+    /// `db` if it signs boot loaders, `KEK` if it signs changes of `db`, or `PK` for the platform key.
+    pub variable: String,
+    /// The common name of its subject.
+    pub common_name: String,
+    /// When its authority stops signing. The firmware ignores this time.
+    pub expires_at: Time,
+    /// Its SHA-256 fingerprint, in hexadecimal.
+    pub sha256: String,
 }
 
 /// The start of the plain text. It ties the secret to one VM, so that a worker can have only the
