@@ -85,6 +85,8 @@ pub enum VmCommand {
     },
     /// Change a VM; changes that cannot be applied live take effect at the next restart
     Set(Box<set::SetArgs>),
+    /// Add Microsoft's Secure Boot certificates of 2023 at a VM's next start
+    EnrollCertificates(secure_boot::EnrollArgs),
     /// Discard a VM's pending changes that wait for a restart
     Revert {
         /// Name of the VM
@@ -172,6 +174,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Top(args) => metrics::vms(session, &args).await,
         VmCommand::Figures { name } => metrics::print_last_hour(session, &NOUN, &name).await,
         VmCommand::Set(args) => set::set(session, *args).await,
+        VmCommand::EnrollCertificates(args) => secure_boot::enroll(session, &args).await,
         VmCommand::Revert { name } => hardware::revert(session, &name).await,
         VmCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         VmCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,

@@ -72,6 +72,8 @@ pub struct Machine {
     /// The path of a boot loader on an EFI system partition, such as `\EFI\debian\shimx64.efi`. UEFI
     /// variables that are created for this start get a boot entry for it.
     pub uefi_loader: Option<String>,
+    /// Add Microsoft's Secure Boot certificates of 2023 to existing UEFI variables.
+    pub enroll_certificates: bool,
     /// The VM generation ID. An incoming guest is notified if it had another.
     pub generation_id: Option<Uuid>,
     /// The VM's `hardware_version`.

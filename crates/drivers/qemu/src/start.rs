@@ -127,6 +127,7 @@ impl Shared {
         serial_log.prepare().map_err(in_run)?;
         let state_dir = self.state_dir(machine);
         let firmware = state_dir.firmware(machine.firmware, machine.uefi_loader.as_deref())?;
+        state_dir.enroll_certificates(machine)?;
         let (tpm, swtpm) = machine.tpm.then(tpm::sockets).transpose()?.unzip();
         let key_pipes = key_pipes(machine)?;
         let context = command::LaunchContext {

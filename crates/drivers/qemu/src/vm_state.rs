@@ -12,6 +12,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use novacron_base::file::AtomicFile;
+use novacron_driver::Machine;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
@@ -85,6 +86,25 @@ impl VmStateDir {
                 .map_err(|error| io_failed("write the UEFI variables in", &self.path, &error))?;
         }
         Ok(Some(FirmwareFiles { code: code.into(), variables }))
+    }
+
+    /// Adds the certificates of 2023 before a boot, if the machine asks for them. A guest that has
+    /// deleted its keys or filled the store starts without them.
+    pub fn enroll_certificates(&self, machine: &Machine) -> Result<()> {
+        let boots_securely = machine.firmware == Firmware::UefiSecure && !machine.incoming;
+        if !machine.enroll_certificates || !boots_securely {
+            return Ok(());
+        }
+
+        let path = self.path.join(VARIABLES_SECURE);
+        let failed = |error| io_failed("enroll certificates in", &path, &error);
+        let old = fs::read(&path).map_err(failed)?;
+        match secure_boot::enroll_2023(&old) {
+            Some(new) if new != old => AtomicFile::new(&path).write(new).map_err(failed)?,
+            Some(_) => {}
+            None => tracing::warn!(vm = machine.name, "cannot enroll the Secure Boot certificates"),
+        }
+        Ok(())
     }
 
     /// Copies the UEFI variables of another VM, unless this one has its own: boot entries and

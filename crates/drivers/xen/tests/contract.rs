@@ -93,6 +93,7 @@ impl Fixture for Dom0 {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            enroll_certificates: false,
             generation_id: None,
             hardware_version: None,
         }

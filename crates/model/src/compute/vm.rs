@@ -318,6 +318,11 @@ pub struct VmSpec {
     /// request, `latest` stands for it too, and `none` removes the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_type: Option<String>,
+    /// At each start with Secure Boot, add those of Microsoft's certificates of 2023 that the UEFI
+    /// variables lack. New VMs have them anyway. BitLocker asks for its recovery key after such a
+    /// change, unless it is suspended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enroll_certificates: bool,
     /// Adds a TPM 2.0, emulated by swtpm.
     #[serde(default)]
     pub tpm: bool,
@@ -395,6 +400,7 @@ impl Default for VmSpec {
             firmware: Firmware::default(),
             smbios_uuid: None,
             machine_type: None,
+            enroll_certificates: false,
             tpm: false,
             cdroms: Vec::new(),
             devices: Vec::new(),

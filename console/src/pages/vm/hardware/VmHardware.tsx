@@ -12,6 +12,7 @@ import { Nics } from './Nics'
 import { Numa } from './Numa'
 import { Performance } from './Performance'
 import { Restart } from './Restart'
+import { SecureBoot } from './SecureBoot'
 import { Size } from './Size'
 import { StartOrder } from './StartOrder'
 import { Timeouts } from './Timeouts'
@@ -22,6 +23,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       <Size vm={vm} />
       {vm.spec.container && <Container vm={vm} />}
       {supports(vm, 'uefi') && <Machine vm={vm} />}
+      {supports(vm, 'uefi') && vm.spec.firmware === 'uefi_secure' && <SecureBoot vm={vm} />}
       {supports(vm, 'tuning') && <Numa vm={vm} />}
       {supports(vm, 'tuning') && <Performance vm={vm} />}
       {supports(vm, 'volumes') && <Disks vm={vm} />}

@@ -352,6 +352,7 @@ mod tests {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            enroll_certificates: false,
             generation_id: None,
             hardware_version: None,
         }

@@ -201,6 +201,7 @@ pub(super) fn without_storage(
         slots: None,
         test_boot: None,
         uefi_loader: None,
+        enroll_certificates: vm.spec.enroll_certificates,
         generation_id: None,
         hardware_version: vm.spec.hardware_version,
     })

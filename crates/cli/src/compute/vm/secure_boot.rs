@@ -1,9 +1,44 @@
 //! A VM's Secure Boot certificates.
 
+use clap::Args;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Object, Vm};
+use serde_json::json;
 
+use super::NOUN;
+use crate::args::LabelArgs;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
 use crate::table::lines;
+use crate::verbs::set;
+use crate::{output, prompt};
+
+#[derive(Debug, Clone, Args)]
+pub struct EnrollArgs {
+    /// Name of the VM
+    #[arg(value_name = "VM")]
+    name: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub async fn enroll(session: &Session, args: &EnrollArgs) -> Result<()> {
+    let name = NOUN.display_name(&args.name);
+    if session.read(&NOUN, &args.name).await?["spec"]["firmware"] != "uefi_secure" {
+        return Err(Failure::usage(format!("{name} does not use Secure Boot")));
+    }
+
+    output::note(
+        "warning: BitLocker will ask for its recovery key, unless you first run \
+         `manage-bde -protectors -disable C:` in the guest",
+    );
+    prompt::confirm(&format!("Change the Secure Boot certificates of {name}?"), args.yes)?;
+
+    let spec = json!({"enroll_certificates": true});
+    let vm = set::patch(session, &NOUN, &args.name, &LabelArgs::default(), spec).await?;
+    session.report(&format!("{name} gets the certificates at its next start"), &vm)
+}
 
 /// One per line; empty without Secure Boot.
 pub fn certificates(vm: &Object<Vm>) -> String {

@@ -48,6 +48,7 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         ("wait_for_agent", spec.wait_for_agent, Capability::Exec),
         ("nics", spec.nics.iter().flatten().any(|nic| nic.link_down), Capability::Hotplug),
         ("firmware", spec.firmware != Firmware::Bios, Capability::Uefi),
+        ("enroll_certificates", spec.enroll_certificates, Capability::Uefi),
         ("tpm", spec.tpm, Capability::Tpm),
         ("cdroms", !spec.cdroms.is_empty(), Capability::Cdroms),
         ("devices", !spec.devices.is_empty(), Capability::HostDevices),

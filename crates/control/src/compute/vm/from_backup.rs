@@ -46,6 +46,8 @@ pub(crate) fn create_from_backup(
     spec.container = None;
     spec.initial_node = None;
     spec.import_source = None;
+    // The backup may be from before BitLocker was suspended.
+    spec.enroll_certificates = false;
     let mut log = copy_identity::choose_labels(state, &project, &mut labels, source.body.no_labels);
     let excluded = backup.spec.exclude_disks.iter();
     log.extend(excluded.map(|disk| format!("disk \"{disk}\" was excluded from the backup")));

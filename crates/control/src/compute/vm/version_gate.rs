@@ -5,6 +5,7 @@ use novacron_model::{Bytes, Result};
 use novacron_store::Snapshot;
 use novacron_store::version::{
     BULK_IMPORTS, ENCRYPTED_VOLUMES, GUEST_TIMEOUTS, LARGE_GUESTS, VM_ADMINISTRATION,
+    WINDOWS_GUESTS,
 };
 
 use crate::cluster::member::version;
@@ -36,6 +37,7 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     ];
     require(state, LARGE_GUESTS, &settings)?;
     super::hardware_version::check(state, spec)?;
+    require(state, WINDOWS_GUESTS, &[("spec.enroll_certificates", spec.enroll_certificates)])?;
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }

@@ -38,6 +38,7 @@ fn machine() -> Machine {
         slots: None,
         test_boot: None,
         uefi_loader: None,
+        enroll_certificates: false,
         generation_id: None,
         hardware_version: None,
     }

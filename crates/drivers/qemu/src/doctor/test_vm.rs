@@ -123,6 +123,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         slots: None,
         test_boot: None,
         uefi_loader: None,
+        enroll_certificates: false,
         generation_id: None,
         hardware_version: None,
     }

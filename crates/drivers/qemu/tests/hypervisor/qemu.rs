@@ -82,6 +82,7 @@ impl Qemu {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            enroll_certificates: false,
             generation_id: None,
             hardware_version: None,
         }

@@ -73,6 +73,7 @@ impl Fixture for Sim {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            enroll_certificates: false,
             generation_id: None,
             hardware_version: None,
         }

@@ -1,6 +1,6 @@
 //! Secure Boot with a loader that is signed only under Microsoft's authority of 2023.
 
-use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::daemon::{Daemon, eventually, run_on_host};
 use crate::support::debs;
 
 /// A shim that has started looks for this file.
@@ -33,4 +33,25 @@ fn a_new_vm_starts_a_loader_of_2023() {
     create_vm(&daemon);
     daemon.run(&["start", "web"]);
     daemon.wait_for_serial("web", STARTED, 1);
+}
+
+#[test]
+fn an_older_vm_gets_the_certificates_only_on_request() {
+    let daemon = Daemon::start();
+    create_vm(&daemon);
+    let state = daemon.data().join("vms").join(daemon.vm("web")["meta"]["uid"].as_str().unwrap());
+    std::fs::create_dir_all(&state).unwrap();
+    std::fs::copy("/usr/share/OVMF/OVMF_VARS_4M.ms.fd", state.join("variables-secure.fd")).unwrap();
+    let shows = |name| daemon.run(&["show", "web"]).contains(name);
+
+    daemon.run(&["start", "web"]);
+    daemon.wait_for_serial("web", "Access Denied", 1);
+    eventually("the old certificates", || shows("db: Microsoft Corporation UEFI CA 2011"));
+    assert!(!shows("CA 2023"));
+
+    assert!(daemon.fails_with(2, &["vm", "enroll-certificates", "web"]).contains("BitLocker"));
+    daemon.run(&["vm", "enroll-certificates", "web", "--yes"]);
+    daemon.run(&["restart", "web", "--timeout", "0s", "--force", "--yes"]);
+    daemon.wait_for_serial("web", STARTED, 1);
+    eventually("the new certificates", || shows("KEK: Microsoft Corporation KEK 2K CA 2023"));
 }

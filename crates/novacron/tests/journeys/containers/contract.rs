@@ -83,6 +83,7 @@ impl Fixture for Host {
             slots: None,
             test_boot: None,
             uefi_loader: None,
+            enroll_certificates: false,
             generation_id: None,
             hardware_version: None,
         }
