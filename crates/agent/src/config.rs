@@ -150,11 +150,13 @@ impl Clock for FixedClock {
     }
 }
 
-/// Builds the `cidata` disk of a guest.
+/// Builds the disks that configure a guest at its first boot.
 #[async_trait]
 pub trait Cidata: Send + Sync + 'static {
-    /// Builds the disk. This is the only place where secrets are in plain text.
+    /// Builds the `cidata` disk. The request has its secrets in plain text.
     async fn build(&self, guest: &CidataRequest) -> Result<PathBuf>;
+    /// Builds the CD with an answer file for Windows. Without a file, it removes an earlier CD.
+    async fn build_unattend(&self, uid: uuid::Uuid, file: Option<&str>) -> Result<Option<PathBuf>>;
     async fn remove(&self, uid: uuid::Uuid) -> Result<()>;
 }
 

@@ -227,6 +227,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let volume = encryption::needed_by(&state, vm.as_str(), node.as_str(), has_vm);
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
+    let unattend = vm.as_ref().and_then(|vm| vm.spec.unattend.as_ref()).and_then(decrypt);
     let password = vm.and_then(|vm| vm.spec.password().cloned());
     let password = password.as_ref().and_then(decrypt);
     let is_own = |plain: &String| {
@@ -234,6 +235,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
             || is_for_balancer(plain)
             || volume.is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)))
             || Some(plain) == password.as_ref()
+            || Some(plain) == unattend.as_ref()
             || Some(plain) == pool_credential.as_ref()
             || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
     };

@@ -39,6 +39,7 @@ mod start_order;
 mod stopped;
 pub(crate) mod storage_migration;
 mod tuning;
+mod unattend;
 mod unresponsive;
 pub mod view;
 

@@ -11,7 +11,7 @@ use novacron_model::autoscaling::group::LABEL;
 use novacron_model::autoscaling::template::{
     TemplateRef, TemplateSpec, TemplateStatus, TemplateVersion,
 };
-use novacron_model::compute::vm::{CloudInit, Run};
+use novacron_model::compute::vm::Run;
 use novacron_model::meta::check_labels;
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::storage::image::ImageState;
@@ -54,6 +54,7 @@ impl Resource for Template {
         vm::hardware_version::fill_new(request.state, &mut template.spec.vm);
         vm::machine_type::resolve(request.state, None, &mut template.spec.vm)
             .map_err(within_template)?;
+        vm::unattend::seal(request, None, &mut template.spec.vm).map_err(within_template)?;
         let (rows, task) = add_version(request, &mut txn, &mut template, 1, None)?;
         request.put_new(&mut txn, &template, rows)?;
         Ok(Admitted { txn, task })
@@ -67,6 +68,8 @@ impl Resource for Template {
         let mut txn = Txn::new();
         vm::hardware_version::keep_omitted(&old.spec.vm, &mut new.spec.vm);
         vm::machine_type::resolve(request.state, Some(&old.spec.vm), &mut new.spec.vm)
+            .map_err(within_template)?;
+        vm::unattend::seal(request, Some(&old.spec.vm), &mut new.spec.vm)
             .map_err(within_template)?;
         new.spec.vm.drop_credentials_of_old_registry(&old.spec.vm);
         let stored = old.spec.vm.password_kept_by(&new.spec.vm).cloned();
@@ -238,13 +241,7 @@ fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     let uid = (request.fresh_uid)().simple().to_string();
     let meta = DraftMeta { name: format!("member-{}", &uid[20..]), ..DraftMeta::default() };
     let draft = Draft { meta, spec: spec.vm.clone() };
-    vm::create_with_secrets(request, draft, &secrets(spec)).map(drop).map_err(within_template)
-}
-
-/// The part of the cloud-init settings that is encrypted already.
-pub(super) fn secrets(spec: &TemplateSpec) -> CloudInit {
-    let password = spec.vm.password().cloned();
-    CloudInit { password, ..CloudInit::default() }
+    vm::create_with_secrets(request, draft, Some(&spec.vm)).map(drop).map_err(within_template)
 }
 
 /// Changes the field of an error from a VM's spec to a template's.

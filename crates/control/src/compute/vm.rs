@@ -54,6 +54,7 @@ mod restore;
 mod schedule;
 mod storage_migration;
 mod sync_spec;
+pub(crate) mod unattend;
 mod update;
 mod version_gate;
 mod xen;

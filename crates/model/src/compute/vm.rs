@@ -33,6 +33,7 @@ use crate::request::{
     AddDiskRequest, AttachRequest, CloneRequest, DetachRequest, MigrateRequest, RestoreRequest,
     StopRequest,
 };
+use crate::secret::Secret;
 use crate::storage::catalogue::ImageName;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
@@ -323,6 +324,9 @@ pub struct VmSpec {
     /// change, unless it is suspended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enroll_certificates: bool,
+    /// An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unattend: Option<Secret>,
     /// Adds a TPM 2.0, emulated by swtpm.
     #[serde(default)]
     pub tpm: bool,
@@ -401,6 +405,7 @@ impl Default for VmSpec {
             smbios_uuid: None,
             machine_type: None,
             enroll_certificates: false,
+            unattend: None,
             tpm: false,
             cdroms: Vec::new(),
             devices: Vec::new(),

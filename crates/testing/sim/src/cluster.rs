@@ -153,6 +153,10 @@ impl Cidata for NoCidata {
         Ok(PathBuf::from("/sim/cidata").join(guest.uid.to_string()))
     }
 
+    async fn build_unattend(&self, _uid: Uuid, _file: Option<&str>) -> Result<Option<PathBuf>> {
+        Ok(None)
+    }
+
     async fn remove(&self, _uid: Uuid) -> Result<()> {
         Ok(())
     }

@@ -271,6 +271,7 @@ impl Attempt<'_> {
         if let Some(cloud_init) = &mut spec.cloud_init {
             cloud_init.password = None;
         }
+        spec.unattend = None;
 
         // A restore needs the image only for its kernel: the disks are in the backup. The name
         // stays if the image cannot be read now, which is no reason to fail the backup.

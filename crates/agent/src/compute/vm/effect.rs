@@ -184,6 +184,7 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
     claim::evict_earlier_guests(node, state, key, vm).await?;
     if vm.spec.driver.is_qemu() {
+        machine.cdroms.extend(super::unattend::drive(context, runtime.hardware.as_ref()).await?);
         context.firmware().seed_from_image().await?;
         machine.uefi_loader = Box::pin(super::boot_loader::find(node, &machine)).await;
     }

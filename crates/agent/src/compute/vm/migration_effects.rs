@@ -41,7 +41,8 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     let platform = super::platform::for_incoming(node, state, vm);
     let machine = Machine { cpu, platform, incoming: true, ..machine };
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let machine = machine::with_slots(machine, hardware);
+    let mut machine = machine::with_slots(machine, hardware);
+    machine.cdroms.extend(super::unattend::drive(context, hardware).await?);
     claim::check(node, state, key, &incoming).await?;
     context.firmware().prepare_incoming().await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;

@@ -48,7 +48,6 @@ impl Context<'_> {
     fn create(&mut self, version: &TemplateRef, reserve: bool) -> Result<Txn> {
         let project = self.project.meta.uid;
         let definition = template::definition(self.state, project, version)?;
-        let secrets = template::secrets(&definition);
         let name_of = |number: u64| format!("{}{number}", member_prefix(&self.group.meta));
         let mut sequence = self.fleet.sequence + 1;
         while self.state.get(&key::object::<Vm>(Some(project), &name_of(sequence))).is_some() {
@@ -59,8 +58,9 @@ impl Context<'_> {
         labels.insert(LABEL.to_owned(), self.group.name().to_owned());
         self.apply_selector(&mut labels, !reserve);
         let meta = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
-        let draft = Draft { meta, spec: self.member_spec(definition.vm)? };
-        let txn = self.admit(|request| vm::create_with_secrets(request, draft, &secrets))?;
+        let draft = Draft { meta, spec: self.member_spec(definition.vm.clone())? };
+        let txn =
+            self.admit(|request| vm::create_with_secrets(request, draft, Some(&definition.vm)))?;
         let after = self.state.after(&txn).map_err(|error| commit_error(&error))?;
         let uid = object::expect::<Vm>(&after, Some(project), name.as_str())?.meta.uid;
         let role = if reserve { " for the warm pool" } else { "" };

@@ -5,7 +5,7 @@ use novacron_model::compute::vm::Run;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{Name, Object, Result, Template};
 
-use super::{definition, secrets};
+use super::definition;
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::compute::vm;
 
@@ -19,14 +19,13 @@ pub fn launch(
     let reference = TemplateRef { name: Name::new(template.name())?, version };
     let definition =
         definition(request.state, project.uid, &reference).map_err(|error| error.at("version"))?;
-    let secrets = secrets(&definition);
     let mut labels = definition.labels;
     labels.extend(body.labels.clone());
-    let mut spec = definition.vm;
+    let mut spec = definition.vm.clone();
     spec.run = body.run.unwrap_or(Run::Running);
     spec.initial_node.clone_from(&body.node);
     let meta = DraftMeta { name: body.name.to_string(), labels, ..DraftMeta::default() };
-    let created = vm::create_with_secrets(request, Draft { meta, spec }, &secrets);
+    let created = vm::create_with_secrets(request, Draft { meta, spec }, Some(&definition.vm));
     let mut admitted = created.map_err(|error| match error.field.as_deref() {
         Some("meta.name") => error.at("name"),
         Some("spec.initial_node") => error.at("node"),

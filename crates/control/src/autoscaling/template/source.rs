@@ -53,7 +53,8 @@ pub(super) fn copy_vm(
     }
     spec.labels = source.meta.labels.clone();
     spec.labels.remove(LABEL);
-    spec.vm = source.spec.clone();
+    // The answer file that installed the source is not meant for its copies.
+    spec.vm = VmSpec { unattend: spec.vm.unattend.take(), ..source.spec.clone() };
     clear_unique_fields(&mut spec.vm);
     if let Some(group) = source.meta.labels.get(LABEL) {
         let spread = crate::autoscaling::group::spread_name(group);

@@ -17,15 +17,16 @@ use crate::{reference, task};
 pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<Admitted> {
     super::hardware_version::fill_new(request.state, &mut draft.spec);
     super::machine_type::resolve(request.state, None, &mut draft.spec)?;
-    create_with_secrets(request, draft, &CloudInit::default())
+    create_with_secrets(request, draft, None)
 }
 
-/// Creates a VM whose draft may repeat the encrypted password in `secrets`, as from a template.
+/// Creates a VM whose draft may repeat the encrypted secrets of its template.
 pub(crate) fn create_with_secrets(
     request: &mut Request<'_>,
-    draft: Draft<Vm>,
-    secrets: &CloudInit,
+    mut draft: Draft<Vm>,
+    template: Option<&VmSpec>,
 ) -> Result<Admitted> {
+    super::unattend::seal(request, template, &mut draft.spec)?;
     if draft.spec.driver.is_remote() {
         return super::remote::create(request, draft);
     }
@@ -36,7 +37,7 @@ pub(crate) fn create_with_secrets(
     if spec.run == Run::Paused {
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
-    complete_spec(request, &mut spec, secrets)?;
+    complete_spec(request, &mut spec, template)?;
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
@@ -76,7 +77,11 @@ pub(crate) fn create_with_secrets(
 }
 
 /// Validates the fields that refer to no other object, and fills in the driver's defaults.
-fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) -> Result<()> {
+fn complete_spec(
+    request: &Request<'_>,
+    spec: &mut VmSpec,
+    template: Option<&VmSpec>,
+) -> Result<()> {
     let driver = spec.driver;
     driver::check_available(request.state, driver)?;
     // Only the server marks a volume as the VM's own.
@@ -85,7 +90,8 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
     super::version_gate::check(request.state, spec)?;
     spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;
-    container::check(request, spec, secrets.password.as_ref())?;
+    let password = template.and_then(VmSpec::password);
+    container::check(request, spec, password)?;
     check::round_memory(spec);
     if driver.supports(Capability::Tuning) {
         crate::compute::profile::assign_to_new(request.state, spec)?;
@@ -101,7 +107,8 @@ fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) 
         spec.cloud_init.get_or_insert_default();
     }
     if let Some(cloud_init) = &mut spec.cloud_init {
-        check::cloud_init(request, cloud_init, Some(secrets))?;
+        let stored = CloudInit { password: password.cloned(), ..CloudInit::default() };
+        check::cloud_init(request, cloud_init, Some(&stored))?;
     }
     let default_nic = driver.supports(Capability::UserNetworks).then(Nic::default);
     spec.nics.get_or_insert_with(|| default_nic.into_iter().collect());

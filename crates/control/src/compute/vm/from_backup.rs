@@ -46,6 +46,7 @@ pub(crate) fn create_from_backup(
     spec.container = None;
     spec.initial_node = None;
     spec.import_source = None;
+    spec.unattend = None;
     // The backup may be from before BitLocker was suspended.
     spec.enroll_certificates = false;
     let mut log = copy_identity::choose_labels(state, &project, &mut labels, source.body.no_labels);

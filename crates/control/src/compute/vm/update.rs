@@ -22,6 +22,7 @@ pub(super) fn update(
     crate::compute::profile::assign_to_changed(request.state, &old.spec, &mut new.spec)?;
     super::hardware_version::keep_omitted(&old.spec, &mut new.spec);
     super::machine_type::resolve(request.state, Some(&old.spec), &mut new.spec)?;
+    super::unattend::seal(request, Some(&old.spec), &mut new.spec)?;
     super::restore::check_update(request.state, old, &new)?;
     update_spec(request, old, new, true)
 }

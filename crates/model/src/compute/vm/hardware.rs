@@ -125,6 +125,9 @@ pub struct Hardware {
     /// The machine type to which the VM was pinned when the guest started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_type: Option<String>,
+    /// Whether the guest has the CD-ROM drive for an answer file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unattend: bool,
     /// Whether the guest has a TPM 2.0.
     #[serde(default)]
     pub tpm: bool,
@@ -182,6 +185,7 @@ impl VmSpec {
             preset: self.preset,
             firmware: self.firmware,
             machine_type: self.machine_type.clone(),
+            has_unattend: self.unattend.is_some(),
             tpm: self.tpm,
             boot: self.boot.clone(),
             disks: self.disks.clone(),
@@ -328,6 +332,9 @@ impl Hardware {
         });
         compare("machine_type", "machine type", |hardware| {
             hardware.machine_type.as_deref().unwrap_or("not pinned").to_owned()
+        });
+        compare("unattend", "answer file", |hardware| {
+            if hardware.has_unattend { "set" } else { "none" }.to_owned()
         });
         compare("preset", "preset", |hardware| variant_name(&hardware.preset));
         compare("firmware", "firmware", |hardware| variant_name(&hardware.firmware));

@@ -1,0 +1,77 @@
+//! Checks and encrypts a VM's answer file, which usually holds passwords and a product key.
+
+use novacron_model::compute::vm::VmSpec;
+use novacron_model::secret::Secret;
+use novacron_model::{Error, Result};
+use novacron_store::version::WINDOWS_GUESTS;
+use novacron_xml::{Element, Limits, Problem};
+
+use crate::admission::Request;
+use crate::cluster::member::version;
+
+const FIELD: &str = "spec.unattend";
+const LIMITS: Limits = Limits { bytes: 64 << 10, depth: 32, elements: 10_000 };
+
+/// `stored` is the spec whose encrypted file this one may keep.
+pub(crate) fn seal(
+    request: &Request<'_>,
+    stored: Option<&VmSpec>,
+    spec: &mut VmSpec,
+) -> Result<()> {
+    spec.unattend = match spec.unattend.take() {
+        Some(Secret::Plain(text)) => Some((request.seal)(&Secret::Plain(normalize(&text)?))?),
+        other => request.secret(FIELD, other, stored.and_then(|stored| stored.unattend.clone()))?,
+    };
+    if spec.unattend.is_none() {
+        return Ok(());
+    }
+
+    if !spec.driver.is_qemu() {
+        let message = format!("driver {} does not support answer files", spec.driver);
+        return Err(Error::unsupported(message).at(FIELD));
+    }
+    version::require(request.state, WINDOWS_GUESTS, "an answer file")
+        .map_err(|error| error.at(FIELD))
+}
+
+/// Checks the text, and makes it declare UTF-8, in which the guest gets it.
+fn normalize(text: &str) -> Result<String> {
+    let invalid =
+        |reason: &str| Error::invalid(FIELD, format!("the answer file is invalid: {reason}"));
+    let text = text.trim_start_matches('\u{feff}');
+    let root: Element =
+        novacron_xml::parse(text.as_bytes(), LIMITS).map_err(|error| match error.problem {
+            // These would quote the file, perhaps from within a password.
+            Problem::Syntax(_) | Problem::UnknownEntity(_) => {
+                invalid(&format!("line {} is not well-formed XML", error.line))
+                    .hint("in a value, write & as &amp; and < as &lt;")
+            }
+            problem => invalid(&problem.to_string()),
+        })?;
+    if root.name != "unattend" {
+        return Err(invalid("its root element is not <unattend>"));
+    }
+
+    let declared = text.trim_start().strip_prefix("<?xml").and_then(|rest| rest.split_once("?>"));
+    let body = declared.map_or(text, |(_, body)| body);
+    Ok(format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>{body}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_cause_and_no_password() {
+        for (text, cause) in [
+            ("<unattend>\n<Value>a&hunter2;</Value></unattend>", "line 2"),
+            ("<unattend><Value>a<hunter2></Value></unattend>", "line 1"),
+            ("<unattend><Value>hunter2", "ends too early"),
+            ("<domain/>", "root element"),
+            (&" ".repeat(70_000), "larger than"),
+        ] {
+            let message = normalize(text).unwrap_err().message;
+            assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
+        }
+    }
+}
