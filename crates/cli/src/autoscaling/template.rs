@@ -1,5 +1,7 @@
 //! `novacron template …`
 
+use std::path::PathBuf;
+
 use clap::{ArgGroup, Args, Subcommand};
 use novacron_model::autoscaling::template::TemplateVersion;
 use novacron_model::compute::driver::Driver;
@@ -12,6 +14,7 @@ use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, typed, whole_mib
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
+use crate::input;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, seconds, size, text};
@@ -96,11 +99,11 @@ impl Resource for Template {
     type Set = Flags;
 
     fn create_spec(flags: &CreateFlags) -> Result<Value> {
-        Ok(flags.flags.spec())
+        flags.flags.spec()
     }
 
     fn set_spec(flags: &Flags) -> Result<Value> {
-        let mut spec = flags.spec();
+        let mut spec = flags.spec()?;
         if flags.from.is_some() {
             spec["from"]["copied"] = Value::Null;
         }
@@ -141,10 +144,21 @@ pub struct Flags {
     /// Memory of each member (512MiB, 4GiB)
     #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory: Option<Bytes>,
+    /// Answer file for Windows Setup, which is stored as a secret
+    #[arg(long, value_name = "FILE")]
+    unattend: Option<PathBuf>,
 }
 
 impl Flags {
-    fn spec(&self) -> Value {
+    fn spec(&self) -> Result<Value> {
+        let mut spec = self.spec_without_files();
+        if let Some(path) = &self.unattend {
+            spec["vm"]["unattend"] = json!(input::read_text(path)?);
+        }
+        Ok(spec)
+    }
+
+    fn spec_without_files(&self) -> Value {
         if let Some(vm) = &self.from {
             return json!({"from": {"vm": vm, "no_disks": self.no_disks}});
         }

@@ -2,6 +2,7 @@
 import type { Vm } from '../../../api/types'
 import { supports } from '../../../components/vm/driver'
 import { RemoteDevices } from '../RemoteDevices'
+import { AnswerFile } from './AnswerFile'
 import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'
 import { Container } from './Container'
@@ -29,6 +30,9 @@ export function VmHardware({ vm }: { vm: Vm }) {
       {supports(vm, 'volumes') && <Disks vm={vm} />}
       {(supports(vm, 'user_networks') || supports(vm, 'bridge_networks')) && <Nics vm={vm} />}
       {supports(vm, 'cdroms') && <Cdroms vm={vm} />}
+      {supports(vm, 'cdroms') && (vm.spec.preset === 'windows' || vm.spec.unattend) && (
+        <AnswerFile vm={vm} />
+      )}
       {supports(vm, 'host_devices') && <HostDevices vm={vm} />}
       {supports(vm, 'cdroms') && <Boot vm={vm} />}
       {vm.spec.remote ? <RemoteDevices vm={vm} /> : <Restart vm={vm} />}

@@ -50,6 +50,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
     Column::detail("TPM", |vm| for_local_machine(vm, tpm(vm))),
+    Column::detail("Answer file", |vm| text(&vm.spec.unattend.as_ref().map(|_| "set"))),
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),
     Column::detail("Node selector", node_selector),

@@ -205,7 +205,7 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     put(&mut spec, "memory", args.memory.map(whole_mib));
     put(&mut spec, "restart", args.restart.map(Restart::api_name));
     args.ha.put(&mut spec);
-    args.hardware.put(&mut spec);
+    args.hardware.put(&mut spec)?;
     args.placement.put(&mut spec, None);
     put(&mut spec, "initial_node", args.node.as_deref());
     put(&mut spec, "driver", args.driver.map(Driver::as_str));

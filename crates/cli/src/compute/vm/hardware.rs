@@ -1,5 +1,7 @@
 //! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
 
+use std::path::PathBuf;
+
 use clap::{Args, ValueEnum};
 use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::{Pending, hardware_version};
@@ -11,6 +13,7 @@ use super::NOUN;
 use crate::args::{memory_size, put, typed, whole_mib};
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::input;
 use crate::session::Session;
 use crate::storage::image;
 use crate::table::{lines, text};
@@ -52,6 +55,9 @@ pub struct HardwareArgs {
     /// ISO for a CD-ROM drive: an image name, or a file to import first; may be repeated
     #[arg(long = "iso", value_name = "IMAGE|FILE")]
     pub isos: Vec<String>,
+    /// Answer file for Windows Setup, which is stored as a secret
+    #[arg(long, value_name = "FILE")]
+    pub unattend: Option<PathBuf>,
     /// Boot order as a list of drives (cd0,root)
     #[arg(long, value_name = "DRIVES", value_delimiter = ',')]
     pub boot: Vec<String>,
@@ -135,7 +141,7 @@ pub fn format_pending(changes: &[Pending]) -> String {
 
 impl HardwareArgs {
     /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
-    pub fn put(&self, spec: &mut Value) {
+    pub fn put(&self, spec: &mut Value) -> Result<()> {
         put(spec, "preset", self.preset.as_ref().map(api_name));
         put(spec, "hardware_version", self.hardware_version);
         put(spec, "machine_type", self.machine_type.as_deref());
@@ -149,6 +155,8 @@ impl HardwareArgs {
         put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
         put(spec, "protected", self.protected);
         put(spec, "notes", self.notes.as_deref());
+        put(spec, "unattend", self.unattend.as_deref().map(input::read_text).transpose()?);
+        Ok(())
     }
 }
 
@@ -207,7 +215,7 @@ mod tests {
             ..HardwareArgs::default()
         };
         let mut spec = json!({});
-        args.put(&mut spec);
+        args.put(&mut spec).unwrap();
         let expected = json!({"preset": "windows", "firmware": "uefi_secure", "cpu_model": "host",
             "tpm": true});
         assert_eq!(spec, expected);

@@ -77,6 +77,9 @@ pub struct SetArgs {
     /// Eject the ISOs from all CD-ROM drives
     #[arg(long, conflicts_with = "isos", help_heading = "Machine")]
     eject: bool,
+    /// Remove the answer file
+    #[arg(long, conflicts_with = "unattend", help_heading = "Machine")]
+    no_unattend: bool,
     /// Remove all host devices
     #[arg(long, conflicts_with = "devices", help_heading = "Machine")]
     no_devices: bool,
@@ -106,7 +109,8 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     put(&mut spec, "memory", args.memory.map(whole_mib));
     put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
     args.ha.put(&mut spec);
-    args.hardware.put(&mut spec);
+    args.hardware.put(&mut spec)?;
+    put(&mut spec, "unattend", args.no_unattend.then_some(Value::Null));
     if args.hardware.profile.is_some() {
         // The server then copies the profile's current options, even if its name is unchanged.
         spec["tuning"] = Value::Null;

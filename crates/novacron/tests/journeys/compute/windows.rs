@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::backup::fixture::create_repository;
 use crate::cluster::membership::{server, token};
 use crate::migration::qemu_versions::old_qemu_settings;
-use crate::support::daemon::Daemon;
+use crate::support::daemon::{Daemon, pid_of};
 
 const RESTART: &str = "restart web --timeout 0s --force --yes";
 
@@ -48,8 +48,8 @@ fn generation_id(daemon: &Daemon, vm: &str) -> String {
     let (_, after_name) = tables.split_once("564749410c").expect("the guest has no VGIA");
     let address = u32::from_str_radix(&after_name[..8], 16).unwrap().swap_bytes() + 40;
 
-    let id = daemon.sh(vm, &format!("dd if=/dev/mem bs=1 skip={address} count=16 | xxd -p"));
-    assert_eq!(id.trim().len(), 32, "{id}");
+    let id = daemon.sh(vm, &format!("devmem {address} 64; devmem {} 64", address + 8));
+    assert_eq!(id.lines().count(), 2, "{id}");
     id
 }
 
@@ -105,4 +105,44 @@ fn only_a_windows_vm_keeps_its_machine_type_through_an_upgrade_of_qemu() {
     run(&daemon, "set web --machine-type latest");
     run(&daemon, RESTART);
     assert_eq!(machine_type("web"), machine_type("linux"));
+}
+
+#[test]
+fn an_answer_file_is_a_secret_that_reaches_the_guests_of_a_template() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, _worker] = &two_nodes(dir.path());
+    a.import_micro();
+
+    // As Windows PowerShell saves it.
+    let text =
+        "\u{feff}<?xml version=\"1.0\" encoding=\"utf-16\"?>\r\n<unattend>Pässword</unattend>";
+    let file = dir.path().join("answers.xml");
+    std::fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
+        .unwrap();
+    run(a, "create model --image micro --cpus 1 --memory 256MiB --disk 8MiB");
+    run(
+        a,
+        &format!("template create desktop --from model --no-disks --unattend {}", file.display()),
+    );
+    run(a, "template launch desktop web --node a");
+    for command in ["show web", "template show desktop", "audit list"] {
+        assert!(!run(a, &format!("{command} -o json")).contains("Pässword"), "{command}");
+    }
+
+    run(a, "migrate web --to w");
+    // The guest's kernel has no driver for SATA.
+    let open_cd = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", pid_of(&a.vm("web")))).unwrap();
+        let mut files = descriptors.flat_map(|entry| entry.unwrap().path().read_link());
+        files.find(|path| path.to_string_lossy().ends_with("unattend.iso"))
+    };
+    let image = std::fs::read(open_cd().unwrap()).unwrap();
+    assert!(String::from_utf8_lossy(&image).contains(
+        "\"utf-8\"?>
+<unattend>Pässword</unattend>"
+    ));
+
+    run(a, "set web --no-unattend");
+    run(a, "migrate web --to a");
+    assert_eq!(open_cd(), None);
 }
