@@ -152,6 +152,8 @@ pub const LARGE_GUESTS: u32 = 6;
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.
 pub const WINDOWS_GUESTS: u32 = 6;
+/// Added the DR plans that keep the identity of their VMs.
+pub const DR_IDENTITY: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -195,6 +195,7 @@ function Objectives({ plan }: { plan: DrPlan }) {
           ],
           ['Pool', spec.pool ?? 'the original pools'],
           ['Restore', spec.instant ? 'instant' : 'complete disks before each start'],
+          ['MAC addresses and UUIDs', spec.keep_identity ? 'kept' : 'new'],
         ]}
       />
     </Panel>

@@ -199,6 +199,11 @@ export function PlanDialog({
               checked={form.instant}
               onChange={(instant) => set({ instant })}
             />
+            <Checkbox
+              label="Keep MAC addresses and SMBIOS UUIDs (from cluster version 6)"
+              checked={form.keepIdentity ?? !plan}
+              onChange={(keepIdentity) => set({ keepIdentity })}
+            />
             {!old && <CommandLine text={planCommand(form)} stacked />}
           </>
         )

@@ -45,6 +45,8 @@ export interface PlanForm {
   rpoTarget: string
   bootTimeout: string
   instant: boolean
+  /** Undefined leaves it to the server. */
+  keepIdentity: boolean | undefined
 }
 
 /** The API leaves an empty list out. */
@@ -184,6 +186,7 @@ export function planForm(plan?: DrPlan): PlanForm {
     rpoTarget: interval(spec?.rpo_target),
     bootTimeout: interval(spec?.boot_timeout),
     instant: spec?.instant ?? false,
+    keepIdentity: spec?.keep_identity ?? undefined,
   }
 }
 
@@ -199,6 +202,7 @@ export function planSpec(form: PlanForm): Spec<'dr-plan'> {
     networks: form.networks,
     pool: form.pool || undefined,
     instant: form.instant,
+    keep_identity: form.keepIdentity,
     rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration'),
     boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
   }
@@ -215,6 +219,7 @@ export function planCommand(form: PlanForm): string {
       ['rpo-target', form.rpoTarget],
       ['boot-timeout', form.bootTimeout],
       ['instant', form.instant],
+      ['keep-identity', form.keepIdentity === false ? 'false' : ''],
     ],
   )
 }

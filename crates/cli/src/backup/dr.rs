@@ -37,6 +37,7 @@ impl Resource for DrPlan {
         }),
         Column::detail("Pool", |plan| text(&plan.spec.pool)),
         Column::detail("Instant", |plan| text(&plan.spec.instant)),
+        Column::detail("Keeps identity", |plan| text(&(plan.spec.keep_identity == Some(true)))),
         Column::elapsed("RPO", |plan| plan.status.readiness.as_ref()?.recovery_point),
         Column::detail("RPO target", |plan| text(&plan.spec.rpo_target.map(interval))),
         Column::number("RTO", |plan| text(&plan.status.rto.map(|rto| duration(rto.duration_ms)))),
@@ -79,6 +80,7 @@ impl Resource for DrPlan {
         put(&mut spec, "repository", flags.repository.clone());
         put(&mut spec, "pool", flags.pool.clone());
         put(&mut spec, "instant", flags.instant);
+        put(&mut spec, "keep_identity", flags.keep_identity);
         put(&mut spec, "boot_timeout", flags.boot_timeout.map(|time| time.0));
         put(&mut spec, "rpo_target", flags.rpo_target.map(|time| time.0));
         put(&mut spec, "scan_interval", flags.scan_interval.map(|time| time.0));
@@ -103,6 +105,9 @@ pub struct PlanFlags {
     /// Boot each VM from the repository while its disks are filled in
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     instant: Option<bool>,
+    /// Keep each VM's MAC addresses and SMBIOS UUID in a failover [default for a new plan: true]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    keep_identity: Option<bool>,
     /// Time that each guest may take to boot [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     boot_timeout: Option<Seconds>,

@@ -12,6 +12,7 @@ use novacron_model::compute::vm::VmState;
 use novacron_model::request::Draft;
 use novacron_model::task::Action;
 use novacron_model::{DrPlan, Error, Object, Repository, Result, Seconds, Task, Time, Vm, key};
+use novacron_store::version::DR_IDENTITY;
 use novacron_store::{Snapshot, Txn, object};
 
 use super::boot_test;
@@ -19,6 +20,7 @@ use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged,
     require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::controller::{Controller, check_count};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
@@ -34,7 +36,10 @@ const INTERVAL_MIN: Seconds = Seconds(60);
 const POLL_INTERVAL: Seconds = Seconds(60);
 
 impl Resource for DrPlan {
-    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+    fn create(request: &mut Request<'_>, mut draft: Draft<Self>) -> Result<Admitted> {
+        let default = version::is_active(request.state, DR_IDENTITY).then_some(true);
+        fill_keep_identity(request, &mut draft.spec, default)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_count::<Self>(request)?;
@@ -47,8 +52,10 @@ impl Resource for DrPlan {
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
-        new: Object<Self>,
+        mut new: Object<Self>,
     ) -> Result<Admitted> {
+        fill_keep_identity(request, &mut new.spec, old.spec.keep_identity)?;
+
         let mut txn = Txn::new();
         if old.spec != new.spec {
             require_idle(request, &mut txn, old)?;
@@ -69,6 +76,19 @@ impl Resource for DrPlan {
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+}
+
+fn fill_keep_identity(
+    request: &Request<'_>,
+    spec: &mut DrPlanSpec,
+    default: Option<bool>,
+) -> Result<()> {
+    if spec.keep_identity.is_none() {
+        spec.keep_identity = default;
+        return Ok(());
+    }
+    version::require(request.state, DR_IDENTITY, "this setting")
+        .map_err(|error| error.at("spec.keep_identity"))
 }
 
 fn require_idle(request: &Request<'_>, txn: &mut Txn, plan: &Object<DrPlan>) -> Result<()> {

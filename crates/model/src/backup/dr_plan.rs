@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::restore::NetworkMapping;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
-    Reference, Verb, VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
+    Redaction, Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -30,7 +30,7 @@ impl Kind for DrPlan {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
-        fields: &[],
+        fields: &[FieldRule::mutable("keep_identity").server_default()],
         references: &[
             Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
             Reference::new("vms.name", KindId::Vm, OnDelete::Keep),
@@ -93,6 +93,10 @@ pub struct DrPlanSpec {
     /// Boot each VM from the repository while its disks are filled in.
     #[serde(default)]
     pub instant: bool,
+    /// A failover keeps each VM's MAC addresses and SMBIOS UUID, unless another VM here has them. New
+    /// plans default to `true`; a plan without the field gives its VMs new ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_identity: Option<bool>,
     /// How long each guest may take to boot. Defaults to 5 minutes.
     #[serde(default = "super::boot_test::default_timeout")]
     pub boot_timeout: Seconds,

@@ -115,6 +115,7 @@ fn start_vm(
             Ok((restore::restore(request, &backup, &body)?.txn, ()))
         })?;
         (body.purpose, body.disconnected) = (Some(RestorePurpose::Test), true);
+        body.keep_identity = false;
     }
     let name = controller.unique_name(entry.name.as_str())?;
     let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
@@ -145,9 +146,13 @@ fn failover_request(
         .collect();
     let mut networks = plan.spec.networks.clone();
     networks.retain(|mapping| used.contains(&mapping.from.as_str()));
-    let (pool, request) =
-        (plan.spec.pool.clone(), boot_test::restore_request(RestorePurpose::Failover));
-    Ok(BackupRestoreRequest { pool, networks, instant: plan.spec.instant, ..request })
+    Ok(BackupRestoreRequest {
+        pool: plan.spec.pool.clone(),
+        networks,
+        instant: plan.spec.instant,
+        keep_identity: plan.spec.keep_identity == Some(true),
+        ..boot_test::restore_request(RestorePurpose::Failover)
+    })
 }
 
 fn summarize_failures(run: &DrRun) -> Option<String> {

@@ -23,6 +23,7 @@ use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
 use crate::backup::restore::{RESTORED_FROM, RestoreSource};
 use crate::events::display_ref;
+use crate::index::Row;
 use crate::network::port::address_row;
 use crate::reference::recorded::{self, RecordedTargets};
 use crate::{reference, task};
@@ -67,13 +68,7 @@ pub(crate) fn create_from_backup(
     log.extend(update_references(state, &project, &backup_key, &mut spec, source.body)?);
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
-    let mut rows = Vec::new();
-    if source.body.keep_identity {
-        rows.push(copy_identity::keep(state, txn, &project, &mut spec, source.data.vm_uid)?);
-    } else {
-        spec.smbios_uuid = None;
-        log.extend(drop_unavailable_macs(state, &project, &mut spec));
-    }
+    let mut rows = choose_identity(state, txn, &project, source, &mut spec, &mut log)?;
     log.extend(drop_missing_references(state, &project, &mut spec)?);
     log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
@@ -97,6 +92,38 @@ pub(crate) fn create_from_backup(
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "log", &log, Vec::new())?;
     Ok(task)
+}
+
+/// Sets the SMBIOS UUID and the MAC addresses, and returns the index rows that claim the former.
+/// A collision fails a user's request, but a failover must bring the VM up in any case.
+fn choose_identity(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    source: &RestoreSource<'_>,
+    spec: &mut VmSpec,
+    log: &mut Vec<String>,
+) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    if source.body.keep_identity {
+        let kept = copy_identity::keep(state, txn, project, spec, source.data.vm_uid);
+        if source.body.purpose != Some(RestorePurpose::Failover) {
+            return Ok(vec![kept?]);
+        }
+        match kept {
+            Ok(row) => rows.push(row),
+            Err(error) => log.push(format!("the VM has a new identity: {}", error.message)),
+        }
+    }
+
+    // Only with a new UUID does cloud-init configure the network for new MAC addresses.
+    let new_macs = drop_unavailable_macs(state, project, spec);
+    if rows.is_empty() || (new_macs.is_some() && spec.cloud_init.is_some()) {
+        rows.clear();
+        spec.smbios_uuid = None;
+    }
+    log.extend(new_macs);
+    Ok(rows)
 }
 
 /// Gives each disk a new volume, and returns these with the pairs of disk and volume names. A

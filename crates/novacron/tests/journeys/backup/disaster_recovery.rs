@@ -82,6 +82,20 @@ fn a_second_cluster_tests_and_fails_over_from_the_replica_and_a_third_takes_the_
     let plan = third.json(&["dr", "failover", "shop"]);
     assert_eq!(plan["status"]["last_failover"]["vms"][0]["backup"], "final");
     assert_eq!(third.vm("db")["status"]["state"], "running");
+
+    let identity = |daemon: &Daemon| {
+        let spec = daemon.vm("db")["spec"].take();
+        [spec["smbios_uuid"].clone(), spec["nics"][0]["mac"].clone()]
+    };
+    assert!(identity(&second).iter().all(serde_json::Value::is_string));
+    assert_eq!(identity(&third), identity(&second));
+
+    // The identity is taken now, which must not stop a failover.
+    second.run(&["vm", "rename", "db", "earlier"]);
+    second.run(&["dr", "create", "again", "--repository", "offsite", "--vm", "db"]);
+    second.run(&["dr", "test", "again"]);
+    second.run(&["dr", "failover", "again"]);
+    assert!(identity(&second).iter().all(serde_json::Value::is_null));
 }
 
 #[test]
