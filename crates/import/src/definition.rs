@@ -288,6 +288,12 @@ impl Definition {
         }
     }
 
+    pub(crate) fn drop_saved_memory(&mut self, setting: &str) {
+        let detail = "the VM is suspended, and its disks lack what it had not written yet; \
+                      resume it and shut it down first";
+        self.dropped(setting, detail);
+    }
+
     pub(crate) fn drop_generation_id(&mut self, setting: &str) {
         self.dropped(setting, "the VM gets a new generation ID, which a domain controller notices");
     }

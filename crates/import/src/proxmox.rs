@@ -181,6 +181,9 @@ fn identity(settings: &mut Settings<'_>, vm: &mut Definition) {
         vm.set_uuid("smbios1", crate::uuid::parse(text));
     }
     vm.dropped_names("smbios1", smbios.keys().filter(|key| **key != "base64"));
+    if settings.remove("vmstate").is_some() {
+        vm.drop_saved_memory("vmstate");
+    }
     if settings.remove("vmgenid").is_some_and(|id| id != "0") {
         vm.drop_generation_id("vmgenid");
     }

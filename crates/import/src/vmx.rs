@@ -100,6 +100,9 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     if settings.take("encryption.keysafe").is_some() && !settings.0.contains_key("memsize") {
         return Err(Error::new("the .vmx file is encrypted").hint("decrypt the VM in VMware first"));
     }
+    if settings.take("checkpoint.vmstate").is_some() {
+        vm.drop_saved_memory("checkpoint.vmState");
+    }
     machine(&mut settings, vm)?;
     for bus in BUSES {
         drives(&mut settings, bus, vm)?;

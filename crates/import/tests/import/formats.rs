@@ -318,3 +318,14 @@ fn an_ovf_disk_may_be_in_a_subdirectory() {
     let vm = definition(&OVF.replace("a b.vmdk", "./disks/a.vmdk"));
     assert_eq!(vm.disks[0].source.as_deref(), Some("disks/a.vmdk"));
 }
+
+#[test]
+fn a_suspended_vm_is_reported() {
+    for (file, is_suspended) in [("db-1a2b3c4d.vmss", true), ("", false)] {
+        let vm = definition(&format!("{VMX}checkpoint.vmState = \"{file}\""));
+        assert_eq!(mentions(&vm, "checkpoint.vmState", "suspended"), is_suspended);
+    }
+
+    let hibernated = definition(&format!("vmstate: tank:vm-7-state-suspend\n{PROXMOX}"));
+    assert!(mentions(&hibernated, "vmstate", "suspended"));
+}
