@@ -12,6 +12,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const DISKS_MAX: usize = 256;
 /// The ATA attributes that count reallocated and pending sectors.
 const BAD_SECTOR_ATTRIBUTES: [u64; 2] = [5, 197];
+/// The ATA attributes whose normalized value counts an SSD's life down from 100, with the value at
+/// which it ends. Vendors reuse both IDs and names, so both must match smartmontools' `drivedb.h`.
+const LIFE_ATTRIBUTES: [(u64, &str, i64); 4] = [
+    (177, "Wear_Leveling_Count", 1),
+    (202, "Percent_Lifetime_Remain", 0),
+    (231, "SSD_Life_Left", 0),
+    (233, "Media_Wearout_Indicator", 1),
+];
+/// Where the ATA device statistics have the used percentage of the endurance.
+const SSD_STATISTICS_PAGE: u64 = 7;
+const ENDURANCE_OFFSET: u64 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHealth {
@@ -36,7 +47,8 @@ pub async fn read(previous: &[DiskHealth]) -> Vec<DiskHealth> {
         let Some((name, kind)) = found["name"].as_str().zip(found["type"].as_str()) else {
             continue;
         };
-        let mut arguments = vec!["--info", "--health", "--attributes", "--nocheck=standby", name];
+        let mut arguments =
+            vec!["--info", "--health", "--attributes", "--log=ssd", "--nocheck=standby", name];
         let mut device = name.to_owned();
         // Without opening a SATA disk, the scan takes it for SCSI, which would hide its attributes.
         if kind.contains(',') {
@@ -69,17 +81,12 @@ async fn smartctl(arguments: &[&str]) -> Option<Value> {
 fn parse(device: &str, report: &Value) -> Option<DiskHealth> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let nvme = &report["nvme_smart_health_information_log"];
-    let attributes = report["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
+    let attributes = items(&report["ata_smart_attributes"]["table"]);
     let bad_sectors = attributes
         .filter(|entry| entry["id"].as_u64().is_some_and(|id| BAD_SECTOR_ATTRIBUTES.contains(&id)))
         // The number may be followed by a vendor's counters, which `value` includes.
         .filter_map(|entry| entry["raw"]["string"].as_str()?.split(' ').next()?.parse().ok())
         .reduce(u64::saturating_add);
-    let wear = [
-        &nvme["percentage_used"],
-        &report["scsi_percentage_used_endurance_indicator"],
-        &report["endurance_used"]["current_percent"],
-    ];
     let errors = nvme["media_errors"].as_u64().or(report["scsi_grown_defect_list"].as_u64());
     Some(DiskHealth {
         device: device.to_owned(),
@@ -87,9 +94,41 @@ fn parse(device: &str, report: &Value) -> Option<DiskHealth> {
         serial: text(&report["serial_number"]),
         is_healthy: report["smart_status"]["passed"].as_bool()?,
         temperature_celsius: report["temperature"]["current"].as_i64().and_then(narrow),
-        wear_percent: wear.into_iter().find_map(Value::as_i64).and_then(narrow),
+        wear_percent: wear_percent(report).and_then(narrow),
         media_errors: errors.or(bad_sectors),
     })
+}
+
+/// `endurance_used` exists only since smartctl 7.5, and covers fewer attributes.
+fn wear_percent(report: &Value) -> Option<i64> {
+    report["nvme_smart_health_information_log"]["percentage_used"]
+        .as_i64()
+        .or_else(|| report["scsi_percentage_used_endurance_indicator"].as_i64())
+        .or_else(|| wear_from_statistics(report))
+        .or_else(|| items(&report["ata_smart_attributes"]["table"]).find_map(wear_from_attribute))
+        .or_else(|| report["endurance_used"]["current_percent"].as_i64())
+}
+
+fn wear_from_statistics(report: &Value) -> Option<i64> {
+    let mut pages = items(&report["ata_device_statistics"]["pages"]);
+    let page = pages.find(|page| page["number"] == SSD_STATISTICS_PAGE)?;
+
+    let entry = items(&page["table"]).find(|entry| entry["offset"] == ENDURANCE_OFFSET)?;
+    entry["value"].as_i64().filter(|_| entry["flags"]["valid"] == true)
+}
+
+fn wear_from_attribute(attribute: &Value) -> Option<i64> {
+    let (_, _, last_value) = LIFE_ATTRIBUTES
+        .into_iter()
+        .find(|(id, name, _)| attribute["id"] == *id && attribute["name"] == *name)?;
+
+    // Outside this range, the disk uses the attribute for something else.
+    let life = attribute["value"].as_i64().filter(|life| (last_value..=100).contains(life))?;
+    Some(if life == last_value { 100 } else { 100 - life })
+}
+
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
 }
 
 fn narrow<T: TryFrom<i64>>(number: i64) -> Option<T> {
@@ -121,5 +160,35 @@ mod tests {
     #[test]
     fn a_disk_without_smart_is_neither_healthy_nor_failing() {
         assert_eq!(parse("/dev/x", &json!({"model_name": "RAID volume"})), None);
+    }
+
+    /// The layout is that of `print_device_statistics_page` in smartmontools' `ataprint.cpp`.
+    #[test]
+    fn a_sata_ssd_reports_its_wear_in_valid_statistics() {
+        for (is_valid, expected) in [(true, 120), (false, 60)] {
+            let entry = json!({"offset": 8, "value": 120, "flags": {"valid": is_valid}});
+            let attribute = json!({"id": 233, "name": "Media_Wearout_Indicator", "value": 40});
+            let report = json!({
+                "smart_status": {"passed": true},
+                "ata_smart_attributes": {"table": [attribute]},
+                "ata_device_statistics": {"pages": [{"number": 7, "table": [entry]}]},
+            });
+            assert_eq!(parse("/dev/x", &report).unwrap().wear_percent, Some(expected));
+        }
+    }
+
+    #[test]
+    fn only_known_attributes_count_as_wear() {
+        for (id, name, value, expected) in [
+            (177, "Wear_Leveling_Count", 93, Some(7)),
+            (202, "Percent_Lifetime_Remain", 0, Some(100)),
+            (233, "Media_Wearout_Indicator", 1, Some(100)),
+            (233, "Media_Wearout_Indicator", 0, None),
+            (230, "Media_Wearout_Indicator", 1, None),
+            (231, "Temperature_Celsius", 35, None),
+        ] {
+            let attribute = json!({"id": id, "name": name, "value": value});
+            assert_eq!(wear_from_attribute(&attribute), expected, "{attribute}");
+        }
     }
 }
