@@ -61,9 +61,23 @@ impl BmcClient {
         }
     }
 
-    /// Requests a state once, and waits for at most `limit` until the BMC reports it. Only that
-    /// report counts: a BMC may accept a request and ignore it, or act on one and fail to answer.
+    /// Requests a state, and waits for at most `limit` until the BMC reports it.
+    ///
+    /// A failed power-on is repeated for twice that time, because a BMC may refuse or ignore it for
+    /// a minute after a power-off. A power-off is not: the caller's reasons may no longer hold.
     pub async fn set_power(&self, target: PowerTarget, limit: Duration) -> Result<()> {
+        let retry_until = Instant::now() + 2 * limit;
+        loop {
+            let result = self.set_power_once(target, limit).await;
+            if result.is_ok() || target == PowerTarget::Off || Instant::now() >= retry_until {
+                return result;
+            }
+        }
+    }
+
+    /// Only the reported state counts: a BMC may accept a request and ignore it, or act on one and
+    /// fail to answer.
+    async fn set_power_once(&self, target: PowerTarget, limit: Duration) -> Result<()> {
         let sent = match &self.0 {
             Protocol::Redfish(redfish) => redfish.request(target).await,
             Protocol::Ipmi(ipmi) => ipmi.request(target).await,

@@ -66,6 +66,29 @@ async fn a_refused_request_counts_only_if_the_machine_stays_on() {
 }
 
 #[tokio::test]
+async fn power_on_is_repeated_until_the_bmc_has_settled() {
+    let server = Server::start().await;
+    server.respond(SYSTEM, "200 OK", &system("Off"));
+    server.state.lock().unwrap().after_reset = Some(system("On"));
+    server.state.lock().unwrap().conflicts = 3;
+
+    let error = client(&server).set_power(PowerTarget::On, Duration::ZERO).await.unwrap_err();
+    assert!(error.message.contains("409 Conflict"), "{error}");
+
+    client(&server).set_power(PowerTarget::On, Duration::from_secs(6)).await.unwrap();
+    assert_eq!(server.state.lock().unwrap().resets, [r#"{"ResetType":"On"}"#; 4]);
+}
+
+#[tokio::test]
+async fn power_off_is_requested_only_once() {
+    let server = Server::start().await;
+    server.state.lock().unwrap().conflicts = 1;
+
+    client(&server).set_power(PowerTarget::Off, Duration::from_secs(6)).await.unwrap_err();
+    assert_eq!(server.state.lock().unwrap().resets.len(), 1);
+}
+
+#[tokio::test]
 async fn force_on_is_used_where_on_is_not_offered() {
     let server = Server::start().await;
     let mut off = system("Off");

@@ -23,6 +23,9 @@ pub struct State {
     pub responses: BTreeMap<String, (String, String)>,
     /// What the system's resource becomes after a POST.
     pub after_reset: Option<Value>,
+    /// How many more resets are refused, as an `iDRAC10` refuses `On` after a power-off. Source:
+    /// `power_on_conflict_retry_attempts` in Ironic's `ironic/conf/redfish.py`.
+    pub conflicts: usize,
     /// The body of each POST.
     pub resets: Vec<String>,
     pub requests: usize,
@@ -96,6 +99,13 @@ impl State {
         }
         if head.starts_with("POST") {
             self.resets.push(body);
+            if self.conflicts > 0 {
+                self.conflicts -= 1;
+                let info = json!({"MessageId": "Base.1.18.ActionParameterValueConflict"});
+                let error = json!({"error": {"@Message.ExtendedInfo": [info]}}).to_string();
+                let length = error.len();
+                return format!("HTTP/1.1 409 Conflict\r\ncontent-length: {length}\r\n\r\n{error}");
+            }
             if let Some(system) = self.after_reset.take() {
                 self.responses.insert(SYSTEM.to_owned(), ("200 OK".to_owned(), system.to_string()));
             }

@@ -95,12 +95,15 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
         }
         sleep(CYCLE_PAUSE).await;
     }
-    match bmc.power_state().await? {
-        PowerState::On => return Ok(()),
-        PowerState::Off if action == PowerAction::On => {
+
+    match bmc.power_state().await {
+        Ok(PowerState::On) => return Ok(()),
+        Ok(PowerState::Off) if action == PowerAction::On => {
             commit(control, |state, now| pending.record_off(state, now)).await?;
         }
-        PowerState::Off | PowerState::Unknown => {}
+        Err(error) if action != PowerAction::Cycle => return Err(error),
+        // One failed read must not leave the machine off in the middle of a cycle.
+        Ok(PowerState::Off | PowerState::Unknown) | Err(_) => {}
     }
     bmc.set_power(PowerTarget::On, POWER_TIMEOUT).await
 }
