@@ -18,7 +18,7 @@ use novacron_model::Result;
 use novacron_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 
-pub use health::{ClockSkew, FailingDisks};
+pub use health::{ClockSkew, DegradedArrays, FailingDisks};
 pub use hosts::{HostDirectory, LocalHost};
 pub use networks::DeadNetworks;
 

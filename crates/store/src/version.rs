@@ -149,6 +149,9 @@ pub const BACKGROUND_STEPS: u32 = 6;
 /// alert on memory pressure.
 pub const LARGE_GUESTS: u32 = 6;
 /// Added a VM's hardware version, and the time of its latest rollback.
+/// Added the alerts on RAID arrays and unavailable disks, and the request to forget such disks.
+pub const DISK_ALERTS: u32 = 6;
+/// Added a VM's hardware version.
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.
 pub const WINDOWS_GUESTS: u32 = 6;

@@ -16,6 +16,14 @@ pub(super) const DISK_FAILING: BuiltIn = BuiltIn {
     check: Check::Source,
 };
 
+pub(super) const RAID_DEGRADED: BuiltIn = BuiltIn {
+    name: "raid-degraded",
+    description: "An md array or a ZFS pool of a host is degraded or has failed.",
+    severity: Severity::Critical,
+    pending: Seconds(60),
+    check: Check::Source,
+};
+
 pub(super) const NIC_DOWN: BuiltIn = BuiltIn {
     name: "nic-down",
     description: "A NIC that a host or an uplink uses has no link.",
@@ -50,6 +58,10 @@ pub(super) const MEMORY_PRESSURE: BuiltIn = BuiltIn {
         summary: "node {{ $labels.node }} is short of memory",
     },
 };
+
+pub(super) fn supports_disk_alerts(state: &Snapshot) -> bool {
+    version::active(state.state()) >= version::DISK_ALERTS
+}
 
 pub(super) fn supports_memory_pressure(state: &Snapshot) -> bool {
     version::active(state.state()) >= version::LARGE_GUESTS

@@ -177,6 +177,11 @@ const NODES: &[Metric] = &[
         "Time with a stalled task.",
     ),
     gauge("novacron_node_nic_up", &["node", "nic"], "Whether a NIC that is in use has a link."),
+    gauge(
+        "novacron_node_raid_healthy",
+        &["node", "array"],
+        "Whether an md array or a ZFS pool has all its devices.",
+    ),
     gauge("novacron_node_disk_healthy", DISK, "Whether the disk passes its SMART health check."),
     gauge("novacron_node_disk_temperature_celsius", DISK, "Temperature of the disk."),
     gauge("novacron_node_disk_wear_ratio", DISK, "Used part of an SSD's rated endurance."),

@@ -1,9 +1,10 @@
-//! The sources of the built-in rules `disk-failing` and `clock-skew`, and the series of clocks.
+//! The sources of the built-in rules on disks, arrays and clocks, and the series of clocks.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_alerting::{AlertSource, Finding};
+use novacron_host::raid::ArrayHealth;
 use novacron_host::smart::DiskHealth;
 use novacron_model::Result;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
@@ -33,6 +34,23 @@ fn disk_finding(node: &str, disk: &DiskHealth) -> Option<Finding> {
     let serial = disk.serial.as_deref().unwrap_or("unknown");
     let summary = format!("disk {} (serial {serial}) of node \"{node}\" {problem}", disk.device);
     Some(Finding::new(summary).label("node", node).label("device", &disk.device))
+}
+
+pub struct DegradedArrays(pub Arc<HostDirectory>);
+
+#[async_trait]
+impl AlertSource for DegradedArrays {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        for (node, facts) in self.0.current().await {
+            for ArrayHealth { name, problem } in facts.arrays {
+                let Some(problem) = problem else { continue };
+                let summary = format!("array {name} of node \"{node}\" {problem}");
+                findings.push(Finding::new(summary).label("node", &node).label("array", name));
+            }
+        }
+        Ok(findings)
+    }
 }
 
 pub struct ClockSkew(pub Arc<HostDirectory>);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use novacron_alerting::{AlertSource, Finding};
 use novacron_api::ServedCertificate;
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, clock};
+use novacron_host::raid::{self, ArrayHealth};
 use novacron_host::smart::{self, DiskHealth};
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::network::host_nic::{HostNicLink, HostNicUsage};
@@ -46,6 +48,8 @@ pub(super) struct Facts {
     #[serde(default)]
     pub disks: Vec<DiskHealth>,
     #[serde(default)]
+    pub arrays: Vec<ArrayHealth>,
+    #[serde(default)]
     pub failed_paths: Vec<FailedPath>,
     #[serde(default)]
     time: Option<Time>,
@@ -56,6 +60,7 @@ pub struct LocalHost {
     certificate: ServedCertificate,
     store: Arc<dyn Store>,
     disks: watch::Sender<Vec<DiskHealth>>,
+    arrays: watch::Sender<Vec<ArrayHealth>>,
     failed_paths: watch::Sender<Vec<FailedPath>>,
 }
 
@@ -65,19 +70,30 @@ impl LocalHost {
             certificate,
             store,
             disks: watch::Sender::default(),
+            arrays: watch::Sender::default(),
             failed_paths: watch::Sender::default(),
         }
     }
 
     /// Checks the disks and the networks periodically, and never returns.
     pub(super) async fn watch_health(&self) {
-        tokio::join!(self.watch_disks(), self.watch_networks());
+        tokio::join!(self.watch_disks(), self.watch_arrays(), self.watch_networks());
     }
 
     async fn watch_networks(&self) {
         loop {
             let failed_paths = networks::probe(&self.store.snapshot(), recorder::node()).await;
             self.failed_paths.send_replace(failed_paths);
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    async fn watch_arrays(&self) {
+        loop {
+            match raid::read(Path::new("/")) {
+                Ok(arrays) => drop(self.arrays.send_replace(arrays)),
+                Err(error) => tracing::warn!(%error, "cannot read the state of the RAID arrays"),
+            }
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }
@@ -107,6 +123,12 @@ impl LocalHost {
                 out.record(name, &[("node", node), ("device", &disk.device)], value);
             }
         }
+
+        for array in self.arrays.borrow().iter() {
+            let labels = [("node", node), ("array", array.name.as_str())];
+            out.record("novacron_node_raid_healthy", &labels, f64::from(array.problem.is_none()));
+        }
+
         let own = object::get::<Node>(&self.store.snapshot(), None, node).ok().flatten();
         let nics = own.and_then(|own| own.status.report).map(|report| report.nics);
         for nic in nics.iter().flatten() {
@@ -124,6 +146,7 @@ impl LocalHost {
             addresses,
             certificate_expires: certificate_expiry(&self.certificate),
             disks,
+            arrays: self.arrays.borrow().clone(),
             failed_paths: self.failed_paths.borrow().clone(),
             time: Some(clock::now()),
         }

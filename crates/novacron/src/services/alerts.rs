@@ -10,7 +10,8 @@ use novacron_cluster::ReplicaClusterApi;
 use novacron_cluster::service::NodeService;
 use novacron_leader::series::AlertSeries;
 use novacron_node::alerts::{
-    AlertService, ClockSkew, DeadNetworks, FailingDisks, HostDirectory, LocalHost, QuorumAtRisk,
+    AlertService, ClockSkew, DeadNetworks, DegradedArrays, FailingDisks, HostDirectory, LocalHost,
+    QuorumAtRisk,
 };
 
 use crate::server::{Node, Role};
@@ -47,6 +48,7 @@ fn sources(node: &Node, hosts: &Arc<HostDirectory>) -> Sources {
     let mut sources = Sources::new();
     sources.insert("certificate-expiry", hosts.clone());
     sources.insert("disk-failing", Arc::new(FailingDisks(hosts.clone())));
+    sources.insert("raid-degraded", Arc::new(DegradedArrays(hosts.clone())));
     sources.insert("network-down", Arc::new(DeadNetworks(hosts.clone())));
     sources.insert("clock-skew", Arc::new(ClockSkew(hosts.clone())));
     if let Role::Replica { member, .. } = &node.role {
