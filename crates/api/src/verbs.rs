@@ -302,6 +302,7 @@ impl VerbCommand {
                 })))
             }
             (Node::KIND, "restore") => Ok(Self::Node(Box::new(maintenance::restore))),
+            (Node::KIND, "forget-disks") => Ok(Self::Node(Box::new(node::forget_disks))),
             (Node::KIND, "fence") => Ok(Self::Node(Box::new(fence::fence))),
             (Node::KIND, "start-guests") => Ok(Self::Node(Box::new(node::start_guests))),
             (Bmc::KIND, "check") => Ok(Self::Bmc(Box::new(checks::request_check))),

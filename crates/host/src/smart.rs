@@ -1,6 +1,7 @@
 //! The health of the host's disks, from `smartctl --json`.
 
-use std::collections::BTreeSet;
+mod inventory;
+
 use std::time::Duration;
 
 use novacron_base::tool::{self, Kill, Limit};
@@ -8,8 +9,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::process::Command;
 
+pub use inventory::DiskInventory;
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 const DISKS_MAX: usize = 256;
+/// By default, a skipped disk has the same exit status as one that cannot be opened.
+const SKIP_STANDBY: &str = "--nocheck=standby,3";
+const STANDBY_STATUS: u64 = 3;
 /// The ATA attributes that count reallocated and pending sectors.
 const BAD_SECTOR_ATTRIBUTES: [u64; 2] = [5, 197];
 /// The ATA attributes whose normalized value counts an SSD's life down from 100, with the value at
@@ -36,36 +42,69 @@ pub struct DiskHealth {
     /// It can exceed 100.
     pub wear_percent: Option<u32>,
     pub media_errors: Option<u64>,
+    /// It is still listed but has stopped answering. The other fields hold its last values.
+    #[serde(default)]
+    pub is_unreadable: bool,
 }
 
-/// Reads all disks that have SMART; none if `smartctl` is not installed. A disk in standby is not
-/// woken. It keeps its entry from `previous`, as does one that has stopped responding.
-pub async fn read(previous: &[DiskHealth]) -> Vec<DiskHealth> {
-    let Some(scan) = smartctl(&["--scan"]).await else { return previous.to_vec() };
-    let mut disks = Vec::new();
-    for found in scan["devices"].as_array().into_iter().flatten().take(DISKS_MAX) {
-        let Some((name, kind)) = found["name"].as_str().zip(found["type"].as_str()) else {
-            continue;
-        };
-        let mut arguments =
-            vec!["--info", "--health", "--attributes", "--log=ssd", "--nocheck=standby", name];
-        let mut device = name.to_owned();
-        // Without opening a SATA disk, the scan takes it for SCSI, which would hide its attributes.
-        if kind.contains(',') {
-            arguments.extend(["--device", kind]);
-            device = format!("{name} {kind}");
+/// The devices that `smartctl` lists, by their answer.
+#[derive(Default)]
+struct Scan {
+    disks: Vec<DiskHealth>,
+    in_standby: Vec<String>,
+    /// Includes the devices that have no SMART.
+    unreadable: Vec<String>,
+}
+
+impl Scan {
+    /// `None` if `smartctl` is not installed or fails. A disk in standby is not woken.
+    async fn run() -> Option<Self> {
+        let listing = smartctl(&["--scan"]).await?;
+
+        let mut scan = Self::default();
+        for found in listing["devices"].as_array().into_iter().flatten().take(DISKS_MAX) {
+            let Some((name, kind)) = found["name"].as_str().zip(found["type"].as_str()) else {
+                continue;
+            };
+            let mut arguments =
+                vec!["--info", "--health", "--attributes", "--log=ssd", SKIP_STANDBY, name];
+            let mut device = name.to_owned();
+            // Without opening a SATA disk, the scan takes it for SCSI, which hides its attributes.
+            if kind.contains(',') {
+                arguments.extend(["--device", kind]);
+                device = format!("{name} {kind}");
+            }
+
+            let report = smartctl(&arguments).await.unwrap_or_default();
+            scan.add(device, &report);
         }
-        let current = smartctl(&arguments).await.and_then(|report| parse(&device, &report));
-        disks.extend(
-            current.or_else(|| previous.iter().find(|disk| disk.device == device).cloned()),
-        );
+        Some(scan)
     }
-    // A disk behind a RAID controller can be listed both as a block device and by its number.
-    let mut seen = BTreeSet::new();
-    disks.retain(|disk: &DiskHealth| {
-        disk.serial.is_none() || seen.insert((disk.model.clone(), disk.serial.clone()))
-    });
-    disks
+
+    fn add(&mut self, device: String, report: &Value) {
+        match parse(&device, report) {
+            // A disk behind a RAID controller can be listed as a block device and by its number.
+            Some(disk) if disk.is_among(&self.disks) => {}
+            Some(disk) => self.disks.push(disk),
+            None if is_in_standby(report) => self.in_standby.push(device),
+            None => self.unreadable.push(device),
+        }
+    }
+}
+
+impl DiskHealth {
+    /// Device names change between boots, so they identify only a disk without a serial number.
+    fn is_among(&self, disks: &[Self]) -> bool {
+        disks.iter().any(|other| {
+            other.model == self.model
+                && other.serial == self.serial
+                && (self.serial.is_some() || other.device == self.device)
+        })
+    }
+}
+
+fn is_in_standby(report: &Value) -> bool {
+    report["smartctl"]["exit_status"] == STANDBY_STATUS
 }
 
 /// The exit status is a bit mask of findings, so only the output counts.
@@ -96,6 +135,7 @@ fn parse(device: &str, report: &Value) -> Option<DiskHealth> {
         temperature_celsius: report["temperature"]["current"].as_i64().and_then(narrow),
         wear_percent: wear_percent(report).and_then(narrow),
         media_errors: errors.or(bad_sectors),
+        is_unreadable: false,
     })
 }
 

@@ -1,6 +1,7 @@
 //! The `alerts` service of a node, and the sources of built-in rules that ask other members.
 
 mod certificate;
+mod disks;
 mod health;
 mod hosts;
 mod networks;
@@ -18,7 +19,7 @@ use novacron_model::Result;
 use novacron_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 
-pub use health::{ClockSkew, DegradedArrays, FailingDisks};
+pub use health::{ClockSkew, DegradedArrays, FailingDisks, UnavailableDisks};
 pub use hosts::{HostDirectory, LocalHost};
 pub use networks::DeadNetworks;
 

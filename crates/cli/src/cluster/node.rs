@@ -15,6 +15,7 @@ use novacron_model::{Bytes, Node, Object};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, memory_size, put};
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::monitoring::metrics;
 use crate::resource_kind::ResourceKind;
@@ -124,6 +125,12 @@ pub enum NodeCommand {
     Restore(maintenance::RestoreArgs),
     /// Fence a lost node: confirm that it is powered off, so that its VMs can restart elsewhere
     Fence(fence::FenceArgs),
+    /// Forget a node's missing and unreadable disks, after you have removed or replaced them
+    ForgetDisks {
+        /// Name of the node
+        #[arg(value_name = "NODE")]
+        name: String,
+    },
     /// Read or change a node's power state through its BMC
     #[command(subcommand)]
     Power(power::PowerCommand),
@@ -177,6 +184,7 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
         NodeCommand::Drain(args) => maintenance::drain(session, &args).await,
         NodeCommand::Restore(args) => maintenance::restore(session, &args).await,
         NodeCommand::Fence(args) => fence::fence(session, &args).await,
+        NodeCommand::ForgetDisks { name } => forget_disks(session, &name).await,
         NodeCommand::Power(command) => power::run(session, command).await,
         NodeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
     }
@@ -198,6 +206,14 @@ async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
         return Err(Failure::usage("set the BMC in a command of its own"));
     }
     bmc::set(session, &args.name, &args.bmc).await
+}
+
+async fn forget_disks(session: &Session, name: &str) -> Result<()> {
+    let path = format!("{}/forget-disks", NOUN.path(&session.project, name));
+    let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+
+    let sentence = format!("{} will forget its unavailable disks", NOUN.display_name(name));
+    session.report(&sentence, &node)
 }
 
 fn system(node: &Object<Node>) -> Option<&HostSystem> {

@@ -4,7 +4,7 @@ use novacron_model::cluster::node::{Hold, NodeSpec, NodeStatus};
 use novacron_model::request::{Draft, StopRequest};
 use novacron_model::units::Measure;
 use novacron_model::{Error, Level, Meta, Node, Object, Result, Time, key, name::Name};
-use novacron_store::version::{GUEST_TIMEOUTS, LARGE_GUESTS};
+use novacron_store::version::{DISK_ALERTS, GUEST_TIMEOUTS, LARGE_GUESTS};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -116,6 +116,24 @@ pub(super) fn put_hold_section(
     txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
     require_unchanged_record(txn, state, &key::section(&node_key, HOLD));
     object::put_section(txn, state, &node_key, HOLD, hold, Vec::new())
+}
+
+/// Status section with the time of the latest [`forget_disks`].
+const DISKS_FORGOTTEN_AT: &str = "disks_forgotten_at";
+
+/// Tells the node to forget the disks that are missing or unreadable when it sees the request.
+pub fn forget_disks(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
+    version::require(request.state, DISK_ALERTS, "forgetting disks")?;
+
+    let node_key = key::object::<Node>(None, node.name());
+    let now = request.now;
+    let mut txn = Txn::new();
+    txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
+    object::put_section(&mut txn, request.state, &node_key, DISKS_FORGOTTEN_AT, &now, Vec::new())?;
+
+    let text = format!("node \"{}\" was asked to forget its unavailable disks", node.name());
+    request.record_event(&mut txn, "node.forget_disks", &node.reference(), text)?;
+    Ok(Admitted::done(txn))
 }
 
 /// The spec of a node that registers now. An upgraded cluster keeps its accounting, in which its VMs

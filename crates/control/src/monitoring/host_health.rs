@@ -24,6 +24,14 @@ pub(super) const RAID_DEGRADED: BuiltIn = BuiltIn {
     check: Check::Source,
 };
 
+pub(super) const DISK_UNAVAILABLE: BuiltIn = BuiltIn {
+    name: "disk-unavailable",
+    description: "A disk of a host has vanished, or cannot be read any more.",
+    severity: Severity::Critical,
+    pending: Seconds(180),
+    check: Check::Source,
+};
+
 pub(super) const NIC_DOWN: BuiltIn = BuiltIn {
     name: "nic-down",
     description: "A NIC that a host or an uplink uses has no link.",

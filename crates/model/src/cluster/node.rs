@@ -89,6 +89,12 @@ const VERBS: &[Verb] = &[
         VerbResponse::Task,
     ),
     Verb::new(
+        "forget-disks",
+        "Forgets the host's missing and unreadable disks, which resolves their alerts.",
+        None,
+        VerbResponse::Object,
+    ),
+    Verb::new(
         "fence",
         "Confirms that a lost node is powered off, so that its VMs can start elsewhere.",
         None,
@@ -187,6 +193,10 @@ pub struct NodeStatus {
     /// What became of the latest such command. Writer: the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_command_result: Option<HostCommandResult>,
+    /// When the node was last told to forget its missing and unreadable disks. Writer: admission of
+    /// `forget-disks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disks_forgotten_at: Option<Time>,
     /// Resources allocated to the VMs on this node. Derived from the store's counters when read.
     #[serde(default)]
     pub allocated: Allocation,

@@ -182,6 +182,7 @@ const NODES: &[Metric] = &[
         &["node", "array"],
         "Whether an md array or a ZFS pool has all its devices.",
     ),
+    gauge("novacron_node_disks_missing", NODE, "Disks that have vanished and were not forgotten."),
     gauge("novacron_node_disk_healthy", DISK, "Whether the disk passes its SMART health check."),
     gauge("novacron_node_disk_temperature_celsius", DISK, "Temperature of the disk."),
     gauge("novacron_node_disk_wear_ratio", DISK, "Used part of an SSD's rated endurance."),

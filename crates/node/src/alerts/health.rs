@@ -36,6 +36,34 @@ fn disk_finding(node: &str, disk: &DiskHealth) -> Option<Finding> {
     Some(Finding::new(summary).label("node", node).label("device", &disk.device))
 }
 
+pub struct UnavailableDisks(pub Arc<HostDirectory>);
+
+#[async_trait]
+impl AlertSource for UnavailableDisks {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        for (node, facts) in self.0.current().await {
+            for disk in facts.disks.iter().filter(|disk| disk.is_unreadable) {
+                findings.push(unavailable_finding(&node, disk, "cannot be read by smartctl"));
+            }
+            for disk in &facts.missing_disks {
+                findings.push(unavailable_finding(&node, disk, "has vanished"));
+            }
+        }
+        Ok(findings)
+    }
+}
+
+fn unavailable_finding(node: &str, disk: &DiskHealth, problem: &str) -> Finding {
+    let device = &disk.device;
+    let serial = disk.serial.as_deref().unwrap_or("unknown");
+    let summary = format!(
+        "disk {device} (serial {serial}) of node \"{node}\" {problem}; if that is intended, run \
+         `novacron node forget-disks {node}`"
+    );
+    Finding::new(summary).label("node", node).label("device", device).label("serial", serial)
+}
+
 pub struct DegradedArrays(pub Arc<HostDirectory>);
 
 #[async_trait]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use novacron_api::ServedCertificate;
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, clock};
 use novacron_host::raid::{self, ArrayHealth};
-use novacron_host::smart::{self, DiskHealth};
+use novacron_host::smart::{DiskHealth, DiskInventory};
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::network::host_nic::{HostNicLink, HostNicUsage};
 use novacron_model::{Member as MemberKind, Node, Object, Result, Seconds, Time};
@@ -36,7 +36,6 @@ const FACTS_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
-const SMART_INTERVAL: Duration = Duration::from_mins(10);
 /// After a slower response, the reported time says too little about the clock.
 const ROUND_TRIP_MAX_MS: u64 = 500;
 const EXPIRY_WARNING: Seconds = Seconds(21 * 86_400);
@@ -47,6 +46,8 @@ pub(super) struct Facts {
     certificate_expires: Option<Time>,
     #[serde(default)]
     pub disks: Vec<DiskHealth>,
+    #[serde(default)]
+    pub missing_disks: Vec<DiskHealth>,
     #[serde(default)]
     pub arrays: Vec<ArrayHealth>,
     #[serde(default)]
@@ -59,16 +60,18 @@ pub(super) struct Facts {
 pub struct LocalHost {
     certificate: ServedCertificate,
     store: Arc<dyn Store>,
-    disks: watch::Sender<Vec<DiskHealth>>,
+    data_dir: PathBuf,
+    disks: watch::Sender<DiskInventory>,
     arrays: watch::Sender<Vec<ArrayHealth>>,
     failed_paths: watch::Sender<Vec<FailedPath>>,
 }
 
 impl LocalHost {
-    pub fn new(certificate: ServedCertificate, store: Arc<dyn Store>) -> Self {
+    pub fn new(certificate: ServedCertificate, store: Arc<dyn Store>, data_dir: PathBuf) -> Self {
         Self {
             certificate,
             store,
+            data_dir,
             disks: watch::Sender::default(),
             arrays: watch::Sender::default(),
             failed_paths: watch::Sender::default(),
@@ -77,7 +80,8 @@ impl LocalHost {
 
     /// Checks the disks and the networks periodically, and never returns.
     pub(super) async fn watch_health(&self) {
-        tokio::join!(self.watch_disks(), self.watch_arrays(), self.watch_networks());
+        let disks = super::disks::monitor(&*self.store, &self.data_dir, &self.disks);
+        tokio::join!(disks, self.watch_arrays(), self.watch_networks());
     }
 
     async fn watch_networks(&self) {
@@ -98,19 +102,19 @@ impl LocalHost {
         }
     }
 
-    async fn watch_disks(&self) {
-        loop {
-            let previous = self.disks.borrow().clone();
-            self.disks.send_replace(smart::read(&previous).await);
-            tokio::time::sleep(SMART_INTERVAL).await;
-        }
-    }
-
     fn collect_health(&self, out: &mut Scrape) {
         let node = recorder::node();
-        for disk in self.disks.borrow().iter() {
+        let disks = self.disks.borrow().clone();
+        out.record(
+            "novacron_node_disks_missing",
+            &[("node", node)],
+            float(disks.missing.len() as u64),
+        );
+
+        for disk in &disks.present {
+            let is_healthy = disk.is_healthy && !disk.is_unreadable;
             let values = [
-                ("novacron_node_disk_healthy", Some(f64::from(disk.is_healthy))),
+                ("novacron_node_disk_healthy", Some(f64::from(is_healthy))),
                 ("novacron_node_disk_temperature_celsius", disk.temperature_celsius.map(f64::from)),
                 (
                     "novacron_node_disk_wear_ratio",
@@ -145,7 +149,8 @@ impl LocalHost {
         Facts {
             addresses,
             certificate_expires: certificate_expiry(&self.certificate),
-            disks,
+            disks: disks.present,
+            missing_disks: disks.missing,
             arrays: self.arrays.borrow().clone(),
             failed_paths: self.failed_paths.borrow().clone(),
             time: Some(clock::now()),

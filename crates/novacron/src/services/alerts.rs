@@ -11,7 +11,7 @@ use novacron_cluster::service::NodeService;
 use novacron_leader::series::AlertSeries;
 use novacron_node::alerts::{
     AlertService, ClockSkew, DeadNetworks, DegradedArrays, FailingDisks, HostDirectory, LocalHost,
-    QuorumAtRisk,
+    QuorumAtRisk, UnavailableDisks,
 };
 
 use crate::server::{Node, Role};
@@ -21,7 +21,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[expect(clippy::unnecessary_wraps, reason = "the signature of a service constructor")]
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let host = Arc::new(LocalHost::new(node.api_certificate.clone(), node.role.store()));
+    let data_dir = node.data.path().to_owned();
+    let host = Arc::new(LocalHost::new(node.api_certificate.clone(), node.role.store(), data_dir));
     node.metrics.register(host.clone());
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));
@@ -49,6 +50,7 @@ fn sources(node: &Node, hosts: &Arc<HostDirectory>) -> Sources {
     sources.insert("certificate-expiry", hosts.clone());
     sources.insert("disk-failing", Arc::new(FailingDisks(hosts.clone())));
     sources.insert("raid-degraded", Arc::new(DegradedArrays(hosts.clone())));
+    sources.insert("disk-unavailable", Arc::new(UnavailableDisks(hosts.clone())));
     sources.insert("network-down", Arc::new(DeadNetworks(hosts.clone())));
     sources.insert("clock-skew", Arc::new(ClockSkew(hosts.clone())));
     if let Role::Replica { member, .. } = &node.role {

@@ -1,11 +1,14 @@
 //! The alerts and metrics for disks, NICs and clocks, and the notice of an upgraded QEMU.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
 use serde_json::Value;
 
 use super::bonds::{start_host, wait_for};
 use super::fixture::Hosts;
 use crate::network::fixture::words;
-use crate::support::daemon::{Daemon, FAKETIME, run_on_host};
+use crate::support::daemon::{Daemon, FAKETIME, eventually, run_on_host};
 use crate::support::debs;
 
 #[test]
@@ -35,12 +38,47 @@ fn a_failing_disk_and_a_lost_link_raise_alerts() {
     }
 }
 
+/// One disk, whose serial number is in a file beside the script.
+const SMARTCTL: &str = r#"#!/bin/sh
+case "$*" in
+*--scan*) echo '{"devices": [{"name": "/dev/sdx", "type": "scsi"}]}' ;;
+*) printf '{"serial_number": "%s", "smart_status": {"passed": true}}' "$(cat "$0.serial")" ;;
+esac
+"#;
+
+#[test]
+fn a_disk_that_is_gone_after_a_restart_has_an_alert_until_it_is_forgotten() {
+    let dir = tempfile::tempdir().unwrap();
+    let smartctl = dir.path().join("smartctl");
+    fs::write(&smartctl, SMARTCTL).unwrap();
+    fs::set_permissions(&smartctl, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(smartctl.with_extension("serial"), "OLD1").unwrap();
+
+    let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
+    let mut daemon = Daemon::stopped(&dir.path().join("data"), &["--name", "a"]).env("PATH", &path);
+    daemon.up();
+    eventually("the list of disks", || daemon.data().join("disks.json").exists());
+
+    daemon.stop();
+    fs::write(smartctl.with_extension("serial"), "NEW1").unwrap();
+    daemon.up();
+    let has_alert = |alerts: &Value| {
+        let is_active = |alert: &&Value| alert["status"]["state"] != "resolved";
+        let mut active = alerts.as_array().unwrap().iter().filter(is_active);
+        active.any(|alert| alert.to_string().contains("(serial OLD1)"))
+    };
+    daemon.until(&words("alert list"), "the alert", has_alert);
+
+    daemon.run(&words("node forget-disks a"));
+    daemon.until(&words("alert list"), "the end of the alert", |alerts| !has_alert(alerts));
+}
+
 #[test]
 fn a_clock_that_differs_from_the_others_raises_an_alert() {
     let mut hosts = Hosts::start("");
     let api = hosts.api("a");
     let skew = format!("export LD_PRELOAD={FAKETIME} FAKETIME=+20 FAKETIME_DONT_FAKE_MONOTONIC=1");
-    std::fs::write(hosts.file("c", "env"), skew).unwrap();
+    fs::write(hosts.file("c", "env"), skew).unwrap();
     hosts.power_off("c");
     hosts.power_on("c");
     let of_clocks = |alerts: &Value| -> Vec<String> {
@@ -61,8 +99,7 @@ fn a_guest_shows_that_its_qemu_was_replaced() {
         format!("install -D $(command -v qemu-system-x86_64) {root}/bin/qemu-system-x86_64");
     run_on_host("sh", &["-ec", &format!("{install}; ln -s /usr/share /usr/lib {root}")]);
     let settings = dir.path().join("settings.toml");
-    std::fs::write(&settings, format!("[qemu]\nbinary = \"{root}/bin/qemu-system-x86_64\""))
-        .unwrap();
+    fs::write(&settings, format!("[qemu]\nbinary = \"{root}/bin/qemu-system-x86_64\"")).unwrap();
     let daemon = Daemon::start_with(&["--config", settings.to_str().unwrap()]);
     daemon.run(&words("create web --cpus 1 --memory 32MiB"));
     daemon.run(&words("start web"));
