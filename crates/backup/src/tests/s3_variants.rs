@@ -1,18 +1,19 @@
-//! S3 services that differ from AWS, played by a server that answers only `PUT` and `HEAD`.
+//! S3 services that differ from AWS, played by a server that knows only `PUT` and `HEAD` itself.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
 use super::repositories::s3_location;
 use crate::Location;
 
-/// Returns the status and the body with which a request's headers are refused.
+/// Returns the status and the body for a request's headers, unless the default applies.
 type Rule = fn(&str) -> Option<(&'static str, &'static str)>;
 
-fn serve(refuse: Rule) -> Location {
+fn serve(rule: Rule) -> Location {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -30,7 +31,7 @@ fn serve(refuse: Rule) -> Location {
             let (status, body) = if head.starts_with("head") {
                 (if objects.contains(&path) { "200 OK" } else { "404 Not Found" }, "")
             } else {
-                refuse(&head).unwrap_or_else(|| {
+                rule(&head).unwrap_or_else(|| {
                     objects.insert(path);
                     ("200 OK", "")
                 })
@@ -67,4 +68,28 @@ async fn a_bucket_with_object_lock_gets_checksums() {
     let storage = storage.storage().unwrap();
     assert!(storage.put_new("config", Bytes::from("one")).await.unwrap());
     storage.put("id", Bytes::from("two")).await.unwrap();
+}
+
+/// Sources: `RGWGetObjRetention::execute` and the table of S3 errors in Ceph's gateway, and
+/// `weed/s3api/s3api_object_handlers_retention.go` in SeaweedFS.
+#[tokio::test]
+async fn an_object_without_a_retention_is_locked_on_ceph() {
+    let mut location = serve(|head| {
+        let versions = "<ListVersionsResult><Version><Key>pack</Key><VersionId>1</VersionId>\
+                        <LastModified>2027-01-15T08:00:00Z</LastModified></Version>\
+                        </ListVersionsResult>";
+        let no_retention = "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>";
+        if head.contains("?versions") {
+            return Some(("200 OK", versions));
+        }
+        head.starts_with("get").then_some(("404 Not Found", no_retention))
+    });
+    let Location::S3(bucket) = &mut location else { unreachable!() };
+    bucket.prefix.clear();
+    bucket.immutable = Some(Duration::from_hours(1));
+
+    let storage = location.storage().unwrap();
+    let lock = storage.object_lock().unwrap();
+    assert_eq!(lock.locked_until("pack").await.unwrap(), None);
+    lock.extend("pack", SystemTime::now() + lock.period()).await.unwrap();
 }

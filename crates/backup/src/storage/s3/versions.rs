@@ -65,6 +65,13 @@ struct Response {
 }
 
 impl Response {
+    /// AWS has one code for a bucket and another for an object. Ceph's gateway and SeaweedFS use
+    /// the bucket's for both.
+    fn lacks_lock_configuration(&self) -> bool {
+        self.has_code("ObjectLockConfigurationNotFoundError")
+            || self.has_code("NoSuchObjectLockConfiguration")
+    }
+
     fn has_code(&self, code: &str) -> bool {
         String::from_utf8_lossy(&self.body).contains(&format!("<Code>{code}</Code>"))
     }
@@ -104,9 +111,7 @@ impl VersionedBucket {
     pub async fn has_object_lock(&self) -> Result<bool> {
         let call = Call { query: vec![("object-lock", "")], ..Call::default() };
         let response = self.send(&call).await?;
-        if response.has_code("ObjectLockConfigurationNotFoundError")
-            || response.status == StatusCode::NOT_IMPLEMENTED
-        {
+        if response.lacks_lock_configuration() || response.status == StatusCode::NOT_IMPLEMENTED {
             return Ok(false);
         }
         Ok(parse(&self.require_success(&call, response)?)?.text_of("ObjectLockEnabled")
@@ -175,7 +180,7 @@ impl VersionedBucket {
     pub async fn retention(&self, path: &str, version: &str) -> Result<Option<Retention>> {
         let call = Call::retention(Method::GET, path, version);
         let response = self.send(&call).await?;
-        if response.has_code("NoSuchObjectLockConfiguration") {
+        if response.lacks_lock_configuration() {
             return Ok(None);
         }
         let retention = parse(&self.require_success(&call, response)?)?;
