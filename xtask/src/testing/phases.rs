@@ -90,9 +90,11 @@ pub const SAMBA_TESTS: Phase = Phase::new("Samba domain controller", |shell| {
     shell.run(&ignored_tests("test(/(^|::)samba::/)"))
 });
 
+const S3_JOURNEYS: &str = "binary(journeys) & test(/^backup::.*s3/)";
+
 pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     let minio = CondaProgram { name: "minio", package: "minio-server", folder: "minio" };
-    minio.run_with(shell, &ignored_tests("test(/minio/)"))
+    minio.run_with(shell, &ignored_tests(&format!("test(/minio/) + ({S3_JOURNEYS})")))
 });
 
 pub const REDFISH_TESTS: Phase = Phase::new("Redfish emulator", |shell| {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::fixture::{back_up, rescan_reason};
-use super::minio::Minio;
+use super::s3::S3Server;
 use crate::cluster::membership::three_voters;
 use crate::compute::debian::BOOT;
 use crate::support::daemon::{Daemon, guest, run_on_host};
@@ -58,13 +58,13 @@ fn back_up_changes(daemon: &Daemon, name: &str) {
 
 #[test]
 #[ignore = "needs MinIO on PATH; `make nightly AREA=backup` installs it"]
-fn a_new_cluster_restores_a_debian_guest_from_minio() {
+fn a_new_cluster_restores_a_debian_guest_from_s3() {
     let outside = tempfile::tempdir().unwrap();
     let path = |name: &str| outside.path().join(name).to_str().unwrap().to_owned();
-    let minio = Minio::start(outside.path(), None);
+    let server = S3Server::start(outside.path(), None);
     let (dir, nodes) = three_voters();
     let old = &nodes[0];
-    assert!(minio.connect(old, "backups", &[]).status.success());
+    assert!(server.connect(old, "backups", &[]).status.success());
     let image = path("debian.raw");
     novacron_lab::debian_without_cloud_init(&guest("debian"), Path::new(&image)).unwrap();
     old.run(&["image", "import", &image, "--name", "debian"]);
@@ -90,7 +90,7 @@ fn a_new_cluster_restores_a_debian_guest_from_minio() {
     drop(dir);
 
     let new = Daemon::start();
-    assert!(minio.connect(&new, "backups", &[]).status.success());
+    assert!(server.connect(&new, "backups", &[]).status.success());
     new.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
     let started = Instant::now();
     new.run(&["backup", "restore", "migrated", "--instant"]);

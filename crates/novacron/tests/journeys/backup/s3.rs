@@ -15,14 +15,14 @@ const USER: &str = "novacron";
 const SECRET: &str = "test-secret";
 
 /// A server with the bucket `backups`.
-pub struct Minio {
+pub struct S3Server {
     process: Child,
     pub url: String,
     /// Empty without an authority.
     pub ca_file: String,
 }
 
-impl Minio {
+impl S3Server {
     /// With an authority, it serves HTTPS.
     pub fn start(directory: &Path, authority: Option<&Authority>) -> Self {
         fs::create_dir_all(directory.join("data/backups")).unwrap();
@@ -43,9 +43,9 @@ impl Minio {
             .stdout(Stdio::null())
             .spawn();
         let url = format!("{}://{address}", if authority.is_some() { "https" } else { "http" });
-        let minio = Self { process: process.expect("minio is on PATH"), url, ca_file };
+        let server = Self { process: process.expect("minio is on PATH"), url, ca_file };
         eventually("MinIO's port", || TcpStream::connect(&address).is_ok());
-        minio
+        server
     }
 
     /// Creates the repository `vault` in a bucket.
@@ -86,7 +86,7 @@ impl Minio {
     }
 }
 
-impl Drop for Minio {
+impl Drop for S3Server {
     fn drop(&mut self) {
         let _killed = self.process.kill();
         let _status = self.process.wait();
@@ -98,14 +98,14 @@ impl Drop for Minio {
 fn a_bucket_with_object_lock_behind_a_private_ca_holds_backups() {
     let (daemon, outside) = (Daemon::start(), tempfile::tempdir().unwrap());
     let authority = Authority::new("company");
-    let minio = Minio::start(outside.path(), Some(&authority));
-    minio.create_locked_bucket("locked");
+    let server = S3Server::start(outside.path(), Some(&authority));
+    server.create_locked_bucket("locked");
 
-    let untrusted = minio.connect(&daemon, "locked", &[]);
+    let untrusted = server.connect(&daemon, "locked", &[]);
     let message = String::from_utf8_lossy(&untrusted.stderr);
     assert!(!untrusted.status.success() && message.contains("--ca"), "{message}");
     let _absent = daemon.cli(&["repository", "delete", "vault", "--yes"]);
-    let trusted = minio.connect(&daemon, "locked", &["--ca", &minio.ca_file]);
+    let trusted = server.connect(&daemon, "locked", &["--ca", &server.ca_file]);
     assert!(trusted.status.success(), "{}", String::from_utf8_lossy(&trusted.stderr));
 
     let content = create_vm(&daemon, outside.path(), &[]);

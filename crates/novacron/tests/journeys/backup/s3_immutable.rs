@@ -8,28 +8,28 @@ use novacron_model::Time;
 use serde_json::{Value, json};
 
 use super::fixture::{assert_same, back_up, volume_content};
-use super::minio::Minio;
 use super::recovery::create_vm;
+use super::s3::S3Server;
 use crate::identity::tenants::split_args;
 use crate::support::daemon::{Daemon, run_on_host};
 use crate::support::web_server::Authority;
 
 const BUCKET: &str = "locked";
 
-fn start_minio(directory: &Path) -> Minio {
-    let minio = Minio::start(directory, None);
-    minio.request("PUT", BUCKET, &["-f", "-H", "x-amz-bucket-object-lock-enabled: true"]);
-    minio
+fn start_server(directory: &Path) -> S3Server {
+    let server = S3Server::start(directory, None);
+    server.request("PUT", BUCKET, &["-f", "-H", "x-amz-bucket-object-lock-enabled: true"]);
+    server
 }
 
-fn connect(minio: &Minio, daemon: &Daemon, name: &str, period: &str) {
-    let output = minio.connect_as(daemon, name, BUCKET, &["--immutable", period]);
+fn connect(server: &S3Server, daemon: &Daemon, name: &str, period: &str) {
+    let output = server.connect_as(daemon, name, BUCKET, &["--immutable", period]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// The key and the version ID of everything in the bucket whose key contains `part`.
-fn versions(minio: &Minio, part: &str) -> Vec<[String; 2]> {
-    let listing = minio.request("GET", &format!("{BUCKET}?versions="), &["-f"]);
+fn versions(server: &S3Server, part: &str) -> Vec<[String; 2]> {
+    let listing = server.request("GET", &format!("{BUCKET}?versions="), &["-f"]);
     let entries = listing.split("<Key>").skip(1).map(|entry| {
         let version = entry.split("<VersionId>").nth(1).unwrap();
         [entry, version].map(|text| text.split('<').next().unwrap().to_owned())
@@ -39,16 +39,16 @@ fn versions(minio: &Minio, part: &str) -> Vec<[String; 2]> {
 
 /// Destroys every version that the server lets go, then overwrites every object and deletes every
 /// second one.
-fn destroy_everything(minio: &Minio) {
-    let all = versions(minio, "");
+fn destroy_everything(server: &S3Server) {
+    let all = versions(server, "");
     for [key, version] in &all {
         let bypass = ["-H", "x-amz-bypass-governance-retention: true"];
-        minio.request("DELETE", &format!("{BUCKET}/{key}?versionId={version}"), &bypass);
+        server.request("DELETE", &format!("{BUCKET}/{key}?versionId={version}"), &bypass);
     }
     for (number, [key, _]) in all.iter().enumerate() {
-        minio.request("PUT", &format!("{BUCKET}/{key}"), &["-f", "--data-binary", "ransom note"]);
+        server.request("PUT", &format!("{BUCKET}/{key}"), &["-f", "--data-binary", "ransom note"]);
         if number % 2 == 0 {
-            minio.request("DELETE", &format!("{BUCKET}/{key}"), &["-f"]);
+            server.request("DELETE", &format!("{BUCKET}/{key}"), &["-f"]);
         }
     }
 }
@@ -61,11 +61,11 @@ fn wait_until_unlocked(data: &Value) {
 }
 
 /// A new cluster with the repository and the old cluster's key, and the errors of its scan.
-fn new_cluster(minio: &Minio, old: &Daemon, directory: &Path) -> (Daemon, Vec<String>) {
+fn new_cluster(server: &S3Server, old: &Daemon, directory: &Path) -> (Daemon, Vec<String>) {
     let key = directory.join("key");
     fs::write(&key, old.run(&["backup", "key", "export"])).unwrap();
     let new = Daemon::start();
-    connect(minio, &new, "vault", "1h");
+    connect(server, &new, "vault", "1h");
     let scan =
         new.cli(&["backup", "key", "import", key.to_str().unwrap(), "--repository", "vault"]);
     let messages = String::from_utf8_lossy(&scan.stderr);
@@ -78,25 +78,25 @@ fn new_cluster(minio: &Minio, old: &Daemon, directory: &Path) -> (Daemon, Vec<St
 fn a_backup_and_the_older_packs_that_it_shares_outlast_deletion_and_overwriting() {
     let daemon = Daemon::start();
     let outside = tempfile::tempdir().unwrap();
-    let minio = start_minio(outside.path());
-    connect(&minio, &daemon, "vault", "10s");
+    let server = start_server(outside.path());
+    connect(&server, &daemon, "vault", "10s");
     let content = create_vm(&daemon, outside.path(), &[]);
     let first = back_up(&daemon, "first");
-    let packs = versions(&minio, "/packs/");
+    let packs = versions(&server, "/packs/");
     daemon.run(&split_args("repository set vault --immutable 1h"));
     back_up(&daemon, "second");
-    assert_eq!(versions(&minio, "/packs/"), packs, "the second backup has no data of its own");
-    assert_eq!(versions(&minio, "/sessions/"), Vec::<[String; 2]>::new());
+    assert_eq!(versions(&server, "/packs/"), packs, "the second backup has no data of its own");
+    assert_eq!(versions(&server, "/sessions/"), Vec::<[String; 2]>::new());
     let refusal = daemon.fails_with(4, &split_args("backup delete second --yes"));
     assert!(refusal.contains("is immutable until"), "{refusal}");
 
     wait_until_unlocked(&first);
-    destroy_everything(&minio);
+    destroy_everything(&server);
     daemon.run(&split_args("backup restore second --name copy"));
     assert_same(&volume_content(&daemon, "copy-root"), &content, "on the same cluster");
     back_up(&daemon, "third");
 
-    let (new, errors) = new_cluster(&minio, &daemon, outside.path());
+    let (new, errors) = new_cluster(&server, &daemon, outside.path());
     let unlocked = first["id"].as_str().unwrap();
     assert_eq!(errors, [format!(r#"error: repository "vault" has damaged backups: "{unlocked}""#)]);
     new.run(&split_args("backup restore second --name copy"));
@@ -112,13 +112,13 @@ fn a_backup_and_the_older_packs_that_it_shares_outlast_deletion_and_overwriting(
 fn space_is_freed_only_after_the_lock_has_ended() {
     let daemon = Daemon::start();
     let outside = tempfile::tempdir().unwrap();
-    let minio = start_minio(outside.path());
-    let refused = minio.connect(&daemon, "backups", &["--immutable", "1d"]);
+    let server = start_server(outside.path());
+    let refused = server.connect(&daemon, "backups", &["--immutable", "1d"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("the bucket has no Object Lock"));
-    assert!(!minio.request("GET", "backups", &["-f"]).contains("<Key>"));
+    assert!(!server.request("GET", "backups", &["-f"]).contains("<Key>"));
     daemon.run(&split_args("repository delete vault --yes"));
 
-    connect(&minio, &daemon, "vault", "15s");
+    connect(&server, &daemon, "vault", "15s");
     create_vm(&daemon, outside.path(), &[]);
     daemon.run(&split_args(
         "backup policy create daily --vm web --repository vault --keep-last 1 --boot-test false",
@@ -132,9 +132,9 @@ fn space_is_freed_only_after_the_lock_has_ended() {
         wait_until_unlocked(&backup["status"]["data"]);
         daemon.run(&["backup", "delete", backup["meta"]["name"].as_str().unwrap(), "--yes"]);
     }
-    assert!(!versions(&minio, "/packs/").is_empty());
+    assert!(!versions(&server, "/packs/").is_empty());
     daemon.run(&split_args("backup prune --grace 0"));
-    let left = versions(&minio, "/namespaces/");
+    let left = versions(&server, "/namespaces/");
     let names: Vec<_> = left.iter().map(|[key, _]| key.rsplit('/').next().unwrap()).collect();
     assert_eq!(names, [".listed", "created", ".complete"]);
 }
@@ -144,15 +144,15 @@ fn space_is_freed_only_after_the_lock_has_ended() {
 fn a_copy_in_an_immutable_repository_is_locked_with_its_data() {
     let daemon = Daemon::start();
     let outside = tempfile::tempdir().unwrap();
-    let minio = start_minio(outside.path());
+    let server = start_server(outside.path());
     let local = outside.path().join("local");
     daemon.run(&["repository", "create", "local", "--path", local.to_str().unwrap()]);
     let content = create_vm(&daemon, outside.path(), &[]);
     assert!(back_up(&daemon, "first")["locked_until"].is_null());
-    connect(&minio, &daemon, "offsite", "1h");
+    connect(&server, &daemon, "offsite", "1h");
     daemon.run(&split_args("backup sync --from local --to offsite"));
-    destroy_everything(&minio);
-    let (new, errors) = new_cluster(&minio, &daemon, outside.path());
+    destroy_everything(&server);
+    let (new, errors) = new_cluster(&server, &daemon, outside.path());
     assert!(errors.is_empty(), "{errors:?}");
     new.run(&split_args("backup restore first --name copy"));
     assert_same(&volume_content(&new, "copy-root"), &content, "from the copy");
@@ -164,13 +164,13 @@ fn foreign_objects_with_similar_names_or_unreadable_content_stop_no_restore() {
     let daemon = Daemon::start();
     let outside = tempfile::tempdir().unwrap();
     // SSE-C needs TLS.
-    let minio = Minio::start(outside.path(), Some(&Authority::new("company")));
-    minio.create_locked_bucket(BUCKET);
-    let flags = ["--immutable", "1h", "--ca", &minio.ca_file];
-    assert!(minio.connect(&daemon, BUCKET, &flags).status.success());
+    let server = S3Server::start(outside.path(), Some(&Authority::new("company")));
+    server.create_locked_bucket(BUCKET);
+    let flags = ["--immutable", "1h", "--ca", &server.ca_file];
+    assert!(server.connect(&daemon, BUCKET, &flags).status.success());
     let content = create_vm(&daemon, outside.path(), &[]);
     back_up(&daemon, "first");
-    let [pack, _] = versions(&minio, "/packs/").remove(0);
+    let [pack, _] = versions(&server, "/packs/").remove(0);
     let body = "x".repeat(4096);
     // The writes are anonymous, because curl 7 signs the headers of SSE-C in the wrong order.
     let statement = json!({
@@ -178,13 +178,13 @@ fn foreign_objects_with_similar_names_or_unreadable_content_stop_no_restore() {
         "Resource": format!("arn:aws:s3:::{BUCKET}/*"),
     });
     let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
-    minio.request("PUT", &format!("{BUCKET}?policy="), &["-f", "--data-binary", &policy]);
+    server.request("PUT", &format!("{BUCKET}?policy="), &["-f", "--data-binary", &policy]);
     let put = |key: &str, headers: &[&str]| {
-        let url = format!("{}/{BUCKET}/{key}", minio.url);
-        let request = ["-sSf", "-XPUT", "--cacert", &minio.ca_file, "--data-binary", &body, &url];
+        let url = format!("{}/{BUCKET}/{key}", server.url);
+        let request = ["-sSf", "-XPUT", "--cacert", &server.ca_file, "--data-binary", &body, &url];
         run_on_host("curl", &[&request, headers].concat());
     };
-    for [key, _] in versions(&minio, "") {
+    for [key, _] in versions(&server, "") {
         for suffix in ["%20", "%01", "%26"] {
             put(&format!("{key}{suffix}"), &[]);
         }
@@ -207,15 +207,15 @@ fn foreign_objects_with_similar_names_or_unreadable_content_stop_no_restore() {
 #[ignore = "needs MinIO on PATH; `make nightly AREA=backup` installs it"]
 fn no_repository_is_initialized_over_delete_markers() {
     let outside = tempfile::tempdir().unwrap();
-    let minio = start_minio(outside.path());
-    connect(&minio, &Daemon::start(), "vault", "1h");
-    for [key, _] in versions(&minio, "") {
-        minio.request("DELETE", &format!("{BUCKET}/{key}"), &["-f"]);
+    let server = start_server(outside.path());
+    connect(&server, &Daemon::start(), "vault", "1h");
+    for [key, _] in versions(&server, "") {
+        server.request("DELETE", &format!("{BUCKET}/{key}"), &["-f"]);
     }
-    let before = versions(&minio, "");
+    let before = versions(&server, "");
 
-    let refused = minio.connect_as(&Daemon::start(), "vault", BUCKET, &[]);
+    let refused = server.connect_as(&Daemon::start(), "vault", BUCKET, &[]);
     let message = String::from_utf8_lossy(&refused.stderr);
     assert!(message.contains("behind delete markers"), "{message}");
-    assert_eq!(versions(&minio, ""), before);
+    assert_eq!(versions(&server, ""), before);
 }
