@@ -59,7 +59,7 @@ pub const AREAS: &[Area] = &[
         name: "backup",
         covers: "Backups and restores of VMs, the backup engine, S3, and 20,000 random steps",
         packages: &["novacron-backup", "novacron-guestfs"],
-        before: &[phases::S3_TESTS],
+        before: &[phases::S3_TESTS, phases::SEAWEEDFS_TESTS],
         ..DEFAULTS
     },
     Area {

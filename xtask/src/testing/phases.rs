@@ -97,6 +97,13 @@ pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
     minio.run_with(shell, &ignored_tests(&format!("test(/minio/) + ({S3_JOURNEYS})")))
 });
 
+pub const SEAWEEDFS_TESTS: Phase = Phase::new("S3 tests on SeaweedFS", |shell| {
+    let weed = CondaProgram { name: "weed", package: "seaweedfs=4.18", folder: "seaweedfs" };
+    let mut words = vec!["env", "NOVACRON_S3_SERVER=seaweedfs"];
+    words.extend(ignored_tests(S3_JOURNEYS));
+    weed.run_with(shell, &words)
+});
+
 pub const REDFISH_TESTS: Phase = Phase::new("Redfish emulator", |shell| {
     shell.export_last_line("NOVACRON_REDFISH_SIMULATOR", &["setup/redfish-simulator"])?;
     shell.run(&ignored_tests("package(novacron-bmc)"))

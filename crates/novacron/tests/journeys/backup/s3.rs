@@ -1,8 +1,10 @@
 //! Repositories on a real S3 server, also with a private CA and with Object Lock.
+//!
+//! The server is MinIO, or SeaweedFS with `NOVACRON_S3_SERVER=seaweedfs`.
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -25,7 +27,7 @@ pub struct S3Server {
 impl S3Server {
     /// With an authority, it serves HTTPS.
     pub fn start(directory: &Path, authority: Option<&Authority>) -> Self {
-        fs::create_dir_all(directory.join("data/backups")).unwrap();
+        fs::create_dir_all(directory.join("data")).unwrap();
         let ca_file = directory.join("ca.pem").to_str().unwrap().to_owned();
         fs::write(&ca_file, authority.map(Authority::pem).unwrap_or_default()).unwrap();
         if let Some(authority) = authority {
@@ -34,17 +36,23 @@ impl S3Server {
             fs::write(directory.join("certs/public.crt"), certificate.pem()).unwrap();
             fs::write(directory.join("certs/private.key"), key.serialize_pem()).unwrap();
         }
-        let address = format!("127.0.0.1:{}", free_port());
-        let process = Command::new("minio")
-            .args(["server", "--quiet", "--certs-dir", "certs", "--address", &address, "data"])
-            .envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)])
-            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
-            .current_dir(directory)
-            .stdout(Stdio::null())
-            .spawn();
+
+        let is_seaweedfs =
+            std::env::var("NOVACRON_S3_SERVER").is_ok_and(|name| name == "seaweedfs");
+        let (mut command, port) = if is_seaweedfs {
+            seaweedfs_command(directory, authority.is_some())
+        } else {
+            minio_command(directory)
+        };
+        let process = command.current_dir(directory).stdout(Stdio::null()).spawn();
+
+        let address = format!("127.0.0.1:{port}");
         let url = format!("{}://{address}", if authority.is_some() { "https" } else { "http" });
-        let server = Self { process: process.expect("minio is on PATH"), url, ca_file };
-        eventually("MinIO's port", || TcpStream::connect(&address).is_ok());
+        let server = Self { process: process.expect("the S3 server is on PATH"), url, ca_file };
+        eventually("the S3 port", || TcpStream::connect(&address).is_ok());
+        if is_seaweedfs {
+            server.request("PUT", "backups", &["-f"]);
+        }
         server
     }
 
@@ -84,6 +92,47 @@ impl S3Server {
         put(bucket, &["-H", "x-amz-bucket-object-lock-enabled: true"]);
         put(&format!("{bucket}?object-lock="), &["--data-binary", rule]);
     }
+}
+
+/// Also returns the S3 port. MinIO takes a directory for a bucket.
+fn minio_command(directory: &Path) -> (Command, u16) {
+    fs::create_dir_all(directory.join("data/backups")).unwrap();
+    let port = free_port();
+    let address = format!("127.0.0.1:{port}");
+
+    let mut command = Command::new("minio");
+    command.args(["server", "--quiet", "--certs-dir", "certs", "--address", &address, "data"]);
+    command.envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)]);
+    command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+    (command, port)
+}
+
+/// Also returns the S3 port. The flags are those of `weed/command/server.go` in version 4.18.
+fn seaweedfs_command(directory: &Path, has_tls: bool) -> (Command, u16) {
+    let mut command = Command::new("weed");
+    command.args(["server", "-s3", "-dir=data", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
+    command.args(["-master.peers=none", "-master.telemetry=false", "-s3.port.iceberg=0"]);
+    command.envs([("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)]);
+    // Each bucket takes several volumes at once.
+    command.args(["-volume.max=100", "-master.volumeSizeLimitMB=1024"]);
+    if has_tls {
+        command.args(["-s3.cert.file=certs/public.crt", "-s3.key.file=certs/private.key"]);
+    }
+    for service in ["s3", "filer"] {
+        command.arg(format!("-{service}.localSocket={}/{service}.sock", directory.display()));
+    }
+
+    // The listeners stay open until all ports are chosen, so that no two are the same.
+    let mut listeners = Vec::new();
+    for service in ["s3", "filer", "master", "volume"] {
+        for flag in ["port", "port.grpc"] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            command.arg(format!("-{service}.{flag}={}", listener.local_addr().unwrap().port()));
+            listeners.push(listener);
+        }
+    }
+    let s3_port = listeners[0].local_addr().unwrap().port();
+    (command, s3_port)
 }
 
 impl Drop for S3Server {
