@@ -11,11 +11,16 @@ use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_storage::qcow2::device::geometry;
+use rustix::fs::{FsWord, statfs};
 use serde_json::{Value, json};
 
 /// The limit of a qcow2 disk's L2 cache. QEMU allocates no more than the disk needs, and frees idle
 /// entries. It covers 2 TiB of the smallest clusters, and 32 TiB of the largest.
 const L2_CACHE_MAX: Bytes = Bytes::mib(256);
+
+/// The types of file systems in statfs(2).
+const BTRFS_SUPER_MAGIC: FsWord = 0x9123_683e;
+const ZFS_SUPER_MAGIC: FsWord = 0x2fc1_2fc1;
 
 /// The I/O mode of one disk. The default uses the host's page cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,7 +47,9 @@ impl DiskIo {
             DiskFormat::Qcow2 => geometry(path).ok().flatten().map(|found| found.cluster_size),
             DiskFormat::Raw => None,
         };
-        Self { direct: direct && supports_direct(path), io_uring, cluster_size }
+
+        let is_safe = is_device || !needs_stable_buffers(path);
+        Self { direct: direct && is_safe && supports_direct(path), io_uring, cluster_size }
     }
 
     /// Adds the options to a disk's block node.
@@ -68,7 +75,16 @@ impl DiskIo {
     }
 }
 
-/// Some file systems, such as older tmpfs and ZFS, refuse to open files for direct I/O.
+/// A guest may change a buffer while it is being written. With direct I/O, Btrfs then stores a wrong
+/// checksum or unequal mirrors (until Linux commits 968f19c5b1b7 and 7c2830f00c3e), and ZFS fails
+/// the write (`zfs_vdev_direct_write_verify` in zfs(4)).
+///
+/// A shared pool is on these only on its NFS server, whose cache the other nodes write through.
+fn needs_stable_buffers(path: &Path) -> bool {
+    statfs(path).is_ok_and(|found| matches!(found.f_type, BTRFS_SUPER_MAGIC | ZFS_SUPER_MAGIC))
+}
+
+/// Some file systems, such as older tmpfs, refuse to open files for direct I/O.
 fn supports_direct(path: &Path) -> bool {
     File::options().read(true).custom_flags(libc::O_DIRECT).open(path).is_ok()
 }

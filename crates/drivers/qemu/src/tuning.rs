@@ -102,8 +102,9 @@ impl Shared {
         if wanted.direct_io {
             let mut drives = machine.drives.iter();
             let cached = drives.find(|drive| !DiskIo::for_drive(drive, Some(wanted)).direct);
-            let refusal = cached
-                .map(|drive| format!("the file system of disk \"{}\" refuses it", drive.serial));
+            let refusal = cached.map(|drive| {
+                format!("the file system of disk \"{}\" does not support it safely", drive.serial)
+            });
             states.push(TuningState::new(
                 "direct_io",
                 "direct I/O",

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::support::daemon::{Daemon, eventually, pid_of};
+use crate::support::daemon::{Daemon, eventually, pid_of, run_on_host};
 use crate::support::qmp::Qmp;
 
 /// The reason why a setting is not in effect; null if it is.
@@ -103,4 +103,31 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
     assert!(has_mergeable_memory(pid_of(&daemon.vm("db"))));
     let message = daemon.fails_with(4, &["set", "db", "--profile", "low-latency"]);
     assert!(message.contains("stop the VM first"), "{message}");
+}
+
+/// A mount point that is unmounted on drop.
+struct BtrfsMount(String);
+
+impl Drop for BtrfsMount {
+    fn drop(&mut self) {
+        run_on_host("umount", &["--lazy", &self.0]);
+    }
+}
+
+#[test]
+fn a_disk_on_btrfs_uses_the_page_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "cd $0; truncate -s 512M img; mkfs.btrfs -q img; mkdir fs; mount -o loop img fs";
+    run_on_host("sh", &["-ec", script, dir.path().to_str().unwrap()]);
+    let mount = BtrfsMount(format!("{}/fs", dir.path().display()));
+
+    let daemon = Daemon::start();
+    daemon.run(&["pool", "create", "cow", "--path", &format!("{}/pool", mount.0)]);
+    daemon.run(&["volume", "create", "root", "--size", "1MiB", "--format", "raw", "--pool", "cow"]);
+    daemon.run(&["vm", "create", "db", "--volume", "root", "--cpus", "1", "--memory", "32MiB"]);
+    daemon.run(&["start", "db"]);
+
+    let vm = daemon.vm("db");
+    assert_eq!(direct_volumes(pid_of(&vm)), [false]);
+    assert!(reason(&vm, "direct_io").is_string(), "{vm}");
 }
