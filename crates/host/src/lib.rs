@@ -1,7 +1,7 @@
 //! Access to the host that the daemon runs on: [`hardware`] discovery, usage [`metrics`],
 //! [`mounts`], kernel [`features`], [`devices`] for passthrough, the fencing [`watchdog`], disk
-//! health from [`smart`] and [`raid`], the operating [`system`], and the [`commands`] that update
-//! and reboot it.
+//! health from [`smart`] and [`raid`], the cache of [`zfs`], the operating [`system`], and the
+//! [`commands`] that update and reboot it.
 
 pub mod commands;
 pub mod devices;
@@ -13,3 +13,4 @@ pub mod raid;
 pub mod smart;
 pub mod system;
 pub mod watchdog;
+pub mod zfs;

@@ -151,6 +151,8 @@ pub const LARGE_GUESTS: u32 = 6;
 /// Added a VM's hardware version, and the time of its latest rollback.
 /// Added the alerts on RAID arrays and unavailable disks, and the request to forget such disks.
 pub const DISK_ALERTS: u32 = 6;
+/// Added ZFS's cache to a node's report.
+pub const ZFS_REPORTS: u32 = 6;
 /// Added a VM's hardware version.
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.

@@ -14,7 +14,8 @@ export function capacityOf(node: Node): Capacity {
   if (!report) return { cpu: (remote?.host.cpus ?? 0) * 1000, memory: remote?.host.memory ?? 0 }
 
   const beyondSmallHost = Math.max(0, report.memory - 64 * 2 ** 30)
-  const reserved = node.spec.memory_reserved + (node.spec.count_overhead ? beyondSmallHost / 50 : 0)
+  const overhead = beyondSmallHost / 50 + (report.system?.zfs_arc_bytes ?? 0)
+  const reserved = node.spec.memory_reserved + (node.spec.count_overhead ? overhead : 0)
   return {
     cpu: Math.floor(report.cpus * 1000 * node.spec.cpu_overcommit),
     memory: Math.floor(Math.max(0, report.memory - reserved) * node.spec.memory_overcommit),

@@ -2,11 +2,13 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::Backoff;
 use novacron_driver::Hypervisor;
+use novacron_host::zfs::ArcLimits;
 use novacron_model::cluster::host::HostSystem;
 use novacron_model::cluster::member::{DATA_ADDRESS, MemberRole};
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
@@ -17,7 +19,7 @@ use novacron_model::{
 };
 use novacron_store::version::{
     DATA_NETWORK, ENCRYPTED_OVERLAY, HOST_OPERATIONS, HOST_PORT_POLICY, OVERLAY_EXCLUSION,
-    REPORTED_BRIDGES, UPLINKS,
+    REPORTED_BRIDGES, UPLINKS, ZFS_REPORTS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
@@ -46,6 +48,7 @@ struct HostState {
     bridges: Vec<String>,
     nics: Vec<HostNic>,
     system: Option<HostSystem>,
+    zfs_arc: Option<ArcLimits>,
     supports_wireguard: bool,
 }
 
@@ -56,11 +59,19 @@ impl HostState {
             Some(uplinks) => uplinks.nics().await.unwrap_or_default(),
             None => Vec::new(),
         };
+
+        // A simulated node has no host commands, and none of this machine's memory.
+        let zfs_arc =
+            node.config.host_commands.as_ref().and_then(|_| ArcLimits::read(Path::new("/")));
         let system = node.config.host_commands.as_ref().map(|commands| HostSystem {
             kernel: novacron_host::system::kernel_release(),
             reboot_reason: novacron_host::system::reboot_reason(),
             actions: commands.actions(),
+            zfs_arc_bytes: zfs_arc
+                .filter(|_| node.has_version(ZFS_REPORTS))
+                .map(ArcLimits::reserved),
         });
+
         let addresses = network.node_addresses().await;
         Self {
             read: Instant::now(),
@@ -68,6 +79,7 @@ impl HostState {
             bridges: network.host_bridges().await,
             nics,
             system,
+            zfs_arc,
             supports_wireguard: network.supports_wireguard().await,
         }
     }
@@ -155,6 +167,7 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
     }
     report.system = host.system.clone().filter(|_| node.has_version(HOST_OPERATIONS));
     report.supports_wireguard = host.supports_wireguard && node.has_version(ENCRYPTED_OVERLAY);
+    report.remarks.extend(host.zfs_arc.and_then(ArcLimits::warning));
     *cache = Some(host);
     report_data_address(node, &state, &mut report).await?;
     if own.status.report.as_ref() == Some(&report) {

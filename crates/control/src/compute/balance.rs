@@ -239,7 +239,7 @@ struct Candidate {
 /// The CPUs and memory of a node without overcommitment.
 fn physical_size(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
-    let memory = node.spec.available_memory(report.memory);
+    let memory = node.spec.available_memory(report);
     Some(Capacity { cpu: MilliCpu(u64::from(report.cpus) * 1000), memory })
 }
 

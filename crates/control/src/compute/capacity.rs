@@ -30,7 +30,7 @@ pub struct Capacity {
 /// The allocatable capacity of a node; `None` until the node has reported.
 pub fn of(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
-    let memory = node.spec.available_memory(report.memory).0;
+    let memory = node.spec.available_memory(report).0;
     Some(Capacity {
         cpu: MilliCpu(scaled(u64::from(report.cpus) * 1000, node.spec.cpu_overcommit)),
         memory: Bytes(scaled(memory, node.spec.memory_overcommit)),

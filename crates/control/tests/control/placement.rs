@@ -3,6 +3,7 @@
 use expect_test::{Expect, expect};
 use novacron_control::related;
 use novacron_control::storage::pending_image;
+use novacron_model::cluster::host::HostSystem;
 use novacron_model::storage::pool::{PoolNode, PoolUsage};
 use novacron_model::storage::volume::Location;
 use novacron_model::{Bytes, Image, Kind, Name, Node, Object, Pool, Vm, Volume};
@@ -139,6 +140,19 @@ fn vm_is_placed_with_its_disks_not_its_image() {
         vms/n2 = 2
     "#]],
     );
+}
+
+#[test]
+fn the_cache_of_zfs_counts_as_overhead() {
+    let mut node = World::new(&[("n1", 2, 64)]).get::<Node>("n1");
+    let mut report = node.status.report.take().unwrap();
+    report.system =
+        Some(HostSystem { zfs_arc_bytes: Some(Bytes::gib(8)), ..HostSystem::default() });
+
+    for (count_overhead, gib) in [(false, 63), (true, 55)] {
+        node.spec.count_overhead = count_overhead;
+        assert_eq!(node.spec.available_memory(&report), Bytes::gib(gib));
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::units::Time;
+use crate::units::{Bytes, Time};
 
 /// The node's status section with the [`HostCommandRequest`].
 pub const COMMAND: &str = "host_command";
@@ -21,6 +21,10 @@ pub struct HostSystem {
     /// The actions for which the node's settings have a command.
     #[serde(default)]
     pub actions: Vec<HostAction>,
+    /// The memory for ZFS's cache: `zfs_arc_max` if that is set, and otherwise the cache's minimum.
+    /// Absent without a ZFS pool, and before cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zfs_arc_bytes: Option<Bytes>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

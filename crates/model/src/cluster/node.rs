@@ -113,8 +113,8 @@ pub struct NodeSpec {
     /// Memory reserved for the host.
     #[serde(default = "memory_reserved")]
     pub memory_reserved: Bytes,
-    /// Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to
-    /// the host's reserve. A new node has it if all other nodes do.
+    /// Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory
+    /// beyond 64 GiB to the host's reserve. A new node has it if all other nodes do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub count_overhead: bool,
     /// The node's failure domain, such as a room, rack or power circuit. Voters are spread across
@@ -136,11 +136,17 @@ impl Default for NodeSpec {
 }
 
 impl NodeSpec {
-    /// The part of a host's `physical` memory that guests may use, before overcommit.
-    pub fn available_memory(&self, physical: Bytes) -> Bytes {
-        let beyond_small_host = physical.0.saturating_sub(Bytes::gib(64).0);
-        let scaled_reserve = if self.count_overhead { beyond_small_host / 50 } else { 0 };
-        Bytes((physical.0 - scaled_reserve).saturating_sub(self.memory_reserved.0))
+    /// The part of a host's memory that guests may use, before overcommit.
+    pub fn available_memory(&self, report: &NodeReport) -> Bytes {
+        let unreserved = report.memory.0.saturating_sub(self.memory_reserved.0);
+        if !self.count_overhead {
+            return Bytes(unreserved);
+        }
+
+        let scaled_reserve = report.memory.0.saturating_sub(Bytes::gib(64).0) / 50;
+        let zfs_arc = report.system.as_ref().and_then(|system| system.zfs_arc_bytes);
+        let overhead = scaled_reserve.saturating_add(zfs_arc.unwrap_or_default().0);
+        Bytes(unreserved.saturating_sub(overhead))
     }
 }
 

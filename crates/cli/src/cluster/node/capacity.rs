@@ -39,12 +39,12 @@ pub fn memory(node: &Object<Node>) -> Option<Capacity> {
         let allocated = node.status.allocated.memory.to_string();
         return Some(Capacity::of_remote_host(allocated, remote.host.memory.to_string()));
     }
-    let physical = node.status.report.as_ref()?.memory.0;
-    let available = node.spec.available_memory(Bytes(physical)).0;
+    let report = node.status.report.as_ref()?;
+    let available = node.spec.available_memory(report).0;
     Some(Capacity {
         allocated: node.status.allocated.memory.to_string(),
         allocatable: Bytes(overcommit(available, node.spec.memory_overcommit)).to_string(),
-        physical: Bytes(physical).to_string(),
+        physical: report.memory.to_string(),
     })
 }
 
