@@ -3,13 +3,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use novacron_model::Bytes;
 use novacron_model::storage::pool::PoolMount;
 
 /// The mount that holds `path`; `None` if it cannot be determined. Blocks while the file system
 /// does not respond.
 pub fn containing(path: &Path) -> Option<PoolMount> {
     let mountinfo = fs::read("/proc/self/mountinfo").ok()?;
-    find(&String::from_utf8_lossy(&mountinfo), &path.canonicalize().ok()?)
+    let mut mount = find(&String::from_utf8_lossy(&mountinfo), &path.canonicalize().ok()?)?;
+
+    // ZFS gives the dataset's record size as its block size; see its `zfs_vfsops.c`.
+    if mount.filesystem == "zfs" {
+        mount.record_size_bytes = rustix::fs::statvfs(path).ok().map(|found| Bytes(found.f_bsize));
+    }
+    Some(mount)
 }
 
 /// Whether it is known what becomes of the locks and the pending writes of a frozen process. The
@@ -31,7 +38,7 @@ fn find(mountinfo: &str, path: &Path) -> Option<PoolMount> {
     let (filesystem, options) = (fields.next()?, fields.nth(1)?);
     let is_nfs = matches!(filesystem, "nfs" | "nfs4");
     let ha_problem = if is_nfs { nfs_problem(options) } else { None };
-    Some(PoolMount { filesystem: filesystem.to_owned(), ha_problem })
+    Some(PoolMount { filesystem: filesystem.to_owned(), ha_problem, record_size_bytes: None })
 }
 
 fn nfs_problem(options: &str) -> Option<String> {

@@ -148,12 +148,11 @@ pub const BACKGROUND_STEPS: u32 = 6;
 /// Added two more NICs, a guest's address bits and NUMA nodes, the memory overhead of guests, and the
 /// alert on memory pressure.
 pub const LARGE_GUESTS: u32 = 6;
-/// Added a VM's hardware version, and the time of its latest rollback.
 /// Added the alerts on RAID arrays and unavailable disks, and the request to forget such disks.
 pub const DISK_ALERTS: u32 = 6;
-/// Added ZFS's cache to a node's report.
+/// Added ZFS's cache to a node's report, and its record size to that of a pool.
 pub const ZFS_REPORTS: u32 = 6;
-/// Added a VM's hardware version.
+/// Added a VM's hardware version, and the time of its latest rollback.
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.
 pub const WINDOWS_GUESTS: u32 = 6;

@@ -280,11 +280,14 @@ async fn report_pool(
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());
     }
-    let usage = usage.unwrap_or_else(|error| PoolUsage {
+    let mut usage = usage.unwrap_or_else(|error| PoolUsage {
         error: Some(if is_san { error.with_hint() } else { error.message }),
         paths,
         ..old.cloned().unwrap_or_default()
     });
+    if let Some(mount) = usage.mount.as_mut().filter(|_| !node.has_version(ZFS_REPORTS)) {
+        mount.record_size_bytes = None;
+    }
     if old.is_some_and(|old| !should_report(old, &usage)) {
         return Ok(());
     }

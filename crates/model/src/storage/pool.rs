@@ -86,7 +86,8 @@ impl Kind for Pool {
             Some(_) => PoolState::Failed,
         };
         let no_ha = status.ha_problem().filter(|_| spec.shared);
-        status.reason = failed.or(no_ha.map(|problem| format!("VMs cannot fail over: {problem}")));
+        let no_ha = no_ha.map(|problem| format!("VMs cannot fail over: {problem}"));
+        status.reason = failed.or(no_ha).or_else(|| status.record_size_advice());
     }
 }
 
@@ -222,6 +223,19 @@ impl PoolStatus {
         })
     }
 
+    /// ZFS rewrites a whole record for each smaller write, so it should not exceed a qcow2 cluster.
+    fn record_size_advice(&self) -> Option<String> {
+        self.nodes.iter().find_map(|PoolNode { node, usage }| {
+            let size = usage.mount.as_ref()?.record_size_bytes?;
+            (size > super::cluster_size::MIN).then(|| {
+                format!(
+                    "on node \"{node}\" ZFS records of {size} slow small writes; set \
+                     recordsize=64K on the dataset"
+                )
+            })
+        })
+    }
+
     /// Whether a node has ever had the pool. Its report keeps the path when the pool fails.
     pub fn was_opened_on(&self, node: &str) -> bool {
         self.on(node).is_some_and(|usage| !usage.path.is_empty())
@@ -279,6 +293,9 @@ pub struct PoolMount {
     /// Why VMs with disks on this mount cannot fail over, and how to fix that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ha_problem: Option<String>,
+    /// The `recordsize` of a ZFS dataset. Absent for other file systems, and before cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record_size_bytes: Option<Bytes>,
 }
 
 impl PoolUsage {
@@ -356,10 +373,27 @@ mod tests {
     fn a_shared_pool_on_an_unsuitable_mount_is_ready_and_says_so() {
         let mut node = on("b", 30, None);
         let ha_problem = Some("it is old".to_owned());
-        node.usage.mount = Some(PoolMount { filesystem: "nfs".to_owned(), ha_problem });
+        node.usage.mount =
+            Some(PoolMount { filesystem: "nfs".to_owned(), ha_problem, record_size_bytes: None });
         let status = of(&PoolSpec { shared: true, ..PoolSpec::default() }, vec![node]);
         assert_eq!(status.state, PoolState::Ready);
         assert_eq!(status.reason.unwrap(), "VMs cannot fail over: on node \"b\" it is old");
+    }
+
+    #[test]
+    fn a_pool_with_large_zfs_records_is_ready_and_has_advice() {
+        for (kib, has_advice) in [(16, false), (64, false), (128, true)] {
+            let mut node = on("b", 30, None);
+            node.usage.mount = Some(PoolMount {
+                filesystem: "zfs".to_owned(),
+                ha_problem: None,
+                record_size_bytes: Some(Bytes(kib * Bytes::KIB)),
+            });
+
+            let status = summarized(vec![node]);
+            assert_eq!(status.state, PoolState::Ready);
+            assert_eq!(status.reason.is_some(), has_advice, "{kib} KiB");
+        }
     }
 
     #[test]
