@@ -7,7 +7,8 @@
 //	/test/write?vm=ID&disk=N&offset=BYTES  writes the body; with "untracked" it is not reported
 //	/test/set?vm=ID&...            busy=BOOL writes all the time and at shutdown; stubborn=BOOL ignores
 //	                               shutdowns; grow=BYTES enlarges the first disk; reset forgets changes;
-//	                               off counts the writes so far as made before a power-off
+//	                               off counts the writes so far as made before a power-off;
+//	                               corrupt=BOOL makes the tracking omit allocated areas
 //	/test/snapshots?vm=ID          returns the number of snapshots
 
 package main
@@ -50,6 +51,7 @@ type guest struct {
 	epoch          int            // counts the snapshots and the power-offs
 	busy, stubborn bool
 	vsan, leased   bool
+	corrupt        bool
 }
 
 func (g *guest) isOn() bool {
@@ -86,7 +88,7 @@ func (e *estate) serveGuest(w http.ResponseWriter, r *http.Request) bool {
 }
 
 func (g *guest) set(query url.Values) {
-	for name, flag := range map[string]*bool{"busy": &g.busy, "stubborn": &g.stubborn} {
+	for name, flag := range map[string]*bool{"busy": &g.busy, "stubborn": &g.stubborn, "corrupt": &g.corrupt} {
 		if query.Has(name) {
 			*flag = query.Get(name) == "true"
 		}

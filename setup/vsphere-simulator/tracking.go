@@ -216,6 +216,10 @@ func (g *guest) queryChanges(w http.ResponseWriter, body []byte) {
 		areas := d.changedAreas(query.Start, end, since, until)
 		if query.ChangeID == "*" {
 			areas = d.allocatedAreas(query.Start, end)
+			// The query can leave out allocated areas and still succeed (VMware KB 2090639).
+			if g.corrupt && query.Start > 0 {
+				areas = ""
+			}
 		}
 		respond(w, "QueryChangedDiskAreas", fmt.Sprintf(
 			"<returnval><startOffset>%d</startOffset><length>%d</length>%s</returnval>",

@@ -135,6 +135,8 @@ pub const SECONDARY_BOOT: u32 = 6;
 pub const RESTORE_UNDO: u32 = 6;
 /// Added the size of a volume that a search has found.
 pub const FOUND_SIZE: u32 = 6;
+/// Added what an import has found out about its source's tracking and disks.
+pub const IMPORT_FINDINGS: u32 = 6;
 /// Added the UIDs behind the names in snapshots, backups and versions of templates.
 pub const RECORDED_TARGETS: u32 = 6;
 /// Added backup repositories of format 2.

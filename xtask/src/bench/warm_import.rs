@@ -149,6 +149,9 @@ impl Bench {
         let cold = millis(|| self.cli("import --from vc db cold --start"))?;
         self.cli("delete cold --force --yes")?;
         self.cli("image delete cold-root --yes")?;
+        // The next plan skips unallocated ranges only if it turns the tracking on itself.
+        let untracked = "<spec><changeTrackingEnabled>false</changeTrackingEnabled></spec>";
+        self.simulator.call("ReconfigVM_Task", "VirtualMachine", &source.id, untracked)?;
         self.simulator.call("PowerOnVM_Task", "VirtualMachine", &source.id, "")?;
         self.wait_for_power(source, "running")?;
         Ok([first, sent, curl, cutover, cold])

@@ -16,7 +16,7 @@ use novacron_model::compute::hypervisor::HypervisorState;
 use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::compute::hypervisor::source::SourceDisk;
 use novacron_model::{BulkImport, Code, Error, Hypervisor, Object, Result, Vm, key};
-use novacron_store::{CommitError, Key, Put, Snapshot, Txn, object};
+use novacron_store::{CommitError, Key, Put, Snapshot, Txn, object, version};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -260,6 +260,15 @@ impl Job {
         }
     }
 
+    /// The report without the fields that the cluster version lacks.
+    fn storable_report(&self) -> ImportReport {
+        let mut stored = self.report.clone();
+        if !self.node.has_version(version::IMPORT_FINDINGS) {
+            stored.tracking_trusted = false;
+        }
+        stored
+    }
+
     fn report_txn(&self, state: &Snapshot, screenshot: Option<&str>) -> Result<Txn> {
         let name = &self.entry.name;
         let section = key::section(self.key.as_str(), &format!("{VMS}/{name}"));
@@ -269,8 +278,12 @@ impl Job {
         {
             return Err(Error::conflict("the job has been withdrawn"));
         }
-        let mut txn =
-            report::section(state, &self.key, &format!("{REPORTS}/{name}"), &self.report)?;
+        let mut txn = report::section(
+            state,
+            &self.key,
+            &format!("{REPORTS}/{name}"),
+            &self.storable_report(),
+        )?;
         txn.preconditions.push(report::unchanged(state, &section));
         if let Some(png) = screenshot {
             txn.puts

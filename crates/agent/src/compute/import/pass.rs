@@ -48,6 +48,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     job.save().await?;
     if !source.tracks_changes {
         export.enable_tracking(&source.id).await?;
+        job.report.tracking_trusted = true;
+        job.save().await?;
     }
     let snapshot = snapshot_name(job.report.vm_uid);
     export.take_snapshot(&source.id, &snapshot).await?;
@@ -144,6 +146,11 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
             "the source cannot be copied while it runs: {reason}"
         ))
         .hint("delete the copy, and start the plan again"));
+    }
+
+    // Growing a disk is known to corrupt its tracking without an error (VMware KB 2090639).
+    if !grown_disks(job, &source).is_empty() {
+        job.report.tracking_trusted = false;
     }
     job.report.settings_changed = source.settings_digest != job.entry.settings_digest;
     Ok(source)
@@ -258,7 +265,8 @@ impl<'a> Pass<'a> {
                     return Err(changed());
                 }
                 let checkpoint = job.report.disks.iter().find(|stored| stored.name == known.name);
-                let delta = Delta::since(remote.as_ref(), checkpoint).await?;
+                let delta =
+                    Delta::since(remote.as_ref(), checkpoint, job.report.tracking_trusted).await?;
                 file = Some((remote, delta));
             }
             disks.push(PassDisk { known, target, size: disk.size.0, file });

@@ -40,9 +40,11 @@ pub(super) struct Delta {
 }
 
 impl Delta {
+    /// Without `tracking_trusted`, all that the checkpoint does not cover is read.
     pub async fn since(
         source: &dyn RemoteDisk,
         checkpoint: Option<&DiskCheckpoint>,
+        tracking_trusted: bool,
     ) -> Result<Self> {
         let changed = match checkpoint.and_then(|checkpoint| checkpoint.change_id.as_deref()) {
             Some(change_id) => source.changed_since(change_id).await?,
@@ -51,8 +53,12 @@ impl Delta {
         let checkpoint = checkpoint.filter(|_| changed.is_some());
         let kept = checkpoint.map_or(0, |checkpoint| checkpoint.copied.0.min(source.size()));
         let rest = kept..source.size();
-        let allocated =
-            if rest.is_empty() { Vec::new() } else { within(source.allocated().await?, &rest) };
+        let allocated = if tracking_trusted && !rest.is_empty() {
+            source.allocated().await?
+        } else {
+            vec![rest.clone()]
+        };
+        let allocated = within(allocated, &rest);
         let cleared = gaps(&allocated, &rest);
         let copied = [within(changed.unwrap_or_default(), &(0..kept)), allocated].concat();
         let to_copy = total(&copied);

@@ -64,6 +64,10 @@ pub struct ImportReport {
     /// The read rate of the last pass that copied a whole disk, in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_rate: Option<Bytes>,
+    /// This import turned changed-block tracking on, and no disk has grown since. Only then does
+    /// it skip the ranges that the tracking reports as unallocated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tracking_trusted: bool,
     /// The result of the last job that ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JobResult>,
@@ -81,6 +85,7 @@ impl ImportReport {
             settings_changed: false,
             last_pass: None,
             read_rate: None,
+            tracking_trusted: false,
             result: None,
         }
     }

@@ -29,6 +29,9 @@ use crate::compute::import::preview::Preview;
 use crate::compute::import::translate;
 use crate::compute::vm;
 
+const INHERITED_TRACKING: &str = "its changed-block tracking is already on and may be corrupt, so \
+    the first pass reads the whole disks; use --verify to check the later passes";
+
 /// What the hypervisor has just reported.
 #[derive(Debug, Clone, Default)]
 pub struct Inspection {
@@ -167,6 +170,10 @@ impl Checker<'_> {
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
         checked.errors = source.obstacles(!checked.cold, own_snapshot.as_deref());
         checked.warnings = warnings(spec, source, cold_reason);
+        if known.is_none() && source.tracks_changes && !checked.cold && !spec.verify {
+            checked.warnings.push(INHERITED_TRACKING.to_owned());
+        }
+
         let error = match known {
             None => self.check_copy(selected, source, &mut checked).err(),
             Some(entry) => self.check_remaining_space(entry, source, &mut checked),

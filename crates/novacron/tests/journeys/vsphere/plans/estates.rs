@@ -87,3 +87,22 @@ fn the_snapshot_of_a_backup_program_is_left_alone_and_holds_back_the_cutover() {
     fixture.run("import-plan cutover wave");
     fixture.assert_same_disks("db", &source);
 }
+
+#[test]
+fn corrupt_tracking_that_was_already_on_loses_no_data() {
+    for flags in ["--vm db", "--vm db --cold"] {
+        let fixture = Fixture::start(&[]);
+        let source = fixture.source("db", "");
+        let tracking = "<spec><changeTrackingEnabled>true</changeTrackingEnabled></spec>";
+        fixture.outside("ReconfigVM_Task", &source.id, tracking);
+        fixture.set_guest(&source, "corrupt=true");
+
+        fixture.create_plan(flags);
+        let check = fixture.run("import-plan check wave");
+        assert_eq!(check.contains("may be corrupt"), !flags.contains("--cold"), "{check}");
+
+        fixture.run("import-plan start wave");
+        fixture.run("import-plan cutover wave");
+        fixture.assert_same_disks("db", &source);
+    }
+}
