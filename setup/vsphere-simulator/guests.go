@@ -2,8 +2,8 @@
 //
 //	/test/vm?name=N&disk=BYTES...  creates a VM, and returns its ID and then each disk's flat file.
 //	                               Options: folder=a/b, mac, slot, memory (MiB), efi, tpm, off,
-//	                               independent, rdm, vsan, a datastore for each disk, and file for
-//	                               the name of all disks' files
+//	                               independent, rdm, vsan, a datastore for each disk, file for the
+//	                               name of all disks' files, and used for the bytes that they take
 //	/test/write?vm=ID&disk=N&offset=BYTES  writes the body; with "untracked" it is not reported
 //	/test/set?vm=ID&...            busy=BOOL writes all the time and at shutdown; stubborn=BOOL ignores
 //	                               shutdowns; grow=BYTES enlarges the first disk; reset forgets changes;
@@ -167,6 +167,9 @@ func (e *estate) create(w http.ResponseWriter, query url.Values) {
 	vm.Capability.ChangeTrackingSupported = types.NewBool(true)
 	vm.Guest.ToolsRunningStatus = "guestToolsRunning"
 	vm.Datastore, vm.LayoutEx = []types.ManagedObjectReference{store.Self}, &types.VirtualMachineFileLayoutEx{}
+	if used, err := strconv.ParseInt(query.Get("used"), 10, 64); err == nil {
+		vm.LayoutEx.File = []types.VirtualMachineFileLayoutExFileInfo{{Type: "diskExtent", Size: used}}
+	}
 	g := &guest{vm: vm, snapshots: map[string]int{}, vsan: query.Has("vsan")}
 	fmt.Fprintln(w, id.Value)
 	for position, device := range g.devices().SelectByType((*types.VirtualDisk)(nil)) {

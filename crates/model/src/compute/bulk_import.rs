@@ -2,6 +2,7 @@
 //! project, copying the disks while the sources run.
 
 pub mod check;
+pub mod downtime;
 pub mod job;
 pub mod status;
 

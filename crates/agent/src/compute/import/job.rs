@@ -265,6 +265,8 @@ impl Job {
         let mut stored = self.report.clone();
         if !self.node.has_version(version::IMPORT_FINDINGS) {
             stored.tracking_trusted = false;
+            stored.cutover_bytes = None;
+            stored.uses_export = false;
         }
         stored
     }

@@ -41,9 +41,13 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
         return Ok(Findings { grown, ..Findings::default() });
     }
     let volumes = lock_volumes(job).await?;
+
+    job.report.uses_export = source.needs_export();
     if job.entry.cold {
+        job.report.cutover_bytes = Some(source.full_copy_bytes());
         return Ok(Findings::default());
     }
+
     job.report.has_snapshot = true;
     job.save().await?;
     if !source.tracks_changes {

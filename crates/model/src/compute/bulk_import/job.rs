@@ -68,6 +68,13 @@ pub struct ImportReport {
     /// it skip the ranges that the tracking reports as unallocated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tracking_trusted: bool,
+    /// The bytes that the cutover is expected to read, if they cannot be read while the source
+    /// runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutover_bytes: Option<Bytes>,
+    /// Disks are read through an export lease, which is slower than reading their files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_export: bool,
     /// The result of the last job that ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JobResult>,
@@ -86,6 +93,8 @@ impl ImportReport {
             last_pass: None,
             read_rate: None,
             tracking_trusted: false,
+            cutover_bytes: None,
+            uses_export: false,
             result: None,
         }
     }

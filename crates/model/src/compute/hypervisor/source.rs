@@ -100,6 +100,22 @@ impl SourceVm {
         errors
     }
 
+    /// Whether it has a disk that only an export can read.
+    pub fn needs_export(&self) -> bool {
+        self.disks.iter().any(|disk| disk.access == DiskAccess::Export)
+    }
+
+    /// The bytes that a copy without tracking reads. A flat file is sent with its unallocated
+    /// ranges, and an export without them.
+    pub fn full_copy_bytes(&self) -> Bytes {
+        let total = |access: DiskAccess| {
+            let disks = self.disks.iter().filter(|disk| disk.access == access);
+            disks.map(|disk| disk.size.0).fold(0, u64::saturating_add)
+        };
+        let exported = total(DiskAccess::Export).min(self.used.0);
+        Bytes(total(DiskAccess::FlatFile).saturating_add(exported))
+    }
+
     /// Why its disks cannot be copied while it runs, if that needs no change of the source.
     pub fn cold_reason(&self) -> Option<String> {
         if let Some(disk) = self.disks.iter().find(|disk| disk.access == DiskAccess::Export) {

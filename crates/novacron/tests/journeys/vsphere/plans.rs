@@ -64,6 +64,12 @@ impl Fixture {
         entry_of(&self.daemon.json(&["import-plan", "show", "wave"]), vm)
     }
 
+    fn report(&self, vm: &str) -> Value {
+        let plan = self.daemon.json(&["import-plan", "show", "wave"]);
+        let mut reports = plan["status"]["reports"].as_array().unwrap().iter();
+        reports.find(|report| report["name"] == vm).cloned().unwrap_or_default()
+    }
+
     fn wait_for_entry(&self, vm: &str, state: &str) -> Value {
         let has_state = |plan: &Value| {
             let entry = entry_of(plan, vm);

@@ -12,14 +12,14 @@
 //!
 //! A reconciliation advances one VM by one step, because each admitted request reads the snapshot.
 
-use novacron_model::compute::bulk_import::ImportBoot;
 use novacron_model::compute::bulk_import::job::screenshot_prefix;
 use novacron_model::compute::bulk_import::status::{
     BulkImportAction as Action, ImportStep as Step, ImportedVm,
 };
+use novacron_model::compute::bulk_import::{ImportBoot, downtime};
 use novacron_model::compute::vm::VmState;
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::{BulkImport, Bytes, Error, Level, Object, Result, Seconds, Time, Vm, key};
+use novacron_model::{BulkImport, Error, Level, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, object};
 
 use super::reconciler::{VmReconciler, current_runtime};
@@ -32,9 +32,6 @@ use crate::plan::Plan;
 /// How often a plan with work in progress checks its deadlines and its nodes.
 const POLL_INTERVAL: Seconds = Seconds(2);
 const CLEAN_UP_INTERVAL: Seconds = Seconds(60);
-/// The read rate per second that is assumed before one has been measured: about 1 Gbit/s.
-const ASSUMED_RATE: Bytes = Bytes::mib(100);
-const ASSUMED_CONVERSION_MS: u64 = 5 * 60 * 1000;
 const STATE_RESTORED: &str = "the cluster's state was restored or recovered, so the copy may be \
     incomplete or may have been cut over; check it, or delete it and start the plan again";
 pub(super) const CANCELLED: &str = "it was cancelled";
@@ -231,6 +228,12 @@ impl VmReconciler<'_, '_> {
             self.finish(Action::Cutover, Some(reason));
             return Ok(());
         }
+
+        // Another VM may have measured the rate, or the plan's settings may have changed.
+        if self.entry.synced_at.is_some() {
+            self.estimate_downtime();
+        }
+
         let busy = self.plan.status.vms.iter().filter(|entry| counts_against_limit(entry)).count();
         if busy < self.plan.spec.max_concurrent as usize { self.begin_work() } else { Ok(()) }
     }
@@ -318,22 +321,15 @@ impl VmReconciler<'_, '_> {
             self.enter_on_copy(self.entry.step)?;
             return Ok(false);
         }
-        self.entry.expected_downtime_ms = Some(self.expected_downtime());
+        self.estimate_downtime();
         Ok(true)
     }
 
-    /// The last changes are fewer than those of the pass before, so that pass bounds their time.
-    fn expected_downtime(&self) -> u64 {
-        let rates = self.plan.status.reports.iter().filter_map(|report| report.read_rate);
-        let measured = self.report.and_then(|report| report.read_rate).or_else(|| rates.min());
-        let rate = measured.unwrap_or(ASSUMED_RATE).0;
-        let rate = rate.min(self.plan.spec.bandwidth.map_or(u64::MAX, |limit| limit.0)).max(1);
-        let time_of = |bytes: u64| bytes.saturating_mul(1000) / rate;
-        let pass = self.report.and_then(|report| report.last_pass).filter(|_| !self.entry.cold);
-        let copying = pass.map_or_else(|| time_of(self.entry.used.0), |pass| pass.duration_ms);
-        let size = self.entry.disks.iter().map(|disk| disk.size.0).sum();
-        let comparing = if self.plan.spec.verify { time_of(size) } else { 0 };
-        copying + comparing + if self.entry.convert { ASSUMED_CONVERSION_MS } else { 0 }
+    fn estimate_downtime(&mut self) {
+        let Some(report) = self.report else { return };
+        let reports = &self.plan.status.reports;
+        let estimate = downtime::estimate_ms(&self.plan.spec, &self.entry, report, reports);
+        self.entry.expected_downtime_ms = Some(estimate);
     }
 
     fn clean_up(&mut self) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Sources as they are found in real estates, and the work that goes on around them.
 
 use super::{Fixture, MIB, noise};
-use crate::support::daemon::run_on_host;
+use crate::support::daemon::{eventually, run_on_host};
 
 #[test]
 fn vms_with_awkward_names_and_files_arrive() {
@@ -105,4 +105,24 @@ fn corrupt_tracking_that_was_already_on_loses_no_data() {
         fixture.run("import-plan cutover wave");
         fixture.assert_same_disks("db", &source);
     }
+}
+
+#[test]
+fn the_downtime_follows_the_bytes_to_read_and_the_measured_rate() {
+    let fixture = Fixture::start(&[]);
+    fixture.source("pilot", "");
+    fixture.guest("thin", "disk=1024000000&used=50000000");
+    fixture.guest("object", "disk=1024000000&used=50000000&vsan");
+    fixture.create_plan("--vm pilot,thin,object --cold");
+    fixture.run("import-plan start wave --ignore-capacity");
+
+    // At 25 MB/s, all of a flat file is read, and only the data of an export.
+    assert_eq!(fixture.entry("thin")["expected_downtime_ms"], 40_960);
+    assert_eq!(fixture.entry("object")["expected_downtime_ms"], 2000);
+
+    fixture.run("import-plan cutover wave --vm pilot --keep-stopped");
+    let rate = fixture.report("pilot")["read_rate"].as_u64().unwrap();
+    let expected = 1_024_000_000 * 1000 / rate;
+    eventually("a new estimate", || fixture.entry("thin")["expected_downtime_ms"] == expected);
+    assert_eq!(fixture.entry("object")["expected_downtime_ms"], 2000);
 }
