@@ -8,6 +8,8 @@
 //	                   but withholds its response until /test/release; skip=N lets N pass first
 //	/test/held         returns whether that call has arrived
 //	/test/sent         returns and clears the number of bytes that datastore reads have sent
+//
+// A read of only the first byte of a file is a probe, and is not cut, held or counted.
 
 package main
 
@@ -41,6 +43,10 @@ func soapCall(r *http.Request) (method, object string, body []byte) {
 
 func isRead(r *http.Request) bool {
 	return r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/folder/")
+}
+
+func isProbe(r *http.Request) bool {
+	return r.Header.Get("Range") == "bytes=0-0"
 }
 
 func number(r *http.Request, name string) int64 {
@@ -87,7 +93,9 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "no session", http.StatusUnauthorized)
 			return
 		}
-		w = counter{w, &f.sent}
+		if !isProbe(r) {
+			w = counter{w, &f.sent}
+		}
 	}
 	isOld := strings.HasSuffix(r.Header.Get("SOAPAction"), "/6.5")
 	if !isOld && !fate.cut && fate.release == nil {
@@ -165,7 +173,7 @@ func (f *front) admit(r *http.Request) (result fate) {
 	}
 	if call != "" {
 		f.calls = append(f.calls, call+" "+object)
-	} else if isRead(r) {
+	} else if isRead(r) && !isProbe(r) {
 		call = "read"
 		result.cut = f.cuts > 0
 		f.cuts--

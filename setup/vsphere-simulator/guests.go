@@ -2,7 +2,7 @@
 //
 //	/test/vm?name=N&disk=BYTES...  creates a VM, and returns its ID and then each disk's flat file.
 //	                               Options: folder=a/b, mac, slot, memory (MiB), efi, tpm, off,
-//	                               independent, rdm, vsan, a datastore for each disk, file for the
+//	                               independent, rdm, vsan, vmfs6, a datastore for each disk, file for the
 //	                               name of all disks' files, and used for the bytes that they take
 //	/test/write?vm=ID&disk=N&offset=BYTES  writes the body; with "untracked" it is not reported
 //	/test/set?vm=ID&...            busy=BOOL writes all the time and at shutdown; stubborn=BOOL ignores
@@ -51,7 +51,7 @@ type guest struct {
 	epoch          int            // counts the snapshots and the power-offs
 	busy, stubborn bool
 	vsan, leased   bool
-	corrupt        bool
+	corrupt, vmfs6 bool
 }
 
 func (g *guest) isOn() bool {
@@ -170,7 +170,7 @@ func (e *estate) create(w http.ResponseWriter, query url.Values) {
 	if used, err := strconv.ParseInt(query.Get("used"), 10, 64); err == nil {
 		vm.LayoutEx.File = []types.VirtualMachineFileLayoutExFileInfo{{Type: "diskExtent", Size: used}}
 	}
-	g := &guest{vm: vm, snapshots: map[string]int{}, vsan: query.Has("vsan")}
+	g := &guest{vm: vm, snapshots: map[string]int{}, vsan: query.Has("vsan"), vmfs6: query.Has("vmfs6")}
 	fmt.Fprintln(w, id.Value)
 	for position, device := range g.devices().SelectByType((*types.VirtualDisk)(nil)) {
 		root := e.datastoreOf(query, position).Info.GetDatastoreInfo().Url

@@ -1,6 +1,8 @@
 // Snapshots and changed-block tracking. Under a snapshot, a guest's writes go to a delta, which
 // reaches the flat file only when the last snapshot is removed. Without one, a running VM holds a
-// lock on its flat files.
+// lock on its flat files. With the option vmfs6 it holds the lock under a snapshot too, and reads get
+// the status 500 (github.com/PegaProx/project-pegaprox/issues/553, and the live mode in
+// frontend/src/lib/migration/pipeline.ts of github.com/adminsyspro/proxcenter-ui).
 
 package main
 
@@ -120,7 +122,7 @@ func (e *estate) refuseRead(w http.ResponseWriter, r *http.Request) bool {
 			}
 			if g.vsan {
 				http.NotFound(w, r)
-			} else if g.isOn() && len(g.snapshots) == 0 {
+			} else if g.isOn() && (g.vmfs6 || len(g.snapshots) == 0) {
 				http.Error(w, "the file is locked", http.StatusInternalServerError)
 			} else {
 				return false

@@ -212,6 +212,9 @@ pub trait RemoteDisk: Send + Sync {
     /// `None` if that is no longer known.
     async fn changed_since(&self, change_id: &str) -> Result<Option<Vec<Range<u64>>>>;
 
+    /// Tries one read, and returns whether the hypervisor refuses it as it does for a file in use.
+    async fn is_locked(&self) -> Result<bool>;
+
     /// Reads a range that is not empty. Calls may be concurrent.
     async fn read(&self, range: Range<u64>) -> Result<Chunk>;
 }

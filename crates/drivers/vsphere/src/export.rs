@@ -1,5 +1,6 @@
 //! Reads VMs for an import: their settings, and their disks through the datastore's HTTP interface.
 
+mod datastore;
 mod definition;
 mod flat_file;
 mod folders;

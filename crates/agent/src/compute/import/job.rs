@@ -267,6 +267,7 @@ impl Job {
             stored.tracking_trusted = false;
             stored.cutover_bytes = None;
             stored.uses_export = false;
+            stored.disks_locked = false;
         }
         stored
     }

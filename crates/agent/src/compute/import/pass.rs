@@ -6,13 +6,15 @@ use std::time::Duration;
 use novacron_driver::backup::DiskLayers;
 use novacron_driver::offline::OpenDisk;
 use novacron_driver::remote::{RemoteDisk, RemoteExport};
-use novacron_model::compute::bulk_import::ImportBoot;
 use novacron_model::compute::bulk_import::job::{CopyPass, GrownDisk, snapshot_name};
 use novacron_model::compute::bulk_import::status::ImportedDisk;
+use novacron_model::compute::bulk_import::{ImportBoot, downtime};
 use novacron_model::compute::hypervisor::inventory::PowerState;
 use novacron_model::compute::hypervisor::source::{DiskAccess, SourceDisk, SourceVm};
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Object, Result, Volume};
+use novacron_model::text::count;
+use novacron_model::{BulkImport, Bytes, Error, Object, Result, Volume};
+use novacron_store::object;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -44,7 +46,10 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
 
     job.report.uses_export = source.needs_export();
     if job.entry.cold {
-        job.report.cutover_bytes = Some(source.full_copy_bytes());
+        // The pass that found the disks locked has counted their allocated ranges.
+        if !(job.report.disks_locked && job.report.tracking_trusted) {
+            job.report.cutover_bytes = Some(source.full_copy_bytes());
+        }
         return Ok(Findings::default());
     }
 
@@ -58,9 +63,36 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     let snapshot = snapshot_name(job.report.vm_uid);
     export.take_snapshot(&source.id, &snapshot).await?;
     let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
+
+    job.report.disks_locked = source.power == PowerState::Running && pass.is_locked().await?;
+    if job.report.disks_locked {
+        job.report.cutover_bytes = Some(Bytes(pass.bytes_to_read()));
+        // A retry would take another snapshot. The controller asks again for one that is left.
+        if let Err(error) = clean_up(job, connection).await {
+            tracing::warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
+        }
+        return Err(locked(job));
+    }
+
+    job.report.cutover_bytes = None;
     pass.copy(job).await?;
     clean_up(job, connection).await?;
     Ok(Findings::default())
+}
+
+/// The error for locked disks, with the downtime of a cold copy.
+fn locked(job: &Job) -> Error {
+    let error = Error::conflict("the datastore locks the source's disks while it runs");
+    let plan = object::by_key::<BulkImport>(&job.node.store.snapshot(), job.key.as_str());
+    let Ok(Some(plan)) = plan else { return error };
+
+    let millis = downtime::estimate_ms(&plan.spec, &job.entry, &job.report, &plan.status.reports);
+    error.hint(format!(
+        "run `novacron import-plan set {} --cold` and start the plan again, for a downtime of \
+         about {}",
+        plan.name(),
+        count(millis.div_ceil(60_000).max(1), "minute")
+    ))
 }
 
 /// Copies what the copy lacks of a source that is off, and must stay off meanwhile.
@@ -250,6 +282,12 @@ struct PassDisk<'a> {
     file: Option<(Box<dyn RemoteDisk + 'a>, Delta)>,
 }
 
+impl PassDisk<'_> {
+    fn bytes_to_read(&self) -> u64 {
+        self.file.as_ref().map_or(self.size, |(_, delta)| delta.to_copy)
+    }
+}
+
 impl<'a> Pass<'a> {
     async fn open(
         job: &Job,
@@ -278,10 +316,23 @@ impl<'a> Pass<'a> {
         Ok(Self { export, source, disks, started })
     }
 
+    fn bytes_to_read(&self) -> u64 {
+        self.disks.iter().map(PassDisk::bytes_to_read).sum()
+    }
+
+    async fn is_locked(&self) -> Result<bool> {
+        for disk in &self.disks {
+            if let Some((remote, _)) = &disk.file
+                && remote.is_locked().await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     async fn copy(&mut self, job: &mut Job) -> Result<()> {
-        let amount =
-            |disk: &PassDisk<'_>| disk.file.as_ref().map_or(disk.size, |(_, delta)| delta.to_copy);
-        let mut meter = Meter::new(step::COPY_DISKS, self.disks.iter().map(amount).sum());
+        let mut meter = Meter::new(step::COPY_DISKS, self.bytes_to_read());
         job.report.is_converting = false;
         for disk in &self.disks {
             let name = &disk.known.name;
@@ -291,7 +342,7 @@ impl<'a> Pass<'a> {
                 job.save().await?;
             }
             let TargetDisk { uid, pool, layers } = disk.target;
-            pool.volumes().reserve(*uid, Bytes(amount(disk))).await?;
+            pool.volumes().reserve(*uid, Bytes(disk.bytes_to_read())).await?;
             let target = job.disks()?.open(job.report.vm_uid, layers, true).await?;
             let writer = DiskWriter::new(
                 target.as_ref(),

@@ -7,9 +7,10 @@ use bytes::{Bytes as Chunk, BytesMut};
 use novacron_driver::remote::RemoteDisk;
 use novacron_model::text::excerpt;
 use novacron_model::{Code, Error, Result};
-use reqwest::header::{CONTENT_RANGE, COOKIE, RANGE};
+use reqwest::header::CONTENT_RANGE;
 use reqwest::{StatusCode, Url};
 
+use super::datastore::{FIRST_BYTE, LOCKED, OVA_HINT, file_url, request, status_error};
 use super::source::{change_id, devices, split_path};
 use crate::create::Location;
 use crate::objects::{VM, disk_size};
@@ -19,7 +20,6 @@ use crate::xml::{reference, tag};
 
 /// The change ID that stands for a disk that was never written.
 const ALLOCATED: &str = "*";
-const OVA_HINT: &str = "export the VM as an OVA with vSphere's tools, and import that file";
 
 pub(super) struct FlatFile<'a> {
     client: &'a Client,
@@ -57,13 +57,7 @@ impl<'a> FlatFile<'a> {
         let path = format!("{stem}-flat.vmdk");
         let host = client.get(VM, id, &["runtime.host"]).await?;
         let location = Location::of_host(client, host.text("runtime.host")).await?;
-        let mut url = client.url.clone();
-        if let Ok(mut segments) = url.path_segments_mut() {
-            segments.clear().push("folder").extend(path.split('/'));
-        }
-        url.query_pairs_mut()
-            .append_pair("dcPath", &location.datacenter_path)
-            .append_pair("dsName", datastore);
+        let url = file_url(&client.url, Some(&location.datacenter_path), datastore, &path);
         let snapshot = snapshot.map(|snapshot| reference("snapshot", SNAPSHOT, &snapshot));
         let disk =
             [reference("_this", VM, id), snapshot.unwrap_or_default(), tag("deviceKey", key)];
@@ -101,13 +95,7 @@ impl<'a> FlatFile<'a> {
     fn check_response(&self, response: &reqwest::Response, range: &Range<u64>) -> Result<()> {
         let (status, file) = (response.status(), excerpt(&self.path));
         if status != StatusCode::PARTIAL_CONTENT {
-            let message = format!("the download of a part of \"{file}\" returned {status}");
-            return Err(match status {
-                _ if status.is_server_error() => Error::unavailable(message),
-                StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => Error::conflict(message)
-                    .hint("the hypervisor's user needs the privilege Datastore.FileManagement"),
-                _ => Error::conflict(message).hint(OVA_HINT),
-            });
+            return Err(status_error(&self.path, status));
         }
         let sent = response.headers().get(CONTENT_RANGE).and_then(|value| value.to_str().ok());
         let wanted = format!("bytes {}-{}/{}", range.start, range.end - 1, self.size);
@@ -144,18 +132,17 @@ impl RemoteDisk for FlatFile<'_> {
         self.query(change_id).await
     }
 
-    async fn read(&self, range: Range<u64>) -> Result<Chunk> {
-        let bytes = format!("bytes={}-{}", range.start, range.end - 1);
-        let send = async |cookie: &str| {
-            let request = self.client.http.get(self.url.clone()).header(RANGE, &bytes);
-            request.header(COOKIE, cookie).send().await.map_err(transport_error)
-        };
-        let session = self.client.session().await?;
-        let mut response = send(&session.cookie).await?;
-        if response.status() == StatusCode::UNAUTHORIZED {
-            self.client.forget(&session).await;
-            response = send(&self.client.session().await?.cookie).await?;
+    async fn is_locked(&self) -> Result<bool> {
+        let response = request(self.client, &self.url, &FIRST_BYTE).await?;
+        if response.status() == LOCKED {
+            return Ok(true);
         }
+        self.check_response(&response, &FIRST_BYTE)?;
+        Ok(false)
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Chunk> {
+        let mut response = request(self.client, &self.url, &range).await?;
         self.check_response(&response, &range)?;
         let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);

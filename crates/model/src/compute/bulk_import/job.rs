@@ -75,6 +75,10 @@ pub struct ImportReport {
     /// Disks are read through an export lease, which is slower than reading their files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_export: bool,
+    /// The datastore refused to read the running source's disks under a snapshot, so no periodic
+    /// passes run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disks_locked: bool,
     /// The result of the last job that ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JobResult>,
@@ -95,6 +99,7 @@ impl ImportReport {
             tracking_trusted: false,
             cutover_bytes: None,
             uses_export: false,
+            disks_locked: false,
             result: None,
         }
     }

@@ -5,6 +5,7 @@ mod cluster;
 mod estates;
 mod failures;
 mod guests;
+mod locked_disks;
 mod wave;
 
 use std::fs;
@@ -84,6 +85,12 @@ impl Fixture {
 
     fn snapshots(&self, guest: &VsphereGuest) -> String {
         self.control(&format!("snapshots?vm={}", guest.id))
+    }
+
+    /// How often a method has been called since the log of calls was last read.
+    fn take_call_count(&self, method: &str) -> usize {
+        let calls = self.simulator.take_calls().unwrap();
+        calls.iter().filter(|call| call.starts_with(method)).count()
     }
 
     /// Runs `command` until the hypervisor has carried out `call`, and withholds its response.

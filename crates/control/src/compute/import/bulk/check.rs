@@ -83,7 +83,9 @@ pub(super) fn evaluate(
         if known.is_some_and(|entry| !awaits_cutover(entry)) {
             continue;
         }
-        report.vms.push(checker.check_vm(selected, known, inspection.sources.get(&selected.vm.id)));
+        let known = known.map(|entry| restarted(&plan.spec, entry));
+        let source = inspection.sources.get(&selected.vm.id);
+        report.vms.push(checker.check_vm(selected, known.as_ref(), source));
     }
     let is_deselected = |entry: &&ImportedVm| {
         awaits_cutover(entry)
@@ -116,6 +118,15 @@ pub(super) fn awaits_cutover(entry: &ImportedVm) -> bool {
     !entry.may_have_run
         && entry.step != ImportStep::Abandoned
         && !matches!(entry.state, ImportState::CuttingOver | ImportState::RollingBack)
+}
+
+/// The VM as another `start` leaves it: one that has failed takes the plan's way of copying.
+pub(super) fn restarted(spec: &BulkImportSpec, entry: &ImportedVm) -> ImportedVm {
+    let mut entry = entry.clone();
+    if entry.state == ImportState::Failed {
+        entry.cold |= spec.cold;
+    }
+    entry
 }
 
 /// Describes an imported VM of any project, by its source's UUID.

@@ -255,12 +255,18 @@ impl VmReconciler<'_, '_> {
             let now = self.now();
             entry.requests.iter().any(|request| request.start_at.is_none_or(|time| time <= now))
         };
-        let is_due = !self.entry.cold && self.has_lasted(self.plan.spec.sync_interval);
+        let is_due = self.has_periodic_passes() && self.has_lasted(self.plan.spec.sync_interval);
         if is_due && !self.plan.status.vms.iter().any(is_waiting) {
             self.begin_pass()
         } else {
             Ok(())
         }
+    }
+
+    /// Each pass takes a snapshot of the source, so one that cannot succeed waits for a request.
+    fn has_periodic_passes(&self) -> bool {
+        let is_locked = self.report.is_some_and(|report| report.disks_locked);
+        !(self.entry.cold || is_locked)
     }
 
     fn begin_pass(&mut self) -> Result<()> {

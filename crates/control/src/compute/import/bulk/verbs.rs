@@ -14,7 +14,7 @@ use novacron_model::{BulkImport, Error, Hypervisor, Name, Object, Result};
 use novacron_store::{Txn, object};
 use uuid::Uuid;
 
-use super::check::{Inspection, awaits_cutover, evaluate};
+use super::check::{Inspection, awaits_cutover, evaluate, restarted};
 use super::store_entry;
 use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged};
 use crate::compute::import::exclusive::find_source;
@@ -44,7 +44,8 @@ pub fn start(
     let is_idle = |entry: &&ImportedVm| {
         awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none()
     };
-    entries.extend(plan.status.vms.iter().filter(is_idle).cloned());
+    entries
+        .extend(plan.status.vms.iter().filter(is_idle).map(|entry| restarted(&plan.spec, entry)));
     if entries.is_empty() {
         return Err(Error::conflict(format!(
             "import plan \"{}\" has nothing to start",
