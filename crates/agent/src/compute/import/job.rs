@@ -9,7 +9,7 @@ use novacron_driver::offline::OfflineDisks;
 use novacron_driver::remote::{RemoteExport, RemoteHypervisor};
 use novacron_model::compute::bulk_import::BulkImportSpec;
 use novacron_model::compute::bulk_import::job::{
-    BootResult, GrownDisk, ImportReport, JobResult, REPORTS, screenshot_key,
+    BootResult, DiskCheckpoint, GrownDisk, ImportReport, JobResult, REPORTS, screenshot_key,
 };
 use novacron_model::compute::bulk_import::status::{ImportStep as Step, ImportedVm, VMS};
 use novacron_model::compute::hypervisor::HypervisorState;
@@ -30,6 +30,8 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
 /// The same while the source is off and a rollback would bring it back.
 const RETRY_TIMEOUT_WHILE_DOWN: Duration = Duration::from_mins(2);
+/// Each snapshot stuns the source, so a job fails when this many have brought no progress.
+const SNAPSHOTS_MAX: u32 = 3;
 /// Hypervisors lock an account after a few failed logins.
 const REJECTED_RETRY: Duration = Duration::from_mins(15);
 const CONFLICT_DELAY: Duration = Duration::from_millis(10);
@@ -66,6 +68,8 @@ pub(super) struct Job {
     pub report: ImportReport,
     /// The source's disks before a conversion that this job has completed.
     pub converted_from: Option<Vec<SourceDisk>>,
+    /// The snapshots that this job has taken since it last got further into a disk.
+    pub snapshots_taken: u32,
 }
 
 /// Logs out when dropped, which also ends an export.
@@ -92,6 +96,10 @@ pub(super) fn is_transient(error: &Error) -> bool {
     matches!(error.code, Code::Unavailable | Code::Timeout | Code::PreconditionFailed)
 }
 
+fn copied_bytes(checkpoints: &[DiskCheckpoint]) -> u64 {
+    checkpoints.iter().map(|checkpoint| checkpoint.copied.0).sum()
+}
+
 impl Job {
     /// The VM's job, if it is this node's and has no result.
     pub fn open(
@@ -114,6 +122,7 @@ impl Job {
             number: job.number,
             report: report.clone(),
             converted_from: None,
+            snapshots_taken: 0,
         })
     }
 
@@ -152,7 +161,13 @@ impl Job {
                 backoff.reset();
                 failing_since = None;
             }
-            if failing_since.get_or_insert_with(Instant::now).elapsed() >= timeout {
+            // Every snapshot gives the complete disks a new change ID, so only lengths count here.
+            if copied_bytes(&self.report.disks) != copied_bytes(&before) {
+                self.snapshots_taken = 0;
+            }
+
+            let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() >= timeout;
+            if is_overdue || self.snapshots_taken >= SNAPSHOTS_MAX {
                 return Err(error);
             }
             tracing::warn!(vm = %self.entry.name, %error, "a step of an import failed; retrying");

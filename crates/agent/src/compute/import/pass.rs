@@ -62,6 +62,7 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     }
     let snapshot = snapshot_name(job.report.vm_uid);
     export.take_snapshot(&source.id, &snapshot).await?;
+    job.snapshots_taken += 1;
     let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
 
     job.report.disks_locked = source.power == PowerState::Running && pass.is_locked().await?;

@@ -249,3 +249,15 @@ fn an_adopted_source_cannot_be_started_during_its_cutover() {
     assert!(fixture.fails_with(4, "start original").contains("its copy is running"));
     assert!(!fixture.is_on(&source));
 }
+
+#[test]
+fn reads_that_keep_failing_cost_three_snapshots() {
+    let fixture = Fixture::start(&[]);
+    let source = fixture.source("db", "");
+    fixture.create_plan("--vm db");
+    fixture.control("cut?reads=1000000");
+
+    fixture.fails_with(1, "import-plan start wave");
+    eventually("the snapshot's removal", || fixture.snapshots(&source) == "0");
+    assert_eq!(fixture.take_call_count("CreateSnapshot_Task"), 3);
+}
