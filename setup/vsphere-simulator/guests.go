@@ -41,6 +41,7 @@ type estate struct {
 	next   http.Handler
 	client *govmomi.Client
 	guests map[string]*guest // by ID
+	access access
 }
 
 type guest struct {
@@ -70,6 +71,9 @@ func (e *estate) serveGuest(w http.ResponseWriter, r *http.Request) bool {
 	method, id, body := soapCall(r)
 	e.Lock()
 	defer e.Unlock()
+	if e.access.serve(w, r, method, body) {
+		return true
+	}
 	g, query := e.guests[r.URL.Query().Get("vm")], r.URL.Query()
 	switch {
 	case r.URL.Path == "/test/write":
@@ -178,6 +182,8 @@ func (e *estate) create(w http.ResponseWriter, query url.Values) {
 		d := &disk{device: *device.(*types.VirtualDisk), flat: flat}
 		d.size, _ = strconv.ParseInt(query["disk"][position], 10, 64)
 		d.isRawDevice = query.Has("rdm")
+		descriptor := strings.TrimSuffix(flat, "-flat.vmdk") + ".vmdk"
+		must(os.WriteFile(descriptor, []byte("# Disk DescriptorFile\n"), 0o600))
 		must(os.Truncate(flat, 0))
 		must(os.Truncate(flat, d.size))
 		g.disks = append(g.disks, d)

@@ -56,7 +56,7 @@ impl Connector {
     ) -> Result<Vec<Result<SourceVm>>> {
         let connection = Connection(self.connect(hypervisor).await?);
         let export = connection.export()?;
-        let inspections: Vec<_> = ids.iter().map(|id| export.inspect(id)).collect();
+        let inspections: Vec<_> = ids.iter().map(|id| inspect_with_access(export, id)).collect();
         Ok(futures::stream::iter(inspections).buffered(INSPECTIONS_IN_FLIGHT).collect().await)
     }
 
@@ -96,6 +96,12 @@ impl Connector {
         let rest = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
         Ok(futures::stream::iter(first.map(Ok)).chain(rest).boxed())
     }
+}
+
+async fn inspect_with_access(export: &dyn RemoteExport, id: &str) -> Result<SourceVm> {
+    let mut source = export.inspect(id).await?;
+    source.access = export.check_access(&source).await;
+    Ok(source)
 }
 
 async fn send_disk(

@@ -20,6 +20,7 @@ use futures::stream::BoxStream;
 use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::compute::hypervisor::inventory::{HostInfo, VmInfo};
 use novacron_model::compute::hypervisor::source::SourceVm;
+use novacron_model::compute::hypervisor::source::access::SourceAccess;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Bytes, MilliCpu, Result};
 
@@ -172,6 +173,9 @@ pub trait RemoteExport: Send + Sync {
 
     /// Reads one VM from the hypervisor, not from a cache.
     async fn inspect(&self, id: &str) -> Result<SourceVm>;
+
+    /// Reads a byte from the datastore of each disk, and queries the privileges and the licence.
+    async fn check_access(&self, source: &SourceVm) -> SourceAccess;
 
     /// Turns changed-block tracking on, from the next snapshot. The VM must have none.
     async fn enable_tracking(&self, id: &str) -> Result<()>;

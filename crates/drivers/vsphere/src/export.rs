@@ -1,5 +1,6 @@
 //! Reads VMs for an import: their settings, and their disks through the datastore's HTTP interface.
 
+mod access;
 mod datastore;
 mod definition;
 mod flat_file;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_driver::remote::{Extents, RemoteDisk, RemoteExport, RemoteSnapshots};
 use novacron_model::compute::hypervisor::source::SourceVm;
+use novacron_model::compute::hypervisor::source::access::SourceAccess;
 use novacron_model::{Code, Error, Result};
 
 use self::flat_file::FlatFile;
@@ -33,6 +35,10 @@ impl RemoteExport for Vsphere {
 
     async fn inspect(&self, id: &str) -> Result<SourceVm> {
         source::inspect(&self.client, id).await
+    }
+
+    async fn check_access(&self, source: &SourceVm) -> SourceAccess {
+        access::check(&self.client, source).await
     }
 
     async fn enable_tracking(&self, id: &str) -> Result<()> {

@@ -30,6 +30,8 @@ const TASK_POLL_MAX: Duration = Duration::from_secs(2);
 /// A login, and the server's well-known objects.
 pub(crate) struct Session {
     pub cookie: String,
+    /// Names the session in queries of its privileges.
+    pub key: String,
     pub content: Element,
 }
 
@@ -39,6 +41,10 @@ impl Session {
         let version = self.content.text_at("about.apiVersion");
         let is_number = version.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         if is_number && !version.is_empty() { version } else { OLDEST_VERSION }
+    }
+
+    pub fn is_vcenter(&self) -> bool {
+        self.content.text_at("about.apiType") == "VirtualCenter"
     }
 
     /// The `_this` argument for one of the well-known objects, such as `propertyCollector`.
@@ -108,7 +114,8 @@ impl Client {
 
     async fn login(&self) -> Result<Arc<Session>> {
         let instance = reference("_this", "ServiceInstance", "ServiceInstance");
-        let mut session = Session { cookie: String::new(), content: Element::default() };
+        let mut session =
+            Session { cookie: String::new(), key: String::new(), content: Element::default() };
         let (mut response, _) = self.post(&session, "RetrieveServiceContent", &instance).await?;
         session.content = response.take("returnval").unwrap_or_default();
         let arguments = [
@@ -117,7 +124,7 @@ impl Client {
             tag("password", &self.endpoint.password),
             tag("locale", "en_US"),
         ];
-        let (_, cookie) =
+        let (login, cookie) =
             self.post(&session, "Login", &arguments.concat()).await.map_err(|error| {
                 if error.code != Code::Denied && !error.message.contains("InvalidLogin") {
                     return Error { code: Code::Unavailable, ..error };
@@ -127,6 +134,7 @@ impl Client {
                     .hint("check the user name and the password")
             })?;
         session.cookie = cookie.ok_or_else(|| Error::unavailable("the login gave no session"))?;
+        login.text_at("returnval.key").clone_into(&mut session.key);
         Ok(Arc::new(session))
     }
 

@@ -37,7 +37,14 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     clean_up(job, connection).await?;
     job.show(step::PREPARE_SOURCE);
     let export = connection.export()?;
-    let source = inspect(job, connection).await?;
+    let mut source = inspect(job, connection).await?;
+
+    // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
+    source.access = export.check_access(&source).await;
+    if let Some(error) = source.access_errors(!job.entry.cold).into_iter().next() {
+        return Err(error);
+    }
+
     let grown = grown_disks(job, &source);
     if !grown.is_empty() {
         return Ok(Findings { grown, ..Findings::default() });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use novacron_model::compute::hypervisor::source::access::SourceAccess;
 use novacron_model::compute::hypervisor::source::{DiskAccess, SourceDisk, SourceVm};
 use novacron_model::{Bytes, Result};
 
@@ -17,6 +18,7 @@ const PATHS: &[&str] = &[
     "snapshot",
     "datastore",
     "capability.changeTrackingSupported",
+    "runtime.host",
     "runtime.powerState",
     "runtime.connectionState",
     "guest.toolsRunningStatus",
@@ -42,6 +44,7 @@ pub(super) async fn inspect(client: &Client, id: &str) -> Result<SourceVm> {
         id: id.to_owned(),
         uuid: config.text_at("instanceUuid").to_owned(),
         name,
+        host: vm.text("runtime.host").to_owned(),
         power: power_state(if is_connected { vm.text("runtime.powerState") } else { "" }),
         template: config.text_at("template") == "true",
         settings_digest: definition.digest(),
@@ -52,6 +55,7 @@ pub(super) async fn inspect(client: &Client, id: &str) -> Result<SourceVm> {
         supports_tracking: vm.text("capability.changeTrackingSupported") == "true",
         used: used(&vm, &disks),
         disks,
+        access: SourceAccess::default(),
     })
 }
 

@@ -1,8 +1,11 @@
 //! A hypervisor's VM as the source of an import.
 
+pub mod access;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::access::SourceAccess;
 use super::inventory::PowerState;
 use crate::error::Error;
 use crate::name::Name;
@@ -26,6 +29,8 @@ pub struct SourceVm {
     pub id: String,
     pub uuid: String,
     pub name: String,
+    /// The ID of its host.
+    pub host: String,
     pub power: PowerState,
     pub template: bool,
     /// Its settings, as a `.vmx` file.
@@ -43,6 +48,8 @@ pub struct SourceVm {
     /// The space that its disks take on their datastores.
     pub used: Bytes,
     pub disks: Vec<SourceDisk>,
+    /// Empty until the driver has been asked to check it.
+    pub access: SourceAccess,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

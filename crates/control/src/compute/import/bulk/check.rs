@@ -180,6 +180,8 @@ impl Checker<'_> {
         checked.cold = known.map_or(spec.cold || cold_reason.is_some(), |entry| entry.cold);
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
         checked.errors = source.obstacles(!checked.cold, own_snapshot.as_deref());
+        checked.errors.extend(source.access_errors(!checked.cold));
+
         checked.warnings = warnings(spec, source, cold_reason);
         if known.is_none() && source.tracks_changes && !checked.cold && !spec.verify {
             checked.warnings.push(INHERITED_TRACKING.to_owned());
@@ -372,7 +374,7 @@ fn warnings(spec: &BulkImportSpec, source: &SourceVm, cold_reason: Option<String
         (source.power == PowerState::Stopped)
             .then(|| "it is powered off, but the cutover starts its copy".to_owned()),
     ];
-    warnings.into_iter().flatten().collect()
+    warnings.into_iter().flatten().chain(source.access.warnings.iter().cloned()).collect()
 }
 
 fn request(spec: &BulkImportSpec, selected: &Selected, source: &SourceVm) -> ImportRequest {

@@ -119,3 +119,47 @@ fn a_tenant_can_read_a_plan_but_cannot_use_the_hypervisor() {
     }
     assert_eq!(exit_code("import-plan create own --from vc1 --vm db"), Some(5));
 }
+
+#[test]
+fn a_cold_plan_that_may_not_read_the_datastore_never_shuts_its_source_down() {
+    let fixture = Fixture::start(&[]);
+    fixture.source("db", "vmfs6");
+    fixture.create_plan("--vm db --cold");
+    fixture.control("deny?privilege=Datastore.FileManagement");
+    assert!(failed_check(&fixture).contains("Datastore.FileManagement"));
+    fixture.fails_with(4, "import-plan start wave");
+
+    // The privilege is lost between the start and the cutover.
+    fixture.control("deny");
+    fixture.run("import-plan start wave");
+    fixture.control("deny?privilege=Datastore.FileManagement");
+    assert!(fixture.fails_with(1, "import-plan cutover wave").contains("403"));
+    assert_eq!(fixture.take_call_count("ShutdownGuest"), 0);
+}
+
+#[test]
+fn a_check_names_only_the_missing_privileges_that_the_plan_needs() {
+    let fixture = Fixture::start(&[]);
+    fixture.guest("db", "disk=4194304");
+    fixture.create_plan("--vm db");
+    fixture.control("deny?privilege=VirtualMachine.State.RemoveSnapshot&privilege=VApp.Export");
+    let check = failed_check(&fixture);
+    assert!(check.contains("RemoveSnapshot") && !check.contains("VApp.Export"), "{check}");
+
+    fixture.run("import-plan set wave --cold");
+    let check = fixture.run("import-plan check wave");
+    assert!(!check.contains("cannot be checked"), "{check}");
+}
+
+#[test]
+fn a_free_licence_allows_only_the_cold_copy_of_a_stopped_vm() {
+    let fixture = Fixture::start(&["-esx"]);
+    fixture.guest("db", "disk=4194304");
+    fixture.guest("old", "disk=4194304&off");
+    fixture.control("free-licence");
+    fixture.create_plan("--vm db,old --cold");
+
+    let check = failed_check(&fixture);
+    assert!(check.contains("db: the host's free licence"), "{check}");
+    assert!(!check.contains("error: old"), "{check}");
+}
