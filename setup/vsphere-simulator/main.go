@@ -49,7 +49,7 @@ func main() {
 	defer inner.Close()
 	guests := &estate{url: inner.URL, next: model.Service.ServeMux, guests: map[string]*guest{}}
 	go guests.writeForever()
-	server := httptest.NewTLSServer(&front{next: guests, expired: map[string]bool{}})
+	server := httptest.NewTLSServer(&front{next: newHosts(guests), expired: map[string]bool{}})
 	fmt.Printf("%s %x\n", server.URL, sha256.Sum256(server.Certificate().Raw))
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }

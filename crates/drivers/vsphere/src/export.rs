@@ -5,6 +5,7 @@ mod datastore;
 mod definition;
 mod flat_file;
 mod folders;
+mod host_file;
 mod lease;
 mod source;
 mod stream_optimized;

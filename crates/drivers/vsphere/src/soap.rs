@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use novacron_base::Backoff;
@@ -76,6 +77,8 @@ impl Properties {
 pub(crate) struct Client {
     pub http: reqwest::Client,
     pub url: Url,
+    /// A read from an ESXi host has failed, so the server relays the further ones.
+    pub relays_reads: AtomicBool,
     endpoint: Endpoint,
     /// The current session, or the rejection of the credentials.
     session: Mutex<Option<Result<Arc<Session>>>>,
@@ -91,7 +94,13 @@ impl Client {
             url.set_path("/sdk");
         }
         let http = http_client(tls)?;
-        Ok(Self { http, url, endpoint, session: Mutex::default() })
+        Ok(Self {
+            http,
+            url,
+            relays_reads: AtomicBool::new(false),
+            endpoint,
+            session: Mutex::default(),
+        })
     }
 
     /// The current session. Rejected credentials are not tried again until [`Self::allow_login`],

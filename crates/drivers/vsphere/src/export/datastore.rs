@@ -41,7 +41,7 @@ pub(super) async fn request(client: &Client, url: &Url, range: &Range<u64>) -> R
     send(&client.http, url, &session.cookie, range).await
 }
 
-async fn send(
+pub(super) async fn send(
     http: &reqwest::Client,
     url: &Url,
     cookie: &str,

@@ -1,6 +1,7 @@
 //! Reads ranges of a disk's flat file from its datastore, and asks which ranges have changed.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::{Bytes as Chunk, BytesMut};
@@ -11,6 +12,7 @@ use reqwest::header::CONTENT_RANGE;
 use reqwest::{StatusCode, Url};
 
 use super::datastore::{FIRST_BYTE, LOCKED, OVA_HINT, file_url, request, status_error};
+use super::host_file::HostFile;
 use super::source::{change_id, devices, split_path};
 use crate::create::Location;
 use crate::objects::{VM, disk_size};
@@ -26,6 +28,7 @@ pub(super) struct FlatFile<'a> {
     /// The arguments of `QueryChangedDiskAreas` that name the disk.
     disk: String,
     url: Url,
+    on_host: Option<HostFile>,
     path: String,
     size: u64,
     change_id: Option<String>,
@@ -58,11 +61,12 @@ impl<'a> FlatFile<'a> {
         let host = client.get(VM, id, &["runtime.host"]).await?;
         let location = Location::of_host(client, host.text("runtime.host")).await?;
         let url = file_url(&client.url, Some(&location.datacenter_path), datastore, &path);
+        let on_host = HostFile::locate(client, host.text("runtime.host"), datastore, &path).await?;
         let snapshot = snapshot.map(|snapshot| reference("snapshot", SNAPSHOT, &snapshot));
         let disk =
             [reference("_this", VM, id), snapshot.unwrap_or_default(), tag("deviceKey", key)];
         let (size, change_id) = (disk_size(device).0, change_id(device));
-        Ok(Self { client, disk: disk.concat(), url, path, size, change_id })
+        Ok(Self { client, disk: disk.concat(), url, on_host, path, size, change_id })
     }
 
     /// `None` if the hypervisor cannot answer for this change ID.
@@ -90,6 +94,21 @@ impl<'a> FlatFile<'a> {
             offset = end.filter(|end| *end > offset).ok_or_else(invalid)?;
         }
         Ok(Some(ranges))
+    }
+
+    async fn receive(&self, mut response: reqwest::Response, range: &Range<u64>) -> Result<Chunk> {
+        self.check_response(&response, range)?;
+        let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        let mut data = BytesMut::with_capacity(length);
+        while data.len() <= length
+            && let Some(chunk) = response.chunk().await.map_err(transport_error)?
+        {
+            data.extend_from_slice(&chunk);
+        }
+        if data.len() != length {
+            return Err(Error::unavailable("the datastore sent a part of the wrong length"));
+        }
+        Ok(data.freeze())
     }
 
     fn check_response(&self, response: &reqwest::Response, range: &Range<u64>) -> Result<()> {
@@ -142,18 +161,19 @@ impl RemoteDisk for FlatFile<'_> {
     }
 
     async fn read(&self, range: Range<u64>) -> Result<Chunk> {
-        let mut response = request(self.client, &self.url, &range).await?;
-        self.check_response(&response, &range)?;
-        let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-        let mut data = BytesMut::with_capacity(length);
-        while data.len() <= length
-            && let Some(chunk) = response.chunk().await.map_err(transport_error)?
+        if let Some(file) = &self.on_host
+            && !self.client.relays_reads.load(Ordering::Relaxed)
         {
-            data.extend_from_slice(&chunk);
+            if let Ok(response) = file.request(self.client, &range).await
+                && let Ok(data) = self.receive(response, &range).await
+            {
+                return Ok(data);
+            }
+            // Hosts are often behind a firewall. An error of the file itself recurs below.
+            self.client.relays_reads.store(true, Ordering::Relaxed);
         }
-        if data.len() != length {
-            return Err(Error::unavailable("the datastore sent a part of the wrong length"));
-        }
-        Ok(data.freeze())
+
+        let response = request(self.client, &self.url, &range).await?;
+        self.receive(response, &range).await
     }
 }

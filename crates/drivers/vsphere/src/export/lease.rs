@@ -119,7 +119,7 @@ async fn download(client: &Client, device: &Element) -> Result<reqwest::Response
     response.error_for_status().map_err(transport_error)
 }
 
-fn pinned(thumbprint: &str) -> Result<ClientConfig> {
+pub(super) fn pinned(thumbprint: &str) -> Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();

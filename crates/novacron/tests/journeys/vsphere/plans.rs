@@ -5,6 +5,7 @@ mod cluster;
 mod estates;
 mod failures;
 mod guests;
+mod hosts;
 mod locked_disks;
 mod wave;
 
