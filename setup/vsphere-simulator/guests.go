@@ -42,6 +42,7 @@ type estate struct {
 	client *govmomi.Client
 	guests map[string]*guest // by ID
 	access access
+	host   *object.HostSystem // of all guests
 }
 
 type guest struct {
@@ -158,7 +159,10 @@ func (e *estate) create(w http.ResponseWriter, query url.Values) {
 	store := e.datastoreOf(query, 0)
 	pool := object.NewResourcePool(e.client.Client, simulator.Map.Any("ResourcePool").Reference())
 	directory := fmt.Sprint("guest-", len(e.guests))
-	task, err := folder.CreateVM(ctx, e.configSpec(query, directory), pool, nil)
+	if e.host == nil {
+		e.host = object.NewHostSystem(e.client.Client, simulator.Map.Any("HostSystem").Reference())
+	}
+	task, err := folder.CreateVM(ctx, e.configSpec(query, directory), pool, e.host)
 	must(err)
 	info, err := task.WaitForResult(ctx, nil)
 	must(err)

@@ -5,6 +5,7 @@
 //
 //	/test/hosts       publishes the hosts' address and thumbprint; with "mismatch" a wrong thumbprint
 //	/test/host-reads  returns the number of reads that the hosts have served
+//	/test/host-peak   returns the most reads that they have had at once
 
 package main
 
@@ -17,6 +18,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/vmware/govmomi/simulator"
 )
@@ -29,6 +31,8 @@ type hosts struct {
 	tickets map[string]string // the URL of each unused ticket
 	issued  int
 	reads   int
+	active  int
+	peak    int
 }
 
 func newHosts(next http.Handler) *hosts {
@@ -47,6 +51,10 @@ func (h *hosts) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.Lock()
 		defer h.Unlock()
 		fmt.Fprint(w, h.reads)
+	case r.URL.Path == "/test/host-peak":
+		h.Lock()
+		defer h.Unlock()
+		fmt.Fprint(w, h.peak)
 	case method == "AcquireGenericServiceTicket" && r.Header.Get("Cookie") != "":
 		respond(w, method, "<returnval><id>"+h.issueTicket(body)+"</id></returnval>")
 	default:
@@ -99,6 +107,21 @@ func (h *hosts) serveRead(w http.ResponseWriter, r *http.Request) {
 	case !h.redeemTicket(r):
 		http.Error(w, "no ticket", http.StatusUnauthorized)
 	default:
+		h.delayRead()
 		h.next.ServeHTTP(w, r)
 	}
+}
+
+// delayRead lets reads overlap, and counts them. A real host answers 503 to too many requests
+// (src/esxi.rs of Proxmox's pve-esxi-import-tools).
+func (h *hosts) delayRead() {
+	h.Lock()
+	if h.active++; h.active > h.peak {
+		h.peak = h.active
+	}
+	h.Unlock()
+	time.Sleep(100 * time.Millisecond)
+	h.Lock()
+	h.active--
+	h.Unlock()
 }

@@ -72,6 +72,7 @@ pub(crate) struct Node {
     pub file_readers: crate::backup::files::ReaderLimit,
     pub exports: Arc<Semaphore>,
     pub rejected_logins: crate::compute::import::RejectedLogins,
+    pub import_reads: crate::compute::import::ReadLimits,
     /// By uid, each with the settings that it was opened with.
     pools: Mutex<HashMap<Uuid, (AccessSettings, OpenedOnce)>>,
     tasks: TaskTracker,
@@ -111,6 +112,7 @@ impl Node {
             file_readers: crate::backup::files::ReaderLimit::default(),
             exports: Arc::new(Semaphore::new(EXPORTS)),
             rejected_logins: crate::compute::import::RejectedLogins::default(),
+            import_reads: crate::compute::import::ReadLimits::default(),
             pools: Mutex::default(),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),

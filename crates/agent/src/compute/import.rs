@@ -9,6 +9,7 @@ mod job;
 mod pass;
 mod power;
 mod ranges;
+mod read_limits;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use tracing::Instrument;
 
 use self::job::Job;
 pub(crate) use self::job::RejectedLogins;
+pub(crate) use self::read_limits::ReadLimits;
 use crate::actors::ActorSlot;
 use crate::node::Node;
 

@@ -328,6 +328,11 @@ impl<'a> Pass<'a> {
         self.disks.iter().map(PassDisk::bytes_to_read).sum()
     }
 
+    fn meter(&self, job: &Job, activity: &'static str, total: u64) -> Meter {
+        let permits = job.node.import_reads.for_host(&job.spec.hypervisor, &self.source.host);
+        Meter::new(activity, total, permits)
+    }
+
     async fn is_locked(&self) -> Result<bool> {
         for disk in &self.disks {
             if let Some((remote, _)) = &disk.file
@@ -340,7 +345,7 @@ impl<'a> Pass<'a> {
     }
 
     async fn copy(&mut self, job: &mut Job) -> Result<()> {
-        let mut meter = Meter::new(step::COPY_DISKS, self.bytes_to_read());
+        let mut meter = self.meter(job, step::COPY_DISKS, self.bytes_to_read());
         job.report.is_converting = false;
         for disk in &self.disks {
             let name = &disk.known.name;
@@ -389,7 +394,7 @@ impl<'a> Pass<'a> {
     /// Reads every byte of the source again, without trusting what it reports as changed or empty.
     async fn compare(&mut self, job: &mut Job) -> Result<()> {
         let mut meter =
-            Meter::new(step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
+            self.meter(job, step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
         let mut corrected = 0;
         for disk in &self.disks {
             let target = job.disks()?.open(job.report.vm_uid, &disk.target.layers, true).await?;

@@ -6,6 +6,7 @@
 //! one that was interrupted, and a disk that has grown.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes as Chunk;
@@ -18,13 +19,15 @@ use novacron_model::compute::bulk_import::status::{ImportStep, ImportedVm};
 use novacron_model::task::Live;
 use novacron_model::{BulkImport, Bytes, Name, Result};
 use novacron_store::object;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::disk_writer::{CHUNK, DiskWriter};
 use super::job::{Job, is_transient};
 use super::ranges::{gaps, split, total, within};
 
-const READS_IN_FLIGHT: usize = 8;
+/// The pieces that wait for their host, or are being read or written.
+const PIECES_IN_FLIGHT: usize = 8;
 const READ_ATTEMPTS: usize = 5;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the progress is shown, and the bandwidth limit is read again.
@@ -87,14 +90,16 @@ pub(super) struct Meter {
     total: u64,
     /// This VM's share of the plan's bandwidth, in bytes per second.
     rate: Option<u64>,
+    /// The permits to read from the source's host.
+    permits: Arc<Semaphore>,
     next_read: Instant,
     next_refresh: Instant,
 }
 
 impl Meter {
-    pub fn new(activity: &'static str, total: u64) -> Self {
+    pub fn new(activity: &'static str, total: u64, permits: Arc<Semaphore>) -> Self {
         let now = Instant::now();
-        Self { activity, done: 0, total, rate: None, next_read: now, next_refresh: now }
+        Self { activity, done: 0, total, rate: None, permits, next_read: now, next_refresh: now }
     }
 
     /// When a read of this length may begin.
@@ -136,15 +141,19 @@ pub(super) async fn copy_ranges(
     let mut in_flight = FuturesOrdered::new();
     let mut next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
     loop {
-        while in_flight.len() < READS_IN_FLIGHT
+        while in_flight.len() < PIECES_IN_FLIGHT
             && let Some((piece, is_copied)) = pieces.next()
         {
             let length = if is_copied { piece.end - piece.start } else { 0 };
             let start = meter.admit(job, length);
+            let permits = meter.permits.clone();
             in_flight.push_back(async move {
                 if is_copied {
                     sleep_until(start).await;
-                    writer.write(piece.start, read(source, &piece).await?).await?;
+                    let permit = permits.acquire().await;
+                    let data = read(source, &piece).await?;
+                    drop(permit);
+                    writer.write(piece.start, data).await?;
                 } else {
                     writer.clear(piece.clone()).await?;
                 }

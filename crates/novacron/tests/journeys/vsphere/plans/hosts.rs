@@ -28,3 +28,17 @@ fn vcenter_relays_the_reads_of_a_host_with_another_certificate() {
     assert!((1..=8).contains(&fixture.take_call_count("AcquireGenericServiceTicket")));
     fixture.assert_same_disks("db", &source);
 }
+
+#[test]
+fn the_vms_of_a_host_share_four_requests() {
+    let fixture = Fixture::start(&[]);
+    for name in ["a", "b"] {
+        fixture.source(name, "");
+    }
+    fixture.control("hosts");
+    fixture.create_plan("--vm a,b");
+
+    fixture.run("import-plan start wave");
+    let peak: u32 = fixture.control("host-peak").parse().unwrap();
+    assert!((1..=4).contains(&peak), "{peak}");
+}
