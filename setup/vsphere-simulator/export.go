@@ -1,4 +1,12 @@
-// ExportVm and its HttpNfcLease. QEMU writes the streamOptimized disks.
+// ExportVm, ExportSnapshot and their HttpNfcLease. QEMU writes the streamOptimized disks.
+//
+// Only ExportSnapshot works while the VM runs (soapExportSnapshot in frontend/src/lib/vmware/soap.ts of
+// github.com/adminsyspro/proxcenter-ui). Its task runs until the lease ends (the API reference), so
+// the VM is assumed to be too busy to remove the snapshot until then.
+//
+//	/test/expire-leases     ends all leases, as five minutes without progress do
+//	/test/space?free=BYTES  sets the datastores' free space; with "stale", their summaries show it
+//	                        only after RefreshDatastore
 
 package main
 
@@ -11,6 +19,8 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+
+	"github.com/vmware/govmomi/simulator"
 )
 
 const leasePrefix = "lease-"
@@ -18,16 +28,35 @@ const leasePrefix = "lease-"
 var leasePattern = regexp.MustCompile(`type="HttpNfcLease">` + leasePrefix + `([^<]*)`)
 
 func (e *estate) serveExport(w http.ResponseWriter, r *http.Request, method, id string, body []byte) bool {
-	g := e.guests[strings.TrimPrefix(id, leasePrefix)]
+	g := e.owner(strings.TrimPrefix(id, leasePrefix))
 	leased := leasePattern.FindSubmatch(body)
 	switch {
 	case r.URL.Path == "/nfc":
 		serveStream(w, e.guests[r.URL.Query().Get("vm")].disks[number(r, "disk")])
 	case method == "ExportVm" && g != nil && g.isOn():
 		fail(w, "InvalidPowerState")
-	case method == "ExportVm" && g != nil:
-		g.leased = true
-		respond(w, method, `<returnval type="HttpNfcLease">`+leasePrefix+id+`</returnval>`)
+	case (method == "ExportVm" || method == "ExportSnapshot") && g != nil:
+		g.leased, g.lessee = true, r.Header.Get("Cookie")
+		respond(w, method, `<returnval type="HttpNfcLease">`+leasePrefix+g.vm.Self.Value+`</returnval>`)
+	case method == "RemoveSnapshot_Task" && g != nil && g.leased:
+		fail(w, "TaskInProgress")
+	case method == "Logout":
+		for _, other := range e.guests {
+			other.leased = other.leased && other.lessee != r.Header.Get("Cookie")
+		}
+		return false
+	case r.URL.Path == "/test/expire-leases":
+		for _, other := range e.guests {
+			other.leased = false
+		}
+	case r.URL.Path == "/test/space":
+		e.free = number(r, "free")
+		if !r.URL.Query().Has("stale") {
+			e.publishFreeSpace()
+		}
+	case method == "RefreshDatastore":
+		e.publishFreeSpace()
+		respond(w, method, "")
 	case method == "RetrievePropertiesEx" && leased != nil:
 		respond(w, method, e.guests[string(leased[1])].describeLease())
 	case leased != nil:
@@ -37,6 +66,12 @@ func (e *estate) serveExport(w http.ResponseWriter, r *http.Request, method, id 
 		return false
 	}
 	return true
+}
+
+func (e *estate) publishFreeSpace() {
+	for _, store := range simulator.Map.All("Datastore") {
+		store.(*simulator.Datastore).Summary.FreeSpace = e.free
+	}
 }
 
 func (g *guest) describeLease() string {

@@ -43,6 +43,7 @@ type estate struct {
 	guests map[string]*guest // by ID
 	access access
 	host   *object.HostSystem // of all guests
+	free   int64              // bytes on each datastore
 }
 
 type guest struct {
@@ -54,6 +55,7 @@ type guest struct {
 	busy, stubborn bool
 	vsan, leased   bool
 	corrupt, vmfs6 bool
+	lessee         string // the cookie of the session that has the lease
 }
 
 func (g *guest) isOn() bool {
@@ -196,6 +198,7 @@ func (e *estate) create(w http.ResponseWriter, query url.Values) {
 	e.Lock()
 	defer e.Unlock()
 	e.guests[id.Value] = g
+	e.publishFreeSpace()
 	g.publish()
 }
 

@@ -47,7 +47,7 @@ func main() {
 	model.Service.Listen = &url.URL{User: url.UserPassword("admin", "secret")}
 	inner := model.Service.NewServer() // registers the handlers
 	defer inner.Close()
-	guests := &estate{url: inner.URL, next: model.Service.ServeMux, guests: map[string]*guest{}}
+	guests := &estate{url: inner.URL, next: model.Service.ServeMux, guests: map[string]*guest{}, free: 1 << 40}
 	go guests.writeForever()
 	server := httptest.NewTLSServer(&front{next: newHosts(guests), expired: map[string]bool{}})
 	fmt.Printf("%s %x\n", server.URL, sha256.Sum256(server.Certificate().Raw))

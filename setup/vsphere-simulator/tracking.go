@@ -133,13 +133,18 @@ func (e *estate) refuseRead(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-func (e *estate) serveTracking(w http.ResponseWriter, r *http.Request, method, id string, body []byte) bool {
-	g := e.guests[id]
-	for _, other := range e.guests {
-		if _, isOwn := other.snapshots[id]; isOwn {
-			g = other
+// owner returns the guest that has this ID or a snapshot with it, or nil.
+func (e *estate) owner(id string) *guest {
+	for _, g := range e.guests {
+		if _, isOwn := g.snapshots[id]; isOwn {
+			return g
 		}
 	}
+	return e.guests[id]
+}
+
+func (e *estate) serveTracking(w http.ResponseWriter, r *http.Request, method, id string, body []byte) bool {
+	g := e.owner(id)
 	if g == nil || r.Header.Get("Cookie") == "" {
 		return false
 	}
