@@ -111,7 +111,8 @@ async fn send_disk(
     sender: &mpsc::Sender<Result<Bytes>>,
 ) -> Result<()> {
     if disk.access == DiskAccess::Export {
-        return send_extents(export.export_disk(id, &disk.key).await?, disk.size.0, sender).await;
+        return send_extents(export.export_disk(id, None, &disk.key).await?, disk.size.0, sender)
+            .await;
     }
     let file = export.open_disk(id, None, &disk.key).await?;
     let file = file.as_ref();

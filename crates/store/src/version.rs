@@ -137,6 +137,8 @@ pub const RESTORE_UNDO: u32 = 6;
 pub const FOUND_SIZE: u32 = 6;
 /// Added what an import has found out about its source's tracking and disks.
 pub const IMPORT_FINDINGS: u32 = 6;
+/// Added import plans that export a snapshot.
+pub const SNAPSHOT_EXPORT: u32 = 6;
 /// Added the UIDs behind the names in snapshots, backups and versions of templates.
 pub const RECORDED_TARGETS: u32 = 6;
 /// Added backup repositories of format 2.

@@ -105,7 +105,10 @@ function Settings({ plan: { spec } }: { plan: BulkImport }) {
   ]
   const networks = spec.networks.map(({ from, to }) => `${from ?? 'all others'} → ${to}`)
   const pools = spec.pools.map(({ from, to }) => `${from} → ${to}`)
-  const copy = spec.cold ? 'cold' : `warm (experimental), every ${interval(spec.sync_interval)}`
+  const warm = spec.export_snapshot
+    ? 'one export of a snapshot (experimental)'
+    : `warm (experimental), every ${interval(spec.sync_interval)}`
+  const copy = spec.cold ? 'cold' : warm
   const bandwidth = spec.bandwidth ? `, ${bytes(spec.bandwidth)}/s` : ''
   return (
     <Panel title="Settings">

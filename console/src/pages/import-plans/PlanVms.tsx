@@ -163,7 +163,7 @@ function LastPass({ vm }: { vm: ImportedVm }) {
   if (vm.cold) return <p className="text-dim">Will be copied at the cutover</p>
   return (
     <p className="text-dim">
-      Copied <Ago time={vm.synced_at} />
+      {vm.export_snapshot ? 'Exported; changes counted' : 'Copied'} <Ago time={vm.synced_at} />
     </p>
   )
 }

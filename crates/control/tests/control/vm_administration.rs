@@ -127,6 +127,16 @@ fn settings_that_older_nodes_would_ignore_wait_for_cluster_version_5() {
 }
 
 #[test]
+fn the_export_of_a_snapshot_waits_for_cluster_version_6() {
+    let mut world = two_nodes();
+    world.add_member("large", 1, MemberRole::Auto);
+    world.activate_version(5);
+    let plan = json!({"hypervisor": "vc", "patterns": ["*"], "export_snapshot": true});
+    let refused = error_text(world.create::<novacron_model::BulkImport>("wave", plan));
+    assert!(refused.contains("requires cluster version 6"), "{refused}");
+}
+
+#[test]
 fn settings_for_large_guests_and_volumes_wait_for_cluster_version_6() {
     let mut world = two_nodes();
     world.add_member("large", 1, MemberRole::Auto);

@@ -195,8 +195,16 @@ pub trait RemoteExport: Send + Sync {
         key: &str,
     ) -> Result<Box<dyn RemoteDisk + 'a>>;
 
-    /// Reads any disk of a stopped VM from start to end.
-    async fn export_disk<'a>(&'a self, id: &str, key: &str) -> Result<Extents<'a>>;
+    /// Reads any disk from start to end: as it is under a snapshot, or that of a stopped VM.
+    async fn export_disk<'a>(
+        &'a self,
+        id: &str,
+        snapshot: Option<&str>,
+        key: &str,
+    ) -> Result<Extents<'a>>;
+
+    /// Makes the hypervisor measure the free space that [`Self::inspect`] reports.
+    async fn refresh_free_space(&self, id: &str) -> Result<()>;
 }
 
 /// The data of a disk with its offsets, in ascending order. The rest of the disk is zeros.

@@ -71,22 +71,39 @@ impl RemoteExport for Vsphere {
         snapshot: Option<&str>,
         key: &str,
     ) -> Result<Box<dyn RemoteDisk + 'a>> {
-        let snapshot = match snapshot {
-            Some(name) => Some(self.find_snapshot(id, name).await?.ok_or_else(|| {
-                Error::unavailable("the import's snapshot was removed from the source")
-            })?),
-            None => None,
-        };
+        let snapshot = self.resolve_snapshot(id, snapshot).await?;
         Ok(Box::new(FlatFile::open(&self.client, id, snapshot, key).await?))
     }
 
-    async fn export_disk<'a>(&'a self, id: &str, key: &str) -> Result<Extents<'a>> {
-        lease::export(&self.client, id, key).await
+    async fn export_disk<'a>(
+        &'a self,
+        id: &str,
+        snapshot: Option<&str>,
+        key: &str,
+    ) -> Result<Extents<'a>> {
+        let snapshot = self.resolve_snapshot(id, snapshot).await?;
+        lease::export(&self.client, id, snapshot.as_deref(), key).await
+    }
+
+    async fn refresh_free_space(&self, id: &str) -> Result<()> {
+        let vm = self.client.get(VM, id, &["datastore"]).await?;
+        for datastore in vm.items("datastore") {
+            let this = reference("_this", "Datastore", &datastore.text);
+            self.client.call("RefreshDatastore", &this).await?;
+        }
+        Ok(())
     }
 }
 
 impl Vsphere {
-    /// Waits for the VM's snapshot tasks, which a process that has died may have left running.
+    /// The ID of the import's snapshot, if it names one.
+    async fn resolve_snapshot(&self, id: &str, name: Option<&str>) -> Result<Option<String>> {
+        let Some(name) = name else { return Ok(None) };
+        let removed = || Error::unavailable("the import's snapshot was removed from the source");
+        self.find_snapshot(id, name).await?.ok_or_else(removed).map(Some)
+    }
+
+    /// Waits for the VM's snapshot and export tasks, which a dead process may have left running.
     async fn wait_for_tasks(&self, id: &str) -> Result<()> {
         loop {
             let vm = self.client.get(VM, id, &["recentTask"]).await?;
@@ -100,7 +117,7 @@ impl Vsphere {
             let is_busy = infos.any(|info| {
                 let kind = info.text_at("descriptionId").to_ascii_lowercase();
                 matches!(info.text_at("state"), "queued" | "running")
-                    && (kind.contains("snapshot") || kind.contains("consolidate"))
+                    && ["snapshot", "consolidate", "export"].iter().any(|word| kind.contains(*word))
             });
             if tasks.is_some() && !is_busy {
                 return Ok(());

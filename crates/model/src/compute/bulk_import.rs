@@ -137,6 +137,10 @@ pub struct BulkImportSpec {
     /// Copy the disks only at the cutover, without snapshots or changed-block tracking.
     #[serde(default)]
     pub cold: bool,
+    /// Experimental: copy each running source once from the export of a snapshot, and all later
+    /// changes at the cutover. It is for datastores that lock running disks. `cold` overrides it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub export_snapshot: bool,
     /// Run `virt-v2v` on each copy before it starts, to add virtio drivers and remove VMware Tools.
     #[serde(default)]
     pub convert: bool,

@@ -6,6 +6,7 @@ import type { StepProps } from './step'
 
 const SWITCHES = [
   ['cold', 'Copy only while the sources are off, instead of the experimental warm copy'],
+  ['exportSnapshot', 'Export one snapshot, for datastores that lock running disks (experimental)'],
   ['verify', 'Compare each disk with its source before the copy starts; this adds downtime'],
   ['convert', 'Add virtio drivers and remove VMware Tools with virt-v2v; this adds downtime'],
   ['forceShutdown', 'Power off a source that does not shut down in time'],

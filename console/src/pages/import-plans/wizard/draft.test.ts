@@ -24,3 +24,9 @@ test('the command line has one --vm for each step of the cutover', () => {
       "--pattern 'web, old *' --network 'VM Network=lan' --bandwidth 100MiB --sync-interval 90s",
   )
 })
+
+test('the export of a snapshot reaches the spec and the command line', () => {
+  const draft = toDraft('wave', { ...SPEC, export_snapshot: true })
+  expect(toSpec(draft).export_snapshot).toBe(true)
+  expect(createCommand(draft)).toContain('--export-snapshot')
+})

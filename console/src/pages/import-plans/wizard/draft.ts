@@ -33,6 +33,7 @@ export interface Draft {
   bus: NonNullable<Spec['disk_bus']> | ''
   model: NonNullable<Spec['nic_model']> | ''
   cold: boolean
+  exportSnapshot: boolean
   convert: boolean
   verify: boolean
   forceShutdown: boolean
@@ -57,6 +58,7 @@ export function toDraft(name: string, spec: Partial<Spec>): Draft {
     bus: spec.disk_bus ?? '',
     model: spec.nic_model ?? '',
     cold: spec.cold ?? false,
+    exportSnapshot: spec.export_snapshot ?? false,
     convert: spec.convert ?? false,
     verify: spec.verify ?? false,
     forceShutdown: spec.force_shutdown ?? false,
@@ -95,6 +97,7 @@ export function toSpec(draft: Draft) {
     disk_bus: draft.bus || null,
     nic_model: draft.model || null,
     cold: draft.cold,
+    export_snapshot: draft.exportSnapshot,
     convert: draft.convert,
     verify: draft.verify,
     force_shutdown: draft.forceShutdown,
@@ -154,6 +157,7 @@ export function createCommand(draft: Draft): string {
       ['disk-bus', draft.bus],
       ['nic-model', draft.model],
       ['cold', draft.cold],
+      ['export-snapshot', draft.exportSnapshot],
       ['convert', draft.convert],
       ['verify', draft.verify],
       ['force-shutdown', draft.forceShutdown],

@@ -1,5 +1,7 @@
 //! One pass over the disks of a source, and the conversion of its copy.
 
+mod snapshot_export;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +43,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
 
     // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
     source.access = export.check_access(&source).await;
-    if let Some(error) = source.access_errors(!job.entry.cold).into_iter().next() {
+    let errors = source.access_errors(!job.entry.cold, job.entry.export_snapshot);
+    if let Some(error) = errors.into_iter().next() {
         return Err(error);
     }
 
@@ -51,13 +54,16 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     }
     let volumes = lock_volumes(job).await?;
 
-    job.report.uses_export = source.needs_export();
+    job.report.uses_export = job.entry.export_snapshot || source.needs_export();
     if job.entry.cold {
         // The pass that found the disks locked has counted their allocated ranges.
         if !(job.report.disks_locked && job.report.tracking_trusted) {
             job.report.cutover_bytes = Some(source.full_copy_bytes());
         }
         return Ok(Findings::default());
+    }
+    if job.entry.export_snapshot {
+        snapshot_export::check_space(job, export, &source).await?;
     }
 
     job.report.has_snapshot = true;
@@ -72,7 +78,22 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     job.snapshots_taken += 1;
     let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
 
-    job.report.disks_locked = source.power == PowerState::Running && pass.is_locked().await?;
+    if job.entry.export_snapshot {
+        Box::pin(snapshot_export::copy(job, &mut pass)).await?;
+    } else {
+        copy_unless_locked(job, connection, &mut pass).await?;
+    }
+    clean_up(job, connection).await?;
+    Ok(Findings::default())
+}
+
+/// Copies ranges of the flat files under a snapshot, if their datastores allow it.
+async fn copy_unless_locked(
+    job: &mut Job,
+    connection: &Connection,
+    pass: &mut Pass<'_>,
+) -> Result<()> {
+    job.report.disks_locked = pass.source.power == PowerState::Running && pass.is_locked().await?;
     if job.report.disks_locked {
         job.report.cutover_bytes = Some(Bytes(pass.bytes_to_read()));
         // A retry would take another snapshot. The controller asks again for one that is left.
@@ -83,9 +104,7 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     }
 
     job.report.cutover_bytes = None;
-    pass.copy(job).await?;
-    clean_up(job, connection).await?;
-    Ok(Findings::default())
+    pass.copy(job).await
 }
 
 /// The error for locked disks, with the downtime of a cold copy.
@@ -97,7 +116,7 @@ fn locked(job: &Job) -> Error {
     let millis = downtime::estimate_ms(&plan.spec, &job.entry, &job.report, &plan.status.reports);
     error.hint(format!(
         "run `novacron import-plan set {} --cold` and start the plan again, for a downtime of \
-         about {}",
+         about {}, or try the experimental --export-snapshot",
         plan.name(),
         count(millis.div_ceil(60_000).max(1), "minute")
     ))
@@ -278,6 +297,7 @@ fn is_ready(job: &Job, volume: &Object<Volume>) -> Result<bool> {
 struct Pass<'a> {
     export: &'a dyn RemoteExport,
     source: &'a SourceVm,
+    snapshot: Option<&'a str>,
     disks: Vec<PassDisk<'a>>,
     started: Instant,
 }
@@ -286,7 +306,9 @@ struct PassDisk<'a> {
     known: ImportedDisk,
     target: &'a TargetDisk,
     size: u64,
-    /// Absent for a disk that can only be exported.
+    /// The point in the disk's history that the pass reads, if changes are tracked.
+    change_id: Option<String>,
+    /// Absent for a disk that is exported.
     file: Option<(Box<dyn RemoteDisk + 'a>, Delta)>,
 }
 
@@ -301,7 +323,7 @@ impl<'a> Pass<'a> {
         job: &Job,
         export: &'a dyn RemoteExport,
         source: &'a SourceVm,
-        snapshot: Option<&str>,
+        snapshot: Option<&'a str>,
         volumes: &'a Volumes,
     ) -> Result<Self> {
         let (started, mut disks) = (Instant::now(), Vec::new());
@@ -309,6 +331,7 @@ impl<'a> Pass<'a> {
             let disk =
                 source.disks.iter().find(|disk| disk.key == known.key).ok_or_else(changed)?;
             let mut file = None;
+            let mut change_id = None;
             if disk.access == DiskAccess::FlatFile {
                 let remote = export.open_disk(&source.id, snapshot, &disk.key).await?;
                 if remote.size() != disk.size.0 {
@@ -317,11 +340,12 @@ impl<'a> Pass<'a> {
                 let checkpoint = job.report.disks.iter().find(|stored| stored.name == known.name);
                 let delta =
                     Delta::since(remote.as_ref(), checkpoint, job.report.tracking_trusted).await?;
+                change_id = remote.change_id().map(str::to_owned);
                 file = Some((remote, delta));
             }
-            disks.push(PassDisk { known, target, size: disk.size.0, file });
+            disks.push(PassDisk { known, target, size: disk.size.0, change_id, file });
         }
-        Ok(Self { export, source, disks, started })
+        Ok(Self { export, source, snapshot, disks, started })
     }
 
     fn bytes_to_read(&self) -> u64 {
@@ -350,7 +374,8 @@ impl<'a> Pass<'a> {
         for disk in &self.disks {
             let name = &disk.known.name;
             let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
-            if is_new {
+            // An export overwrites the whole volume, and cannot be resumed.
+            if is_new || disk.file.is_none() {
                 set_checkpoint(job, name, None, 0);
                 job.save().await?;
             }
@@ -372,8 +397,7 @@ impl<'a> Pass<'a> {
             writer.clear(disk.size..target.size().max(disk.size)).await?;
             finish(target).await?;
             pool.volumes().release_reservation(*uid).await?;
-            let change_id = disk.file.as_ref().and_then(|(remote, _)| remote.change_id());
-            set_checkpoint(job, name, change_id, disk.size);
+            set_checkpoint(job, name, disk.change_id.as_deref(), disk.size);
             job.save().await?;
         }
         let duration_ms =
@@ -422,7 +446,8 @@ impl<'a> Pass<'a> {
         disk: &PassDisk<'_>,
         writer: &DiskWriter<'_>,
     ) -> Result<()> {
-        let extents = self.export.export_disk(&self.source.id, &disk.known.key).await?;
+        let extents =
+            self.export.export_disk(&self.source.id, self.snapshot, &disk.known.key).await?;
         copy_extents(job, meter, extents, writer, disk.size).await
     }
 }

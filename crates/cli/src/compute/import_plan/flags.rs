@@ -48,6 +48,10 @@ pub struct PlanFlags {
     /// Copy the disks only at the cutover, without snapshots or changed-block tracking
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     cold: Option<bool>,
+    /// Copy each running source once from the export of a snapshot, for datastores that lock its
+    /// disks (experimental)
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    export_snapshot: Option<bool>,
     /// Run virt-v2v on each copy, to add virtio drivers and remove VMware Tools
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     convert: Option<bool>,
@@ -122,6 +126,7 @@ impl PlanFlags {
         put(&mut spec, "disk_bus", self.disk_bus.clone());
         put(&mut spec, "nic_model", self.nic_model.clone());
         put(&mut spec, "cold", self.cold);
+        put(&mut spec, "export_snapshot", self.export_snapshot);
         put(&mut spec, "convert", self.convert);
         put(&mut spec, "verify", self.verify);
         put(&mut spec, "max_concurrent", self.max_concurrent);

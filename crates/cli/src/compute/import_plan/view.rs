@@ -40,6 +40,8 @@ pub const COLUMNS: &[Column<Object<BulkImport>>] = &[
         let interval = duration(plan.spec.sync_interval.0.saturating_mul(1000));
         if plan.spec.cold {
             "cold".to_owned()
+        } else if plan.spec.export_snapshot {
+            "one export of a snapshot (experimental)".to_owned()
         } else {
             format!("warm (experimental), every {interval}")
         }

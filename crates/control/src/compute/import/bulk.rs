@@ -25,6 +25,7 @@ use novacron_model::text::{count, excerpt};
 use novacron_model::{
     BulkImport, Bytes, Error, Hypervisor, Object, Result, Seconds, Task, Time, Vm, key,
 };
+use novacron_store::version::SNAPSHOT_EXPORT;
 use novacron_store::{Key, Snapshot, Txn, object};
 
 pub use self::check::{Inspection, check};
@@ -35,6 +36,7 @@ use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, check_not_deleting,
     require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::controller::check_count;
 use crate::index::{self, row};
 use crate::storage::storage_placement;
@@ -149,6 +151,11 @@ fn forget_snapshots(request: &Request<'_>, txn: &mut Txn, plan: &Object<BulkImpo
 fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &BulkImportSpec) -> Result<()> {
     check_selection(spec)?;
     check_limits(spec)?;
+    if spec.export_snapshot {
+        version::require(request.state, SNAPSHOT_EXPORT, "the export of a snapshot")
+            .map_err(|error| error.at("spec.export_snapshot"))?;
+    }
+
     let (state, project) = (request.state, request.project_ref()?);
     let name = spec.hypervisor.as_str();
     let hypervisor = reference::find::<Hypervisor>(state, txn, None, name, "spec.hypervisor")?;

@@ -1,5 +1,5 @@
-//! Exports a stopped VM's disk under an `HttpNfcLease`, as an OVF export does. The data comes from
-//! the VM's host, whose certificate the lease names.
+//! Exports a disk of a stopped VM or of a snapshot under an `HttpNfcLease`, as an OVF export does.
+//! The data comes from the VM's host, whose certificate the lease names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tokio_util::io::StreamReader;
 use super::source::devices;
 use super::stream_optimized::Decoder;
 use crate::objects::{VM, disk_size};
+use crate::snapshots::SNAPSHOT;
 use crate::soap::{Client, http_client, transport_error};
 use crate::xml::{Element, reference, tag};
 
@@ -28,12 +29,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A lease expires after five minutes without a report of progress.
 const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
 
-pub(super) async fn export<'a>(client: &'a Client, id: &str, key: &str) -> Result<Extents<'a>> {
-    let config = client.get(VM, id, &["config"]).await?.values.remove("config").unwrap_or_default();
+/// Exports the disk as it was at the snapshot with this ID, or else as it is.
+pub(super) async fn export<'a>(
+    client: &'a Client,
+    vm: &str,
+    snapshot: Option<&str>,
+    key: &str,
+) -> Result<Extents<'a>> {
+    let (method, class, id) = match snapshot {
+        Some(snapshot) => ("ExportSnapshot", SNAPSHOT, snapshot),
+        None => ("ExportVm", VM, vm),
+    };
+    let config =
+        client.get(class, id, &["config"]).await?.values.remove("config").unwrap_or_default();
     let devices = devices(&config);
     let disk = devices.iter().find(|device| device.text_at("key") == key);
     let disk = disk.ok_or_else(|| Error::conflict("a disk of the source has been removed"))?;
-    let lease = client.call("ExportVm", &reference("_this", VM, id)).await?;
+    let lease = client.call(method, &reference("_this", class, id)).await?;
     let lease = lease.text_at("returnval");
     let this = reference("_this", LEASE, lease);
     let opened = async {

@@ -55,6 +55,7 @@ pub(super) async fn inspect(client: &Client, id: &str) -> Result<SourceVm> {
         supports_tracking: vm.text("capability.changeTrackingSupported") == "true",
         used: used(&vm, &disks),
         disks,
+        free_space: datastores.iter().filter_map(free_space).collect(),
         access: SourceAccess::default(),
     })
 }
@@ -71,6 +72,12 @@ async fn port_groups(client: &Client, devices: &[Element]) -> Result<BTreeMap<St
     keys.dedup();
     let groups = client.retrieve(PORT_GROUP, &keys, &["name"]).await?;
     Ok(groups.iter().map(|group| (group.id.clone(), unescape_name(group.text("name")))).collect())
+}
+
+/// A datastore's name and its free space.
+fn free_space(datastore: &Properties) -> Option<(String, Bytes)> {
+    let summary = datastore.values.get("summary")?;
+    Some((unescape_name(summary.text_at("name")), Bytes(summary.number_at("freeSpace")?)))
 }
 
 /// The size of the disks' files, or else of the disks.

@@ -104,6 +104,9 @@ pub struct ImportedVm {
     pub order: u32,
     /// The disks are copied only at the cutover.
     pub cold: bool,
+    /// The disks are copied once from the export of a snapshot, and their changes at the cutover.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub export_snapshot: bool,
     /// `virt-v2v` converts the copy before it starts.
     pub convert: bool,
     /// The VM's state, derived from the other fields.

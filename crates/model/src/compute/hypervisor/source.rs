@@ -1,6 +1,9 @@
 //! A hypervisor's VM as the source of an import.
 
 pub mod access;
+mod snapshot_space;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -48,6 +51,8 @@ pub struct SourceVm {
     /// The space that its disks take on their datastores.
     pub used: Bytes,
     pub disks: Vec<SourceDisk>,
+    /// The free space of its datastores by their names, as the hypervisor last measured it.
+    pub free_space: BTreeMap<String, Bytes>,
     /// Empty until the driver has been asked to check it.
     pub access: SourceAccess,
 }

@@ -7,6 +7,7 @@ mod failures;
 mod guests;
 mod hosts;
 mod locked_disks;
+mod snapshot_export;
 mod wave;
 
 use std::fs;

@@ -125,6 +125,7 @@ pub(super) fn restarted(spec: &BulkImportSpec, entry: &ImportedVm) -> ImportedVm
     let mut entry = entry.clone();
     if entry.state == ImportState::Failed {
         entry.cold |= spec.cold;
+        entry.export_snapshot = spec.export_snapshot && !entry.cold;
     }
     entry
 }
@@ -180,7 +181,12 @@ impl Checker<'_> {
         checked.cold = known.map_or(spec.cold || cold_reason.is_some(), |entry| entry.cold);
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
         checked.errors = source.obstacles(!checked.cold, own_snapshot.as_deref());
-        checked.errors.extend(source.access_errors(!checked.cold));
+        let exports =
+            !checked.cold && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
+        checked.errors.extend(source.access_errors(!checked.cold, exports));
+        if exports && known.is_none_or(|entry| entry.synced_at.is_none()) {
+            checked.errors.extend(source.check_space_before_export().err());
+        }
 
         checked.warnings = warnings(spec, source, cold_reason);
         if known.is_none() && source.tracks_changes && !checked.cold && !spec.verify {
@@ -261,6 +267,7 @@ impl Checker<'_> {
         let entry = ImportedVm {
             order: selected.order,
             cold: checked.cold,
+            export_snapshot: spec.export_snapshot && !checked.cold,
             convert: spec.convert,
             draft: Some(Box::new(draft)),
             disks,
@@ -422,6 +429,7 @@ fn new_entry(name: Name, source: &SourceVm, now: Time) -> ImportedVm {
         source_uuid: source.uuid.clone(),
         order: 0,
         cold: false,
+        export_snapshot: false,
         convert: false,
         state: ImportState::Pending,
         step: ImportStep::Create,

@@ -266,7 +266,9 @@ impl VmReconciler<'_, '_> {
     /// Each pass takes a snapshot of the source, so one that cannot succeed waits for a request.
     fn has_periodic_passes(&self) -> bool {
         let is_locked = self.report.is_some_and(|report| report.disks_locked);
-        !(self.entry.cold || is_locked)
+        // An export holds its snapshot for hours, and may have failed for lack of space.
+        let may_export = self.entry.export_snapshot && self.entry.synced_at.is_none();
+        !(self.entry.cold || is_locked || may_export)
     }
 
     fn begin_pass(&mut self) -> Result<()> {

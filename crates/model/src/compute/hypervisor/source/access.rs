@@ -30,7 +30,7 @@ pub struct SourceAccess {
 
 impl SourceVm {
     /// What the hypervisor would refuse during a plan. A `warm` copy reads while the VM runs.
-    pub fn access_errors(&self, warm: bool) -> Vec<Error> {
+    pub fn access_errors(&self, warm: bool, export_snapshot: bool) -> Vec<Error> {
         let is_running = self.power == PowerState::Running;
         let mut errors: Vec<Error> = self.access.read_error.iter().cloned().collect();
 
@@ -38,7 +38,7 @@ impl SourceVm {
         missing.retain(|privilege| match *privilege {
             ENABLE_TRACKING => warm && !self.tracks_changes,
             POWER_OFF | POWER_ON => is_running,
-            EXPORT => self.needs_export(),
+            EXPORT => export_snapshot || self.needs_export(),
             _ => warm,
         });
         if !missing.is_empty() {
