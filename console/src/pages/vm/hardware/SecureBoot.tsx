@@ -8,6 +8,10 @@ interface Form {
   enroll_certificates: boolean
 }
 
+function initialForm({ spec }: { spec: Partial<Vm['spec']> }): Form {
+  return { enroll_certificates: spec.enroll_certificates ?? false }
+}
+
 export function SecureBoot({ vm }: { vm: Vm }) {
   const names = (variable: string) => (
     <ul>
@@ -24,7 +28,7 @@ export function SecureBoot({ vm }: { vm: Vm }) {
     <Section
       title="Secure Boot"
       vm={vm}
-      initial={({ spec }) => ({ enroll_certificates: spec.enroll_certificates ?? false })}
+      initial={initialForm}
       read={(form: Form) => ({ spec: form })}
       fields={(props) => <Fields {...props} />}
     >
@@ -50,7 +54,8 @@ function Fields({ form, set }: FormProps<Form>) {
       />
       <p>
         BitLocker will ask for its recovery key, unless you first run{' '}
-        <code>manage-bde -protectors -disable C:</code> in the guest.
+        <code>manage-bde -protectors -disable C: -RebootCount 0</code> in the guest. Enable it again
+        afterwards.
       </p>
     </div>
   )

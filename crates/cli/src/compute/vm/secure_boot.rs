@@ -31,7 +31,7 @@ pub async fn enroll(session: &Session, args: &EnrollArgs) -> Result<()> {
 
     output::note(
         "warning: BitLocker will ask for its recovery key, unless you first run \
-         `manage-bde -protectors -disable C:` in the guest",
+         `manage-bde -protectors -disable C: -RebootCount 0` in the guest; enable it again afterwards",
     );
     prompt::confirm(&format!("Change the Secure Boot certificates of {name}?"), args.yes)?;
 

@@ -24,8 +24,13 @@ pub(super) fn restore_in_place(
     let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
+
+    // The backup may be from before BitLocker was suspended.
+    let mut restored = target.clone();
+    restored.spec.enroll_certificates = false;
     // Requests that were admitted on the VM's earlier state must be admitted again.
-    vm::put_spec(txn, state, &target, target.clone(), None)?;
+    vm::put_spec(txn, state, &target, restored, None)?;
+
     let disks = match &source.body.disk {
         Some(disk) => vec![source.disk(disk)?],
         None => source.data.disks.iter().collect(),

@@ -43,6 +43,8 @@ pub fn restore(
     let mut data = snapshot.status.data.clone().unwrap_or_default();
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
     let mut new = vm.clone();
+    // The snapshot may be from before BitLocker was suspended.
+    new.spec.enroll_certificates = false;
     if body.hardware || with_memory {
         let hardware = data.hardware.as_mut().ok_or_else(|| lacks(&snapshot, "hardware"))?;
         update_references(request, &snapshot, vm, hardware)?;

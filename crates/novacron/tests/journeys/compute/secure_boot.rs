@@ -48,10 +48,16 @@ fn an_older_vm_gets_the_certificates_only_on_request() {
     daemon.wait_for_serial("web", "Access Denied", 1);
     eventually("the old certificates", || shows("db: Microsoft Corporation UEFI CA 2011"));
     assert!(!shows("CA 2023"));
+    daemon.run(&["snapshot", "create", "web", "before"]);
 
     assert!(daemon.fails_with(2, &["vm", "enroll-certificates", "web"]).contains("BitLocker"));
     daemon.run(&["vm", "enroll-certificates", "web", "--yes"]);
     daemon.run(&["restart", "web", "--timeout", "0s", "--force", "--yes"]);
     daemon.wait_for_serial("web", STARTED, 1);
     eventually("the new certificates", || shows("KEK: Microsoft Corporation KEK 2K CA 2023"));
+
+    daemon.run(&["stop", "web", "--timeout", "0s", "--force", "--yes"]);
+    daemon.run(&["snapshot", "restore", "web", "before", "--yes"]);
+    daemon.run(&["start", "web"]);
+    daemon.wait_for_serial("web", "Access Denied", 2);
 }
