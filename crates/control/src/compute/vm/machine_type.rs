@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Platform, Preset, VmSpec};
-use novacron_model::{Error, Node, Result, text};
+use novacron_model::{Error, Node, Object, Result, Vm, text};
 use novacron_store::version::WINDOWS_GUESTS;
 use novacron_store::{Snapshot, object};
 
@@ -27,6 +27,20 @@ pub(crate) fn resolve(state: &Snapshot, old: Option<&VmSpec>, spec: &mut VmSpec)
         None => current,
     };
     Ok(())
+}
+
+/// Refuses a new pin that the VM's own node lacks, because its next start is there.
+pub(super) fn check_node(state: &Snapshot, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+    let changed = new.machine_type.as_ref().filter(|_| new.machine_type != old.spec.machine_type);
+    let Some((name, node)) = changed.zip(super::node(old)) else { return Ok(()) };
+
+    let report =
+        object::get::<Node>(state, None, node.as_str())?.and_then(|node| node.status.report);
+    if report.is_none_or(|report| report.hypervisors.iter().any(|own| own.has_machine_type(name))) {
+        return Ok(());
+    }
+    let message = format!("the QEMU of node \"{node}\" has no machine type {name}");
+    Err(Error::conflict(message).at(FIELD).hint("upgrade it, or migrate the VM first"))
 }
 
 /// Replaces the machine type of a restored VM if no node has it, and returns a line for the log.

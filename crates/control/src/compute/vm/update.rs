@@ -43,6 +43,7 @@ pub(super) fn update_spec(
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
     super::version_gate::check(request.state, &new.spec)?;
+    super::machine_type::check_node(request.state, old, &new.spec)?;
     new.spec.check_timeouts()?;
     new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);

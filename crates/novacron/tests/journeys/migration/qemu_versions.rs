@@ -66,4 +66,13 @@ fn a_guest_migrates_between_qemu_7_2_and_a_newer_qemu() {
             assert_counts_in_second_boot(&a);
         }
     }
+
+    a.run(&["migrate", "web", "--to", "b"]);
+    let message = a.fails_with(4, &["set", "web", "--machine-type", &newest]);
+    assert!(message.contains("has no machine type"), "{message}");
+
+    a.run(&["migrate", "web", "--to", "a"]);
+    a.run(&["set", "web", "--machine-type", &newest]);
+    let message = a.fails_with(4, &["migrate", "web", "--to", "b"]);
+    assert!(message.contains("has no machine type"), "{message}");
 }
