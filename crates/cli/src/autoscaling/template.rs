@@ -147,6 +147,9 @@ pub struct Flags {
     /// Answer file for Windows Setup, which is stored as a secret
     #[arg(long, value_name = "FILE")]
     unattend: Option<PathBuf>,
+    /// Remove the answer file
+    #[arg(long, conflicts_with = "unattend")]
+    no_unattend: bool,
 }
 
 impl Flags {
@@ -154,6 +157,8 @@ impl Flags {
         let mut spec = self.spec_without_files();
         if let Some(path) = &self.unattend {
             spec["vm"]["unattend"] = json!(input::read_text(path)?);
+        } else if self.no_unattend {
+            spec["vm"]["unattend"] = Value::Null;
         }
         Ok(spec)
     }

@@ -174,6 +174,7 @@ pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     let mut new = vm.clone();
     if let Some(running) = hardware::running_hardware(vm) {
         new.spec.revert_to(&running);
+        new.spec.unattend.take_if(|_| !running.has_unattend);
     }
     if new.spec == vm.spec {
         let message = format!("VM \"{}\" has no pending changes", vm.name());
