@@ -62,7 +62,8 @@ pub fn kill_guests(data: &Path) {
         let name = entry.file_name().to_string_lossy().into_owned();
         let Ok(pid) = name.parse() else { continue };
         let line = command_line(&name);
-        let is_guests = line.starts_with("qemu-system") || line.contains("\0keeper\0");
+        let program = line.split('\0').next().unwrap_or_default();
+        let is_guests = program.contains("qemu-system") || line.contains("\0keeper\0");
         let is_network = line.ends_with("/namespace-holder\0") || line.starts_with("dnsmasq\0");
         let is_proxy = line.starts_with("novacron-proxy\0")
             && fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(&*data));
