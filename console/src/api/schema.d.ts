@@ -1467,6 +1467,25 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/nodes/{name}/forget-disks": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Forgets the host's missing and unreadable disks, which resolves their alerts. */
+        post: operations["forget_disks_node"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/nodes/{name}/logs": {
         parameters: {
             query?: never;
@@ -7680,6 +7699,8 @@ export interface components {
             convert?: boolean;
             /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
             disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Experimental: copy each running source once from the export of a snapshot, and all later changes at the cutover. It is for datastores that lock running disks. `cold` overrides it. */
+            export_snapshot?: boolean;
             /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
             folders?: string[];
             /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
@@ -7724,6 +7745,8 @@ export interface components {
             convert?: boolean;
             /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
             disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Experimental: copy each running source once from the export of a snapshot, and all later changes at the cutover. It is for datastores that lock running disks. `cold` overrides it. */
+            export_snapshot?: boolean;
             /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
             folders?: string[];
             /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
@@ -7768,6 +7791,8 @@ export interface components {
             convert?: boolean | null;
             /** @description The bus of every disk. Defaults to `sata`, or with `convert` to `virtio`. */
             disk_bus?: components["schemas"]["DiskBus"] | null;
+            /** @description Experimental: copy each running source once from the export of a snapshot, and all later changes at the cutover. It is for datastores that lock running disks. `cold` overrides it. */
+            export_snapshot?: boolean | null;
             /** @description Selects the VMs in these folders and their subfolders, such as `/prod/web` or `/DC1/vm/prod/web`. */
             folders?: string[] | null;
             /** @description Power off a source that cannot be shut down in time, instead of failing its cutover. */
@@ -8720,6 +8745,8 @@ export interface components {
             boot_timeout?: components["schemas"]["Seconds"];
             /** @description Boot each VM from the repository while its disks are filled in. */
             instant?: boolean;
+            /** @description A failover keeps each VM's MAC addresses and SMBIOS UUID, unless another VM here has them. New plans default to `true`; a plan without the field gives its VMs new ones. */
+            keep_identity?: boolean | null;
             /** @description Maps the networks of the other cluster to networks here. Others keep their names. */
             networks?: components["schemas"]["NetworkMapping"][];
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
@@ -8738,6 +8765,8 @@ export interface components {
             boot_timeout?: components["schemas"]["SecondsInput"];
             /** @description Boot each VM from the repository while its disks are filled in. */
             instant?: boolean;
+            /** @description A failover keeps each VM's MAC addresses and SMBIOS UUID, unless another VM here has them. New plans default to `true`; a plan without the field gives its VMs new ones. */
+            keep_identity?: boolean | null;
             /** @description Maps the networks of the other cluster to networks here. Others keep their names. */
             networks?: components["schemas"]["NetworkMapping"][];
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
@@ -8756,6 +8785,8 @@ export interface components {
             boot_timeout?: components["schemas"]["SecondsInput"] | null;
             /** @description Boot each VM from the repository while its disks are filled in. */
             instant?: boolean | null;
+            /** @description A failover keeps each VM's MAC addresses and SMBIOS UUID, unless another VM here has them. New plans default to `true`; a plan without the field gives its VMs new ones. */
+            keep_identity?: (boolean | null) | null;
             /** @description Maps the networks of the other cluster to networks here. Others keep their names. */
             networks?: components["schemas"]["NetworkMapping"][] | null;
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
@@ -9625,8 +9656,12 @@ export interface components {
              * @description The `hardware_version` that the guest was started with.
              */
             hardware_version?: number | null;
+            /** @description Whether the guest has the CD-ROM drive for an answer file. */
+            has_unattend?: boolean;
             /** @description Absent if the guest was started without CPU, memory and NIC hot-plug. */
             layout?: components["schemas"]["HardwareLayout"] | null;
+            /** @description The machine type to which the VM was pinned when the guest started. */
+            machine_type?: string | null;
             /**
              * Format: int32
              * @description The most CPUs that the guest can get without a restart.
@@ -9855,6 +9890,8 @@ export interface components {
             kernel: string;
             /** @description Why the host needs a reboot; absent if it needs none. */
             reboot_reason?: string | null;
+            /** @description The memory for ZFS's cache: `zfs_arc_max` if that is set, and otherwise the cache's minimum. Absent without a ZFS pool, and before cluster version 6. */
+            zfs_arc_bytes?: components["schemas"]["Bytes"] | null;
         };
         Hypervisor: {
             /** @description The object's identity, labels and annotations. */
@@ -10320,8 +10357,12 @@ export interface components {
         };
         /** @description What a node has done to a source and its copy. A node stores each fact that a later job needs before it acts. */
         ImportReport: {
+            /** @description The bytes that the cutover is expected to read, if they cannot be read while the source runs. */
+            cutover_bytes?: components["schemas"]["Bytes"] | null;
             /** @description The disks to which something may have been written. */
             disks?: components["schemas"]["DiskCheckpoint"][];
+            /** @description The datastore refused to read the running source's disks under a snapshot, so no periodic passes run. */
+            disks_locked?: boolean;
             /** @description The source may have a snapshot of this import. */
             has_snapshot?: boolean;
             /** @description `virt-v2v` has been started on the copy since the last pass. */
@@ -10338,6 +10379,10 @@ export interface components {
             settings_changed?: boolean;
             /** @description The source was running when a cutover asked it to shut down, and has not been started since. */
             stopped_source?: boolean;
+            /** @description This import turned changed-block tracking on, and no disk has grown since. Only then does it skip the ranges that the tracking reports as unallocated. */
+            tracking_trusted?: boolean;
+            /** @description Disks are read through an export lease, which is slower than reading their files. */
+            uses_export?: boolean;
             /**
              * Format: uuid
              * @description The UID of the copy.
@@ -10449,6 +10494,8 @@ export interface components {
              * @description The estimated time from the source's power-off to the copy's start.
              */
             expected_downtime_ms?: number | null;
+            /** @description The disks are copied once from the export of a snapshot, and their changes at the cutover. */
+            export_snapshot?: boolean;
             /** @description The last request of each action that has ended. */
             finished?: components["schemas"]["BulkImportRequest"][];
             /** @description The work that a node has been given. */
@@ -11985,7 +12032,7 @@ export interface components {
             version: string;
         };
         NodeSpec: {
-            /** @description Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
+            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
             count_overhead?: boolean;
             /**
              * Format: double
@@ -12003,7 +12050,7 @@ export interface components {
             zone?: components["schemas"]["Name"] | null;
         };
         NodeSpecPatch: {
-            /** @description Adds QEMU's own memory to the allocation of each guest, and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
+            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
             count_overhead?: boolean | null;
             /** @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU. */
             cpu_overcommit?: number | null;
@@ -12023,6 +12070,8 @@ export interface components {
             allocated?: components["schemas"]["Allocation"];
             /** @description Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived when read. */
             cells?: components["schemas"]["CellUse"][];
+            /** @description When the node was last told to forget its missing and unreadable disks. */
+            disks_forgotten_at?: components["schemas"]["Time"] | null;
             /** @description An operator or the BMC has confirmed that the host is powered off. */
             fence?: components["schemas"]["Fence"] | null;
             /** @description The node's health. */
@@ -12419,6 +12468,8 @@ export interface components {
             filesystem: string;
             /** @description Why VMs with disks on this mount cannot fail over, and how to fix that. */
             ha_problem?: string | null;
+            /** @description The `recordsize` of a ZFS dataset. Absent for other file systems, and before cluster version 6. */
+            record_size_bytes?: components["schemas"]["Bytes"] | null;
         };
         /** @description The pool on one node. */
         PoolNode: {
@@ -14909,6 +14960,17 @@ export interface components {
              */
             set: true;
         };
+        /** @description A certificate in a VM's UEFI variables. */
+        SecureBootCertificate: {
+            /** @description The common name of its subject. */
+            common_name: string;
+            /** @description When its authority stops signing. The firmware ignores this time. */
+            expires_at: components["schemas"]["Time"];
+            /** @description Its SHA-256 fingerprint, in hexadecimal. */
+            sha256: string;
+            /** @description `db` if it signs boot loaders, `KEK` if it signs changes of `db`, or `PK` for the platform key. */
+            variable: string;
+        };
         SecurityGroup: {
             /** @description The object's identity, labels and annotations. */
             meta: components["schemas"]["Meta"];
@@ -16610,6 +16672,8 @@ export interface components {
             disks?: components["schemas"]["Disk"][];
             /** @description The driver that runs the guest; `qemu` if absent. It cannot be changed. */
             driver?: components["schemas"]["VmDriver"];
+            /** @description At each start with Secure Boot, add those of Microsoft's certificates of 2023 that the UEFI variables lack. New VMs have them anyway. BitLocker asks for its recovery key after such a change, unless it is suspended. */
+            enroll_certificates?: boolean;
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"];
             /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
@@ -16629,6 +16693,8 @@ export interface components {
             import_source?: components["schemas"]["ImportSource"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
+            /** @description QEMU's versioned machine type, such as `pc-q35-10.0`. Without it, each start takes the newest that the nodes have in common. A new VM with the `windows` preset is pinned to that one. In a request, `latest` stands for it too, and `none` removes the field. */
+            machine_type?: string | null;
             /**
              * Format: int32
              * @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at least 8. A VM without it changes its CPUs, memory and NICs only when it restarts.
@@ -16682,6 +16748,8 @@ export interface components {
             tpm?: boolean;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpec"] | null;
+            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean;
         };
@@ -16713,6 +16781,8 @@ export interface components {
             disks?: components["schemas"]["DiskInput"][];
             /** @description The driver that runs the guest; `qemu` if absent. It cannot be changed. */
             driver?: components["schemas"]["VmDriver"];
+            /** @description At each start with Secure Boot, add those of Microsoft's certificates of 2023 that the UEFI variables lack. New VMs have them anyway. BitLocker asks for its recovery key after such a change, unless it is suspended. */
+            enroll_certificates?: boolean;
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"];
             /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
@@ -16732,6 +16802,8 @@ export interface components {
             import_source?: components["schemas"]["ImportSource"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
+            /** @description QEMU's versioned machine type, such as `pc-q35-10.0`. Without it, each start takes the newest that the nodes have in common. A new VM with the `windows` preset is pinned to that one. In a request, `latest` stands for it too, and `none` removes the field. */
+            machine_type?: string | null;
             /**
              * Format: int32
              * @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at least 8. A VM without it changes its CPUs, memory and NICs only when it restarts.
@@ -16793,6 +16865,8 @@ export interface components {
             tpm?: boolean;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpecInput"] | null;
+            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean;
         };
@@ -16821,6 +16895,8 @@ export interface components {
             disks?: components["schemas"]["DiskInput"][] | null;
             /** @description The driver that runs the guest; `qemu` if absent. It cannot be changed. */
             driver?: components["schemas"]["VmDriver"] | null;
+            /** @description At each start with Secure Boot, add those of Microsoft's certificates of 2023 that the UEFI variables lack. New VMs have them anyway. BitLocker asks for its recovery key after such a change, unless it is suspended. */
+            enroll_certificates?: boolean | null;
             /** @description The firmware that the guest boots with. Defaults to `bios`, unless `image` is an exported VM. */
             firmware?: components["schemas"]["Firmware"] | null;
             /** @description How long the guest may take to freeze its file systems for a snapshot or a backup, which is crash-consistent otherwise. At most ten minutes. Defaults to a minute. */
@@ -16837,6 +16913,8 @@ export interface components {
             import_source?: components["schemas"]["ImportSourcePatch"] | null;
             /** @description The node that the VM is first placed on. It can later migrate and fail over like any other. Needs the system-wide permission `vm:migrate`. */
             initial_node?: components["schemas"]["Name"] | null;
+            /** @description QEMU's versioned machine type, such as `pc-q35-10.0`. Without it, each start takes the newest that the nodes have in common. A new VM with the `windows` preset is pinned to that one. In a request, `latest` stands for it too, and `none` removes the field. */
+            machine_type?: (string | null) | null;
             /** @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at least 8. A VM without it changes its CPUs, memory and NICs only when it restarts. */
             max_cpus?: (number | null) | null;
             /** @description The most memory that a running guest can get. New VMs default to four times `memory`, and at least 16 GiB. */
@@ -16889,6 +16967,8 @@ export interface components {
             tpm?: boolean | null;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpecPatch"] | null;
+            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean | null;
         };
@@ -16931,6 +17011,8 @@ export interface components {
             runtime?: components["schemas"]["Runtime"] | null;
             /** @description The runs of the snapshot schedule. */
             schedule?: components["schemas"]["ScheduleStatus"] | null;
+            /** @description The first 32 certificates that Secure Boot trusts, once the VM has run. */
+            secure_boot_certificates?: components["schemas"]["SecureBootCertificate"][] | null;
             /** @description The overall state, derived from the other fields. */
             state?: components["schemas"]["VmState"];
             /** @description Derived: the capabilities that the VM's driver lacks. */
@@ -21175,6 +21257,38 @@ export interface operations {
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    forget_disks_node: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Node"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     node_logs: {
