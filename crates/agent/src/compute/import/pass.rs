@@ -56,10 +56,12 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
 
     job.report.uses_export = job.entry.export_snapshot || source.needs_export();
     if job.entry.cold {
-        // The pass that found the disks locked has counted their allocated ranges.
-        if !(job.report.disks_locked && job.report.tracking_trusted) {
-            job.report.cutover_bytes = Some(source.full_copy_bytes());
+        // A cold copy must not depend on the tracking that earlier warm passes used.
+        job.report.tracking_trusted = false;
+        for stored in job.report.disks.clone() {
+            set_checkpoint(job, &stored.name, None, 0);
         }
+        job.report.cutover_bytes = Some(source.full_copy_bytes());
         return Ok(Findings::default());
     }
     if job.entry.export_snapshot {
@@ -95,7 +97,7 @@ async fn copy_unless_locked(
 ) -> Result<()> {
     job.report.disks_locked = pass.source.power == PowerState::Running && pass.is_locked().await?;
     if job.report.disks_locked {
-        job.report.cutover_bytes = Some(Bytes(pass.bytes_to_read()));
+        job.report.cutover_bytes = Some(pass.source.full_copy_bytes());
         // A retry would take another snapshot. The controller asks again for one that is left.
         if let Err(error) = clean_up(job, connection).await {
             tracing::warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
@@ -212,8 +214,11 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     }
 
     // Growing a disk is known to corrupt its tracking without an error (VMware KB 2090639).
-    if !grown_disks(job, &source).is_empty() {
+    for grown in grown_disks(job, &source) {
         job.report.tracking_trusted = false;
+        if job.report.disks.iter().any(|stored| stored.name == grown.name) {
+            set_checkpoint(job, &grown.name, None, 0);
+        }
     }
     job.report.settings_changed = source.settings_digest != job.entry.settings_digest;
     Ok(source)

@@ -29,8 +29,7 @@ use crate::compute::import::preview::Preview;
 use crate::compute::import::translate;
 use crate::compute::vm;
 
-const INHERITED_TRACKING: &str = "its changed-block tracking is already on and may be corrupt, so \
-    the first pass reads the whole disks; use --verify to check the later passes";
+const INHERITED_TRACKING: &str = "its changed-block tracking may be incomplete; use --verify to compare the disks at the cutover";
 
 /// What the hypervisor has just reported.
 #[derive(Debug, Clone, Default)]
@@ -184,12 +183,14 @@ impl Checker<'_> {
         let exports =
             !checked.cold && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
         checked.errors.extend(source.access_errors(!checked.cold, exports));
-        if exports && known.is_none_or(|entry| entry.synced_at.is_none()) {
+        let report = known.and_then(|entry| self.plan.status.report(entry));
+        if exports && report.is_none_or(|report| report.last_pass.is_none()) {
             checked.errors.extend(source.check_space_before_export().err());
         }
 
         checked.warnings = warnings(spec, source, cold_reason);
-        if known.is_none() && source.tracks_changes && !checked.cold && !spec.verify {
+        let is_trusted = report.is_some_and(|report| report.tracking_trusted);
+        if !is_trusted && source.tracks_changes && !checked.cold && !spec.verify {
             checked.warnings.push(INHERITED_TRACKING.to_owned());
         }
 
