@@ -9,6 +9,7 @@ use novacron_driver::backup::DiskLayers;
 use novacron_driver::offline::OpenDisk;
 use novacron_driver::remote::{RemoteDisk, RemoteExport};
 use novacron_model::compute::bulk_import::job::{CopyPass, GrownDisk, snapshot_name};
+use novacron_model::compute::bulk_import::status::ImportStep;
 use novacron_model::compute::bulk_import::status::ImportedDisk;
 use novacron_model::compute::bulk_import::{ImportBoot, downtime};
 use novacron_model::compute::hypervisor::inventory::PowerState;
@@ -43,7 +44,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
 
     // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
     source.access = export.check_access(&source).await;
-    let errors = source.access_errors(!job.entry.cold, job.entry.export_snapshot);
+    let cutover = job.entry.step == ImportStep::Prepare;
+    let errors = source.access_errors(!job.entry.cold, job.entry.export_snapshot, cutover);
     if let Some(error) = errors.into_iter().next() {
         return Err(error);
     }

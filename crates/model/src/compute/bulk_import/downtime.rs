@@ -24,7 +24,7 @@ pub fn estimate_ms(
 
     let copying = match (report.cutover_bytes, report.last_pass) {
         (Some(bytes), _) => time_of(bytes.0),
-        // The last changes are fewer than those of the pass before, which so bounds their time.
+        // The last changes are fewer than those of the pass before, so its time is an upper bound.
         (None, Some(pass)) if !entry.cold => pass.duration_ms,
         (None, _) => time_of(size),
     };

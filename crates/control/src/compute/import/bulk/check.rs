@@ -182,13 +182,21 @@ impl Checker<'_> {
         checked.errors = source.obstacles(!checked.cold, own_snapshot.as_deref());
         let exports =
             !checked.cold && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
-        checked.errors.extend(source.access_errors(!checked.cold, exports));
+        checked.errors.extend(source.access_errors(!checked.cold, exports, false));
         let report = known.and_then(|entry| self.plan.status.report(entry));
         if exports && report.is_none_or(|report| report.last_pass.is_none()) {
             checked.errors.extend(source.check_space_before_export().err());
         }
 
         checked.warnings = warnings(spec, source, cold_reason);
+        if checked.errors.is_empty() {
+            let at_cutover = source.access_errors(!checked.cold, exports, true).into_iter();
+            checked.warnings.extend(
+                at_cutover.map(|error| {
+                    format!("{error}; shut the source down by hand before the cutover")
+                }),
+            );
+        }
         let is_trusted = report.is_some_and(|report| report.tracking_trusted);
         if !is_trusted && source.tracks_changes && !checked.cold && !spec.verify {
             checked.warnings.push(INHERITED_TRACKING.to_owned());

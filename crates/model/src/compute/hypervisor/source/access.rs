@@ -29,24 +29,25 @@ pub struct SourceAccess {
 }
 
 impl SourceVm {
-    /// What the hypervisor would refuse during a plan. A `warm` copy reads while the VM runs.
-    pub fn access_errors(&self, warm: bool, export_snapshot: bool) -> Vec<Error> {
-        let is_running = self.power == PowerState::Running;
+    /// What the hypervisor would refuse during a plan. A `warm` copy reads while the VM runs. Until
+    /// the `cutover`, its owner may still shut it down by hand.
+    pub fn access_errors(&self, warm: bool, export_snapshot: bool, cutover: bool) -> Vec<Error> {
+        let needs_shutdown = cutover && self.power == PowerState::Running;
         let mut errors: Vec<Error> = self.access.read_error.iter().cloned().collect();
 
         let mut missing = self.access.missing_privileges.clone();
         missing.retain(|privilege| match *privilege {
             ENABLE_TRACKING => warm && !self.tracks_changes,
-            POWER_OFF | POWER_ON => is_running,
+            POWER_OFF | POWER_ON => needs_shutdown,
             EXPORT => export_snapshot || self.needs_export(),
             _ => warm,
         });
         if !missing.is_empty() {
             let message = format!("the hypervisor's user lacks {}", missing.join(", "));
-            errors.push(Error::conflict(message).hint("add that to its role on the source"));
+            errors.push(Error::conflict(message).hint("grant them on the source VM in vSphere"));
         }
 
-        if self.access.read_only && (warm || is_running) {
+        if self.access.read_only && (warm || needs_shutdown) {
             let message = "the host's free licence allows no snapshot or shutdown through the API";
             let hint = "shut the source down by hand, and use a plan with --cold";
             errors.push(Error::conflict(message).hint(hint));

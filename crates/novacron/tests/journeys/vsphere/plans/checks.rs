@@ -159,7 +159,10 @@ fn a_free_licence_allows_only_the_cold_copy_of_a_stopped_vm() {
     fixture.control("free-licence");
     fixture.create_plan("--vm db,old --cold");
 
-    let check = failed_check(&fixture);
-    assert!(check.contains("db: the host's free licence"), "{check}");
-    assert!(!check.contains("error: old"), "{check}");
+    let check = fixture.run("import-plan check wave");
+    assert_eq!(check.matches("the host's free licence").count(), 1, "{check}");
+
+    fixture.run("import-plan start wave");
+    let error = fixture.fails_with(1, "import-plan cutover wave");
+    assert!(error.contains("free licence"), "{error}");
 }
