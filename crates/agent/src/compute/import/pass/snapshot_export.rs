@@ -15,6 +15,8 @@ use crate::compute::import::job::Job;
 use crate::compute::import::transfer::set_checkpoint;
 
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// The snapshot may fill its datastore while the free space is unknown.
+const SPACE_FAILURES_MAX: u32 = 10;
 
 /// Fails if a disk is still to be exported, and the datastores lack the space for that.
 pub(super) async fn check_space(
@@ -83,16 +85,20 @@ fn check_tracking(job: &mut Job, pass: &Pass<'_>) -> Result<()> {
 
 /// Returns when a datastore of the source is nearly full.
 async fn wait_for_shortage(export: &dyn RemoteExport, source: &SourceVm) -> Error {
+    let mut failures = 0;
     loop {
         sleep(SPACE_POLL_INTERVAL).await;
         match inspect_space(export, &source.id).await {
             Ok(current) => {
+                failures = 0;
                 if let Err(shortage) = current.check_space_during_export() {
                     return shortage;
                 }
             }
-            // An outage that lasts ends the export, whose lease must be renewed.
-            Err(error) => tracing::warn!(%error, "cannot read the free space of a datastore"),
+            Err(_) if failures < SPACE_FAILURES_MAX => failures += 1,
+            Err(error) => {
+                return Error::conflict(format!("cannot read the datastores' free space: {error}"));
+            }
         }
     }
 }
