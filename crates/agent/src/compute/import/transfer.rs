@@ -140,8 +140,10 @@ pub(super) async fn copy_ranges(
     let mut pieces = delta.pieces();
     let mut in_flight = FuturesOrdered::new();
     let mut next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
+    let mut is_draining = false;
     loop {
-        while in_flight.len() < PIECES_IN_FLIGHT
+        while !is_draining
+            && in_flight.len() < PIECES_IN_FLIGHT
             && let Some((piece, is_copied)) = pieces.next()
         {
             let length = if is_copied { piece.end - piece.start } else { 0 };
@@ -166,6 +168,12 @@ pub(super) async fn copy_ranges(
         // Before `kept`, the earlier checkpoint still says more.
         if let Some(disk) = disk.filter(|_| end >= delta.kept && Instant::now() >= next_checkpoint)
         {
+            // During a slow flush, unfinished pieces would keep the host's permits from other plans.
+            is_draining = !in_flight.is_empty();
+            if is_draining {
+                continue;
+            }
+
             writer.disk.flush().await?;
             set_checkpoint(job, disk, source.change_id(), end);
             job.save().await?;
