@@ -32,6 +32,7 @@ use crate::storage::pool::Pool;
 use crate::storage::volume_lock::VolumeLockGuard;
 
 const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// Shorter passes say little about the rate.
 const RATE_SAMPLE_MIN: u64 = 16 << 20;
 
@@ -369,7 +370,11 @@ impl<'a> Pass<'a> {
             if let Some((remote, _)) = &disk.file
                 && remote.is_locked().await?
             {
-                return Ok(true);
+                // A busy host gives the same status, but not for long.
+                sleep(LOCK_CONFIRMATION_DELAY).await;
+                if remote.is_locked().await? {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
