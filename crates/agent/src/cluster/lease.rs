@@ -123,7 +123,7 @@ impl LeaseStates {
     pub fn check(&self, number: u64) -> Result<()> {
         match self.now() {
             LeaseState::Leased(lease) if lease.number == number => Ok(()),
-            _ => Err(Error::unavailable("the node has lost contact with the cluster")),
+            _ => Err(lease_lost()),
         }
     }
 
@@ -255,4 +255,9 @@ impl LeaseWriter<'_> {
             stop_guests::wake_all_vms(self.node, &self.node.store.snapshot());
         }
     }
+}
+
+/// The error of an effect whose lease has ended since it was decided.
+pub(crate) fn lease_lost() -> Error {
+    Error::unavailable("the node has lost contact with the cluster")
 }

@@ -16,6 +16,7 @@ use super::view::{Effect, GuestLease};
 use super::{
     bridges, claim, hotplug, machine, migration_effects, observe, snapshot, snapshot_memory,
 };
+use crate::cluster::lease::lease_lost;
 use crate::node::{Node, project_of};
 use crate::report;
 
@@ -221,8 +222,7 @@ async fn register_and_resume(context: EffectContext<'_>, paused: bool) -> Result
 
 pub(super) async fn resume(context: EffectContext<'_>) -> Result<()> {
     if context.lease.needed {
-        let none = || Error::unavailable("the node has lost contact with the cluster");
-        context.node.leases.check(context.lease.held.ok_or_else(none)?)?;
+        context.node.leases.check(context.lease.held.ok_or_else(lease_lost)?)?;
     }
     // Here and not at the start, so that a guest that a crashed daemon left paused gets it too.
     let nics = context.runtime.hardware.as_ref().map_or(&[][..], |hardware| &hardware.nics);

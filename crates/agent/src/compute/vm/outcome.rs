@@ -6,6 +6,7 @@ use novacron_model::task::Action;
 
 use super::view::{ActorState, Effect, Unpluggable, View};
 use super::{hotplug_plan, io_recovery, running, stopped};
+use crate::cluster::lease::lease_lost;
 
 /// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
 /// observes again before its next decision.
@@ -25,6 +26,8 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         Effect::Resume if running::stop_wanted(view).is_some() => {
             local_state.woken = Some(view.stop_request());
         }
+        // The hypervisor was not asked, so the guest resumes under the next lease.
+        Effect::Resume if error == Some(&lease_lost()) => {}
         Effect::Pause | Effect::Resume => {
             local_state.tried = Some(view.vm.meta.generation);
             local_state.io_retry = io_recovery::attempt(view);

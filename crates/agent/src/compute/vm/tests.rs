@@ -25,6 +25,7 @@ use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, PowerButtonPress, SnapshotWork,
     Step, StopRequestId, Unready, View,
 };
+use crate::cluster::lease::lease_lost;
 
 use crate::storage::pool::IoRecovery;
 
@@ -321,6 +322,14 @@ fn new_stop_request_presses_the_button_again() {
     fixture.local_state.pressed =
         Some(PowerButtonPress { stop_request, first: long_ago, last: long_ago });
     assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
+}
+
+#[test]
+fn a_resume_that_has_lost_its_lease_is_tried_again() {
+    let fixture = Fixture { guest: Some(guest(Phase::Paused)), ..running() };
+    let (runtime, local_state) = after(&fixture.view(), &Effect::Resume, Some(&lease_lost()));
+    assert_eq!(runtime.failure, None);
+    assert_eq!(Fixture { runtime, local_state, ..fixture }.step(), Step::Do(Effect::Resume));
 }
 
 #[test]
