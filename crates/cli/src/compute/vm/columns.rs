@@ -46,7 +46,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Firmware", |vm| unless_container(vm, firmware(vm))),
     Column::detail("Certificates", super::secure_boot::certificates),
     Column::detail("CPU model", |vm| for_local_machine(vm, hardware::cpu(vm))),
-    Column::detail("Hardware version", hardware::version),
+    Column::detail("Hardware", hardware::version),
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
     Column::detail("TPM", |vm| for_local_machine(vm, tpm(vm))),
@@ -278,6 +278,7 @@ mod tests {
             Preset:      windows
             Firmware:    UEFI with secure boot
             CPU model:   baseline
+            Hardware:    version 1
             TPM:         2.0
             Boot order:  cd0, root
             NUMA:        preferred
@@ -286,7 +287,7 @@ mod tests {
         (vm["spec"]["firmware"], vm["spec"]["tpm"]) = (json!("bios"), json!(false));
         let shown = table::detail_view(NOUN.columns, &fixture(vm), Time(3_600_000));
         assert!(
-            shown.contains("Firmware:    BIOS\nCPU model:   baseline\nTPM:         no\n"),
+            shown.contains("Firmware:    BIOS\nCPU model:   baseline\nHardware:    version 1\nTPM:         no\n"),
             "{shown}"
         );
     }
@@ -339,6 +340,7 @@ mod tests {
             Preset:     linux
             Firmware:   BIOS
             CPU model:  baseline
+            Hardware:   version 1
             TPM:        no
             NUMA:       preferred
             Protected:  no

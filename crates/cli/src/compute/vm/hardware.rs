@@ -111,7 +111,7 @@ pub fn cpu(vm: &Object<Vm>) -> String {
 /// The hardware version; empty for a driver without them.
 pub fn version(vm: &Object<Vm>) -> String {
     let number = vm.spec.hardware_version.unwrap_or(hardware_version::FIRST);
-    text(&vm.spec.driver.is_qemu().then_some(number))
+    text(&vm.spec.driver.is_qemu().then(|| format!("version {number}")))
 }
 
 /// The versioned machine type to which the VM is pinned, or else that of its guest.
