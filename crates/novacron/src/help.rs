@@ -15,7 +15,8 @@ const WIDTH: usize = 100;
 const GROUPS: &[(&str, &str)] = &[
     (
         "VM",
-        "vm launch create clone list search show actions set edit rename revert delete export import",
+        "vm launch create clone list search show actions set edit rename revert enroll-certificates delete \
+         export import",
     ),
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
     ("Guest access", "console screen send-keys exec ssh file"),
