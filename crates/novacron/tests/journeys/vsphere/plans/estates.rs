@@ -99,7 +99,7 @@ fn corrupt_tracking_that_was_already_on_loses_no_data() {
 
         fixture.create_plan(flags);
         let check = fixture.run("import-plan check wave");
-        assert_eq!(check.contains("may be corrupt"), !flags.contains("--cold"), "{check}");
+        assert_eq!(check.contains("may be incomplete"), !flags.contains("--cold"), "{check}");
 
         fixture.run("import-plan start wave");
         fixture.run("import-plan cutover wave");
