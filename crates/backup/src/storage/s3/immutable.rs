@@ -15,7 +15,9 @@ use bytes::Bytes;
 use super::S3Location;
 use super::versions::{Retention, Version, VersionedBucket};
 use crate::error::optional;
-use crate::repository::{CONFIG, INDEX, MARKS, SESSIONS, is_written_once, namespace_directory};
+use crate::repository::{
+    CONFIG, DAMAGED, INDEX, MARKS, MISSING_CHUNKS, SESSIONS, is_written_once, namespace_directory,
+};
 use crate::storage::{Object, ObjectLock, Storage};
 use crate::{Error, Result};
 
@@ -202,8 +204,11 @@ impl Storage for ImmutableS3 {
             return Ok(());
         }
         self.bucket.plain.delete(path).await?;
-        // These names are not used again, and their versions would pile up.
-        if matches!(namespace_directory(path), Some(SESSIONS | MARKS | INDEX)) {
+        // These names are not used again, and their versions would pile up. Some servers add a
+        // delete marker even for an object that never existed.
+        if matches!(namespace_directory(path), Some(SESSIONS | MARKS | INDEX | DAMAGED))
+            && !path.ends_with(MISSING_CHUNKS)
+        {
             self.discard(&self.versions(path).await.unwrap_or_default()).await;
         }
         Ok(())
