@@ -113,6 +113,9 @@ fn seaweedfs_command(directory: &Path, has_tls: bool) -> (Command, u16) {
     command.args(["server", "-s3", "-dir=data", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
     command.args(["-master.peers=none", "-master.telemetry=false", "-s3.port.iceberg=0"]);
     command.envs([("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)]);
+    // Without this identity, no bucket policy applies to unsigned requests.
+    fs::write(directory.join("s3.json"), r#"{"identities": [{"name": "anonymous"}]}"#).unwrap();
+    command.arg("-s3.config=s3.json");
     // Each bucket takes several volumes at once.
     command.args(["-volume.max=100", "-master.volumeSizeLimitMB=1024"]);
     if has_tls {
