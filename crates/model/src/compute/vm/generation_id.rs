@@ -9,7 +9,8 @@ use uuid::Uuid;
 use crate::Time;
 
 /// The VM's section with the time at which its latest rollback was requested. The API never returns
-/// it. Writer: whoever rolls the disks back, which excludes a guest and any other writer.
+/// it. The agent writes it for a snapshot restore, and admission for an in-place restore or the
+/// promotion of a stale replica. The VM is stopped in each case.
 pub const ROLLED_BACK_AT: &str = "rolled_back_at";
 
 /// The ID of a guest, from the UIDs of its VM and of the volume of its first disk.
