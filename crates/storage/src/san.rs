@@ -168,6 +168,12 @@ impl SanPool {
         mapping::hide_from_udev().await?;
         let group = VolumeGroup::new(uid, lun.device(), &state_dir, coordinator.clone());
         group.ensure(lun.size()?, config.initialization).await?;
+
+        // Another node may have wiped the LUN after this one had read its partition table.
+        if let Err(error) = lun::partitions::unmap(lun.device()).await {
+            tracing::warn!(%error, "cannot remove a former partition of a SAN pool's LUN");
+        }
+
         let volumes = Mutex::default();
         Ok(Self { lun, group, holder, coordinator, prefix, state_dir, staging, qemu_img, volumes })
     }

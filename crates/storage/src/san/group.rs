@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::Coordinator;
 use super::layout::{COLUMNS, Layout, LogicalVolume};
+use super::lun::partitions;
 use crate::block::{tool, volume_prefix};
 use crate::dir::blocking;
 use crate::io_error;
@@ -370,6 +371,9 @@ impl VolumeGroup {
     async fn create(&self, lun: Bytes, initialization: Initialization, lock: &File) -> Result<()> {
         let signature = self.check_vacant(lun, initialization, &[]).await?;
         if signature == Signature::Foreign {
+            partitions::unmap(Path::new(&self.device)).await?;
+
+            // Without `--force`, it refuses a LUN that is mounted or otherwise claimed.
             let mut wipe = Command::new("wipefs");
             wipe.args(["--all", &self.device]);
             tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;

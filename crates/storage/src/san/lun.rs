@@ -3,6 +3,7 @@
 mod iscsi;
 mod multipath;
 mod nvme;
+pub(super) mod partitions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,6 +78,10 @@ async fn run(package: &str, args: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(args);
     tool::run(command, program, package, TOOL_TIMEOUT).await?.text()
+}
+
+async fn settle_udev() -> Result<()> {
+    run("udev", &["udevadm", "settle", "--timeout=20"]).await.map(drop)
 }
 
 pub(super) struct Lun {

@@ -257,3 +257,41 @@ async fn migrate_from_lost_node(cluster: &Cluster, lost: &SanPool, successor: &S
     assert_eq!(lost.claim(uid, &Claim { vm, epoch: 1 }).await.unwrap_err().code, Code::Conflict);
     assert!(timeout(WHILE, lost.device(uid)).await.is_err(), "even with an outdated view");
 }
+
+/// Writes an MBR with a 32 MiB partition of the VMFS type, maps it as udev does, and mounts it.
+const MOUNTED_PARTITION: &str = r"
+    lun=$(echo /dev/mapper/3*)
+    {
+        head -c 446 /dev/zero
+        printf '\x00\x00\x00\x00\xfb\x00\x00\x00\x00\x08\x00\x00\x00\x00\x01\x00'
+        head -c 48 /dev/zero
+        printf '\x55\xaa'
+    } | dd of=$lun conv=fsync
+    udevadm settle
+    kpartx -a -s -p -part $lun
+    modprobe ext4
+    mkfs.ext4 -q $lun-part1
+    mkdir /run/old
+    mount $lun-part1 /run/old
+";
+
+#[tokio::test]
+#[ignore = "needs the packages of the group san"]
+async fn a_partitioned_lun_is_wiped_only_when_unused() {
+    if ran_on_test_host("a_partitioned_lun_is_wiped_only_when_unused", Transport::Iscsi) {
+        return;
+    }
+    let cluster = Cluster::new(Transport::Iscsi.connection(PASSWORD));
+    assert!(cluster.open("a", Never).await.is_err(), "this only logs in");
+
+    shell(MOUNTED_PARTITION);
+    let refused = cluster.open("a", Wipe).await.err().unwrap();
+    assert!(refused.message.ends_with("-part1 is in use"), "{refused}");
+    let refused = cluster.open("a", IfEmpty).await.err().unwrap();
+    assert!(refused.message.contains("a signature of the type dos"), "{refused}");
+
+    shell("umount /run/old");
+    let pool = cluster.open("a", Wipe).await.unwrap();
+    wait_for_paths(&pool, [true, true]).await;
+    assert!(!shell("dmsetup ls").contains("-part1"));
+}

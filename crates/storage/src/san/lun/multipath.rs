@@ -4,7 +4,7 @@ use std::path::Path;
 
 use novacron_model::{Error, Result};
 
-use super::{Disk, entries, run};
+use super::{Disk, entries, run, settle_udev};
 use crate::san::mapping::dmsetup;
 
 const PACKAGE: &str = "multipath-tools";
@@ -35,7 +35,7 @@ pub(super) async fn resolve(path: &Disk, is_required: bool) -> Result<Disk> {
         return Ok(path.clone());
     }
     let node = path.node().display().to_string();
-    run("udev", &["udevadm", "settle", "--timeout=20"]).await?;
+    settle_udev().await?;
     // Debian's multipathd takes only the LUNs that have been registered.
     run(PACKAGE, &["multipath", "-a", &node]).await?;
     let created = run(PACKAGE, &["multipath", &node]).await;
