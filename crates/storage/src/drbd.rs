@@ -16,7 +16,7 @@ mod volumes;
 
 use std::path::{Path, PathBuf};
 
-use novacron_model::storage::pool::LvmPool;
+use novacron_model::storage::pool::{LvmPool, ThinPoolGeometry};
 use novacron_model::{Bytes, Error, Result};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -66,6 +66,10 @@ impl DrbdPool {
 
     pub fn location(&self) -> String {
         self.backing.location()
+    }
+
+    pub async fn geometry(&self) -> Result<Option<ThinPoolGeometry>> {
+        self.backing.geometry().await
     }
 
     pub async fn usage(&self) -> Result<Usage> {

@@ -156,6 +156,8 @@ pub const LARGE_GUESTS: u32 = 6;
 pub const DISK_ALERTS: u32 = 6;
 /// Added ZFS's cache to a node's report, and its record size to that of a pool.
 pub const ZFS_REPORTS: u32 = 6;
+/// Added the chunk and sector sizes to the report of a replicated pool.
+pub const THIN_POOL_GEOMETRY: u32 = 6;
 /// Added a VM's hardware version, and the time of its latest rollback.
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.

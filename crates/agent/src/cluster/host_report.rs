@@ -19,7 +19,7 @@ use novacron_model::{
 };
 use novacron_store::version::{
     DATA_NETWORK, ENCRYPTED_OVERLAY, HOST_OPERATIONS, HOST_PORT_POLICY, OVERLAY_EXCLUSION,
-    REPORTED_BRIDGES, UPLINKS, ZFS_REPORTS,
+    REPORTED_BRIDGES, THIN_POOL_GEOMETRY, UPLINKS, ZFS_REPORTS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
@@ -288,6 +288,9 @@ async fn report_pool(
     if let Some(mount) = usage.mount.as_mut().filter(|_| !node.has_version(ZFS_REPORTS)) {
         mount.record_size_bytes = None;
     }
+    if !node.has_version(THIN_POOL_GEOMETRY) {
+        usage.geometry = None;
+    }
     if old.is_some_and(|old| !should_report(old, &usage)) {
         return Ok(());
     }
@@ -334,6 +337,7 @@ fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
         || old.error != new.error
         || old.mount != new.mount
         || old.paths != new.paths
+        || old.geometry != new.geometry
 }
 
 async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {

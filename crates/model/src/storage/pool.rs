@@ -15,10 +15,12 @@ use crate::storage::volume::DiskFormat;
 use crate::units::Bytes;
 
 mod backend;
+mod geometry;
 mod san;
 mod tier;
 
 pub use backend::{LvmPool, RbdPool};
+pub use geometry::ThinPoolGeometry;
 pub use san::{SanLock, SanPath, SanSettings, SanTransport};
 pub use tier::{PoolCost, PoolTier};
 
@@ -87,7 +89,10 @@ impl Kind for Pool {
         };
         let no_ha = status.ha_problem().filter(|_| spec.shared);
         let no_ha = no_ha.map(|problem| format!("VMs cannot fail over: {problem}"));
-        status.reason = failed.or(no_ha).or_else(|| status.record_size_advice());
+        status.reason = failed
+            .or(no_ha)
+            .or_else(|| status.chunk_size_advice())
+            .or_else(|| status.record_size_advice());
     }
 }
 
@@ -283,6 +288,10 @@ pub struct PoolUsage {
     /// A node's paths to the LUN of a SAN pool; absent in the total over all nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<SanPath>,
+    /// A node's thin pool below a replicated pool. Absent in the total over all nodes, and before
+    /// cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub geometry: Option<ThinPoolGeometry>,
 }
 
 /// The mounted file system that holds a pool's directory.

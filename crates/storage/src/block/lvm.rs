@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::storage::pool::LvmPool;
+use novacron_model::storage::pool::{LvmPool, ThinPoolGeometry};
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use serde::Deserialize;
@@ -18,7 +18,7 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{Backend, tool};
-use crate::Usage;
+use crate::{Usage, io_error};
 
 /// Longer than the 60 s for which a full thin pool queues I/O.
 const TIMEOUT: Duration = Duration::from_mins(3);
@@ -190,6 +190,37 @@ impl LvmThin {
         text.trim().parse().map(Bytes).map_err(unreadable)
     }
 
+    /// Asks the kernel, which is cheaper than `lvs`. `None` if the thin pool is not active.
+    pub(crate) async fn geometry(&self) -> Result<Option<ThinPoolGeometry>> {
+        let mut command = Command::new("dmsetup");
+        command.args(["table", "--target", "thin-pool"]);
+        // It also fails if an unrelated device is removed meanwhile, but still lists the others.
+        let output = tool::run(command, "dmsetup table", "dmsetup", TIMEOUT).await?;
+        let Some((device, chunk_size_bytes)) = self.parse_pool_table(&output.stdout) else {
+            return output.text().map(|_| None);
+        };
+
+        let path = PathBuf::from(format!("/sys/dev/block/{device}/queue/logical_block_size"));
+        let text = std::fs::read_to_string(&path).map_err(io_error::at(&path, "read"))?;
+        let unreadable = |_| Error::internal(format!("{} holds no number", path.display()));
+        let logical_block_size_bytes = text.trim().parse().map(Bytes).map_err(unreadable)?;
+        Ok(Some(ThinPoolGeometry { chunk_size_bytes, logical_block_size_bytes }))
+    }
+
+    /// The data device and the chunk size in `NAME: START LENGTH thin-pool METADATA DATA SECTORS`.
+    fn parse_pool_table(&self, tables: &str) -> Option<(String, Bytes)> {
+        let name = format!("{}-{}", self.group.replace('-', "--"), self.pool.replace('-', "--"));
+        let table = tables.lines().find_map(|line| {
+            // LVM adds the suffix once the pool has a volume.
+            line.strip_prefix(name.as_str())?.trim_start_matches("-tpool").strip_prefix(':')
+        })?;
+
+        let mut words = table.split_whitespace();
+        let device = words.nth(4)?.to_owned();
+        let sectors: u64 = words.next()?.parse().ok()?;
+        Some((device, Bytes(sectors * 512)))
+    }
+
     fn qualified(&self, name: &str) -> String {
         format!("{}/{name}", self.group)
     }
@@ -339,6 +370,15 @@ mod tests {
             "metadata_percent": "10.00",
         });
         serde_json::from_value::<LogicalVolume>(row).unwrap().pool_usage("vg/thin")
+    }
+
+    #[test]
+    fn the_chunk_size_is_that_of_the_named_pool() {
+        let spec = LvmPool { volume_group: "my-vg".to_owned(), thin_pool: "thin".to_owned() };
+        let tables = "my--vg-thin2: 0 8192 thin-pool 253:4 253:5 128 0 0\n\
+                      my--vg-thin-tpool: 0 8192 thin-pool 253:0 253:1 4096 0 0\n";
+        let parsed = LvmThin::new(&spec).parse_pool_table(tables);
+        assert_eq!(parsed, Some(("253:1".to_owned(), Bytes::mib(2))));
     }
 
     #[test]

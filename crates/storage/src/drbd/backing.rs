@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use novacron_model::storage::pool::LvmPool;
+use novacron_model::storage::pool::{LvmPool, ThinPoolGeometry};
 use novacron_model::storage::replication::DEVICE_ALIGNMENT;
 use novacron_model::{Bytes, Error, Result};
 use tokio::sync::OnceCell;
@@ -43,6 +43,10 @@ impl Backing {
 
     pub fn location(&self) -> String {
         self.thin.location()
+    }
+
+    pub async fn geometry(&self) -> Result<Option<ThinPoolGeometry>> {
+        self.thin.geometry().await
     }
 
     pub async fn usage(&self) -> Result<Usage> {

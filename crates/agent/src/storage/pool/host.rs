@@ -160,6 +160,7 @@ impl Pool for Dir {
             error: None,
             mount,
             paths: Vec::new(),
+            geometry: None,
         })
     }
 

@@ -23,7 +23,14 @@ pub(super) struct Replicated(pub DrbdPool);
 impl Pool for Replicated {
     async fn usage(&self) -> Result<PoolUsage> {
         let (usage, path) = (self.0.usage().await?, self.0.location());
-        Ok(PoolUsage { path, total: usage.total, free: usage.free, ..PoolUsage::default() })
+        let geometry = self.0.geometry().await?;
+        Ok(PoolUsage {
+            path,
+            total: usage.total,
+            free: usage.free,
+            geometry,
+            ..PoolUsage::default()
+        })
     }
 
     fn volumes(&self) -> &dyn VolumeStore {

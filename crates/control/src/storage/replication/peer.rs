@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use novacron_model::cluster::node::NodeState;
+use novacron_model::storage::pool::ThinPoolGeometry;
 use novacron_model::storage::replication::ReplicaReport;
 use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Seconds, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
@@ -30,11 +31,22 @@ pub(crate) fn free_space(pool: &Object<Pool>, node: &str) -> Option<Bytes> {
     pool.status.on(node).filter(|usage| usage.error.is_none()).map(|usage| usage.free)
 }
 
-/// The space that new copies of these volumes take in one pool.
-pub(crate) fn used_in(pool: &Object<Pool>, volumes: &[ReplicatedVolume]) -> Bytes {
+/// The space that new copies of these volumes take in one pool on `node`.
+fn required_space(pool: &Object<Pool>, volumes: &[ReplicatedVolume], node: &Name) -> Bytes {
+    let geometry = pool.status.geometry_on(node.as_str());
+    let resyncs_thinly = geometry.is_none_or(ThinPoolGeometry::resyncs_thinly);
+    let copy_size = |replicated: &ReplicatedVolume| {
+        let placement = &replicated.placement;
+        let is_first_peer = placement.skips_initial_sync && replicated.secondary().is_none();
+        if resyncs_thinly || is_first_peer || placement.nodes.contains(node) {
+            replicated.volume.status.data.as_ref().map_or(0, |data| data.used.0)
+        } else {
+            replicated.set.device_size.0
+        }
+    };
+
     let in_pool = volumes.iter().filter(|volume| volume.placement.pool.as_str() == pool.name());
-    let data = in_pool.filter_map(|replicated| replicated.volume.status.data.as_ref());
-    Bytes(data.map(|data| data.used.0).sum())
+    Bytes(in_pool.map(copy_size).sum())
 }
 
 /// Whether the primary can be the source of a new copy.
@@ -63,7 +75,7 @@ pub(crate) fn obstacle(
             format!("it is not ready, or cannot access pool \"{pool_name}\"")
         } else if replicated.placement.removing.contains(node) {
             format!("it still has an earlier copy of volume \"{name}\", which is to be deleted")
-        } else if free_space(&pool, node.as_str()) <= Some(used_in(&pool, volumes)) {
+        } else if free_space(&pool, node.as_str()) <= Some(required_space(&pool, volumes, node)) {
             format!("its pool \"{pool_name}\" has no space for another copy")
         } else {
             continue;
