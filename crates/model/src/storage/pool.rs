@@ -91,6 +91,7 @@ impl Kind for Pool {
         let no_ha = no_ha.map(|problem| format!("VMs cannot fail over: {problem}"));
         status.reason = failed
             .or(no_ha)
+            .or_else(|| status.sector_size_advice())
             .or_else(|| status.chunk_size_advice())
             .or_else(|| status.record_size_advice());
     }

@@ -44,6 +44,9 @@ pub(super) fn choose<'a>(
     let candidates = cache.candidate_nodes().iter().rev().filter(|candidate| {
         candidate.name.as_str() != primary.name()
             && candidate.unschedulable.is_none()
+            && !new_pools(request.constraints).any(|pool| {
+                pool.status.sector_sizes_differ(primary.name(), candidate.name.as_str())
+            })
             && least_free(candidate).is_some_and(|free| free.0 > 0)
     });
     let fits = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
@@ -56,6 +59,16 @@ pub(super) fn choose<'a>(
 
 /// Why a VM with `ha: restart` stays pending although it fits on `primary`.
 pub(super) fn missing_reason(constraints: &PlacementConstraints, primary: &str) -> String {
+    for pool in new_pools(constraints) {
+        if pool.status.has_unique_sector_size(primary) {
+            return format!(
+                "no other node in pool \"{}\" has the sector size of \"{primary}\", and \
+                 `ha: restart` requires a second copy",
+                pool.name()
+            );
+        }
+    }
+
     let pool = new_pools(constraints).next().map(Object::name).unwrap_or_default();
     format!(
         "no node besides \"{primary}\" has space in pool \"{pool}\" and could restart the VM, \

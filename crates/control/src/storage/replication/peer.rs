@@ -67,12 +67,16 @@ pub(crate) fn obstacle(
     for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
         let pool = replicated.pool(state)?;
         let (name, pool_name) = (replicated.volume.name(), pool.name());
+        let has_other_sectors =
+            |primary: &Name| pool.status.sector_sizes_differ(primary.as_str(), node.as_str());
         let reason = if !can_fill_copy(state, replicated) {
             format!("the primary copy of volume \"{name}\" is stale, failed or out of reach")
         } else if replicated.set.is_unconfirmed {
             format!("the primary of volume \"{name}\" has not confirmed that its copy works")
         } else if !is_up(state, &pool, node) {
             format!("it is not ready, or cannot access pool \"{pool_name}\"")
+        } else if replicated.primary().is_some_and(has_other_sectors) {
+            format!("its disks in pool \"{pool_name}\" have another sector size than the primary's")
         } else if replicated.placement.removing.contains(node) {
             format!("it still has an earlier copy of volume \"{name}\", which is to be deleted")
         } else if free_space(&pool, node.as_str()) <= Some(required_space(&pool, volumes, node)) {

@@ -31,6 +31,32 @@ impl PoolStatus {
         self.on(node)?.geometry
     }
 
+    /// Whether two nodes are known to have different sector sizes. DRBD passes a 512-byte write on
+    /// to a peer with 4 KiB sectors, whose disk rejects it and is detached.
+    pub fn sector_sizes_differ(&self, first: &str, second: &str) -> bool {
+        let size = |node: &str| self.geometry_on(node).map(|found| found.logical_block_size_bytes);
+        size(first).zip(size(second)).is_some_and(|(first, second)| first != second)
+    }
+
+    /// Whether the pool works on other nodes, and all of them have another sector size.
+    pub fn has_unique_sector_size(&self, node: &str) -> bool {
+        let working = self.nodes.iter().filter(|report| report.usage.error.is_none());
+        let names = working.map(|report| report.node.as_str());
+        let mut others = names.filter(|other| *other != node).peekable();
+        others.peek().is_some() && others.all(|other| self.sector_sizes_differ(node, other))
+    }
+
+    pub(super) fn sector_size_advice(&self) -> Option<String> {
+        let reports = self.nodes.iter().filter(|report| report.usage.geometry.is_some());
+        let mut nodes = reports.map(|report| report.node.as_str());
+        let first = nodes.next()?;
+        let second = nodes.find(|node| self.sector_sizes_differ(first, node))?;
+        Some(format!(
+            "nodes \"{first}\" and \"{second}\" have different sector sizes, and cannot hold \
+             copies of the same volume; compare `lsblk -o NAME,LOG-SEC`"
+        ))
+    }
+
     pub(super) fn chunk_size_advice(&self) -> Option<String> {
         self.nodes.iter().find_map(|PoolNode { node, usage }| {
             let geometry = usage.geometry.filter(|geometry| !geometry.resyncs_thinly())?;

@@ -191,3 +191,31 @@ fn a_copy_that_waits_for_its_deletion_is_not_opened_again() {
         Ok(())
     });
 }
+
+/// LVM picks 2 MiB chunks for a pool above 2 TiB. For the sectors, see the warning "logical block
+/// sizes do not match" in DRBD's `drbd_nl.c`.
+#[test]
+fn large_chunks_are_reported_and_a_4kn_host_gets_no_copy_from_a_512_byte_one() {
+    with_site(Layout::TwoWorkers, |site| {
+        for (host, sector_size) in [("a", 512), ("b", 4096)] {
+            site.host(host)?.run(&format!(
+                "modprobe loop; truncate --size 600M /run/disk
+                 vgcreate -q mixed $(losetup --find --show --sector-size {sector_size} /run/disk)
+                 lvcreate -q --type thin-pool --size 400M --chunksize 2M --name thin mixed"
+            ))?;
+        }
+        site.run(&["pool", "create", "mixed", "--replicated", "--lvm", "mixed/thin"])?;
+        let pool = site.wait_for_pool("mixed")?;
+        for report in items(&pool["status"]["nodes"]) {
+            let expected = (report["node"] != "w").then_some(2 << 20);
+            assert_eq!(report["usage"]["geometry"]["chunk_size_bytes"].as_u64(), expected);
+        }
+
+        site.run(&["volume", "create", "data", "--size", "64MiB", "--pool", "mixed"])?;
+        site.until(&["volume", "show", "data"], "the first copy", has_current_copy)?;
+        let second = other(site.primary("data")?);
+        let refused = site.run(&["volume", "move-replica", "data", "--to", second]).unwrap_err();
+        assert!(refused.to_string().contains("another sector size"), "{refused}");
+        Ok(())
+    });
+}
