@@ -49,8 +49,7 @@ use crate::{QemuImg, Usage, io_error};
 #[derive(Clone)]
 pub enum Connection {
     Iscsi {
-        portals: Vec<SocketAddr>,
-        target: String,
+        paths: Vec<IscsiPath>,
         lun: u16,
         chap: Option<Chap>,
     },
@@ -61,6 +60,13 @@ pub enum Connection {
     },
     /// A device that the host provides, as with Fibre Channel.
     Device(PathBuf),
+}
+
+/// A portal and the target behind it. Some arrays have a target for each port or controller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IscsiPath {
+    pub portal: SocketAddr,
+    pub target: String,
 }
 
 /// The credentials with which an iSCSI initiator logs in.

@@ -158,6 +158,8 @@ pub const DISK_ALERTS: u32 = 6;
 pub const ZFS_REPORTS: u32 = 6;
 /// Added the chunk and sector sizes to the report of a replicated pool.
 pub const THIN_POOL_GEOMETRY: u32 = 6;
+/// Added iSCSI portals that name their own target.
+pub const PORTAL_TARGETS: u32 = 6;
 /// Added a VM's hardware version, and the time of its latest rollback.
 pub const HARDWARE_VERSIONS: u32 = 6;
 /// Added pinned machine types, answer files, and the Secure Boot certificates of VMs.

@@ -184,3 +184,21 @@ fn a_guest_with_a_san_volume_migrates_without_post_copy() {
     assert_eq!(migration.mode, MigrationMode::PreCopy);
     assert!(migration.disks.is_empty());
 }
+
+#[test]
+fn a_portal_names_its_own_target_from_version_6() {
+    let mut world = site();
+    world.add_member("a", 1, MemberRole::Voter);
+    let with_second = |target: &str| {
+        let portals = ["10.0.0.6".to_owned(), format!("10.0.1.6/{target}")];
+        spec(&json!({"portals": portals, "target": "iqn.2026-01.x:a"}))
+    };
+    assert!(world.create::<Pool>("ports", with_second("iqn.2026-01.x:b")).is_err());
+
+    world.activate_version(6);
+    // The last one leads to the LUN of the pool `san`.
+    for refused in ["", "iqn.x/../y", "iqn.2026-01.x:y"] {
+        assert!(world.create::<Pool>("ports", with_second(refused)).is_err(), "{refused}");
+    }
+    world.create::<Pool>("ports", with_second("iqn.2026-01.x:b")).unwrap();
+}

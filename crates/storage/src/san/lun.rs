@@ -157,11 +157,10 @@ impl Lun {
             SanPath { name, error }
         };
         match &self.connection() {
-            Connection::Iscsi { portals, target, lun, .. } => {
-                let of_portal =
-                    |portal| state(format!("{portal}"), iscsi::disk(portal, target, *lun).as_ref());
-                portals.iter().copied().map(of_portal).collect()
-            }
+            Connection::Iscsi { paths, lun, .. } => paths
+                .iter()
+                .map(|path| state(path.portal.to_string(), iscsi::disk(path, *lun).as_ref()))
+                .collect(),
             Connection::NvmeTcp { portals, subsystem, .. } => {
                 portals.iter().map(|portal| nvme::path_state(*portal, subsystem)).collect()
             }
@@ -211,9 +210,9 @@ fn scsi_problem(disk: &Disk) -> Option<String> {
 /// Tries all portals at once, and returns the first error.
 async fn log_in(connection: &Connection) -> Result<()> {
     match connection {
-        Connection::Iscsi { portals, target, lun, chap } => {
-            let scanned = iscsi::scan(portals, target, *lun).await;
-            iscsi::log_in(portals, target, chap.as_ref()).await.and(scanned)
+        Connection::Iscsi { paths, lun, chap } => {
+            let scanned = iscsi::scan(paths, *lun).await;
+            iscsi::log_in(paths, chap.as_ref()).await.and(scanned)
         }
         Connection::NvmeTcp { portals, subsystem, .. } => nvme::connect(portals, subsystem).await,
         Connection::Device(_) => Ok(()),
@@ -222,9 +221,7 @@ async fn log_in(connection: &Connection) -> Result<()> {
 
 fn has_session(connection: &Connection) -> bool {
     match connection {
-        Connection::Iscsi { portals, target, .. } => {
-            portals.iter().any(|portal| iscsi::session(*portal, target).is_some())
-        }
+        Connection::Iscsi { paths, .. } => paths.iter().any(|path| iscsi::session(path).is_some()),
         Connection::NvmeTcp { portals, subsystem, .. } => {
             portals.iter().any(|portal| nvme::controller(*portal, subsystem).is_some())
         }
@@ -235,14 +232,14 @@ fn has_session(connection: &Connection) -> bool {
 /// `None` while the kernel has no device for the LUN.
 async fn find(connection: &Connection) -> Result<Option<Disk>> {
     match connection {
-        Connection::Iscsi { portals, target, lun, .. } => {
+        Connection::Iscsi { paths, lun, .. } => {
             let disks: Vec<Disk> =
-                portals.iter().filter_map(|portal| iscsi::disk(*portal, target, *lun)).collect();
+                paths.iter().filter_map(|path| iscsi::disk(path, *lun)).collect();
             let Some(first) = disks.first() else { return Ok(None) };
             if disks.iter().any(|disk| multipath::wwid(disk) != multipath::wwid(first)) {
                 return Err(Error::unavailable("the portals lead to different LUNs"));
             }
-            multipath::resolve(first, portals.len() > 1).await.map(Some)
+            multipath::resolve(first, paths.len() > 1).await.map(Some)
         }
         Connection::NvmeTcp { subsystem, namespace, .. } => nvme::disk(subsystem, *namespace),
         Connection::Device(path) => {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::process::Command;
 
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
-use novacron_storage::san::{Chap, Connection};
+use novacron_storage::san::{Chap, Connection, IscsiPath};
 
 const TARGET: &str = "iqn.2026-01.com.example:vms";
 const SUBSYSTEM: &str = "nqn.2026-01.com.example:vms";
@@ -75,12 +75,9 @@ impl Transport {
             Self::Iscsi => {
                 let chap =
                     Some(Chap { user: "novacron".to_owned(), password: password.to_owned() });
-                Connection::Iscsi {
-                    portals: portals(3260),
-                    target: TARGET.to_owned(),
-                    lun: 0,
-                    chap,
-                }
+                let to_path = |portal| IscsiPath { portal, target: TARGET.to_owned() };
+                let paths = portals(3260).into_iter().map(to_path).collect();
+                Connection::Iscsi { paths, lun: 0, chap }
             }
             Self::Nvme => Connection::NvmeTcp {
                 portals: portals(4420),

@@ -11,7 +11,7 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::pool::{PoolUsage, SanPath, SanSettings, SanTransport};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
-use novacron_storage::san::{Chap, Connection, Initialization, SanConfig, SanPool};
+use novacron_storage::san::{Chap, Connection, Initialization, IscsiPath, SanConfig, SanPool};
 use novacron_storage::{QemuImg, ReceiveMode};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
@@ -48,7 +48,10 @@ fn connection(settings: &SanSettings) -> Option<Connection> {
     Some(match settings.transport {
         SanTransport::Iscsi => {
             let lun = u16::try_from(number).ok()?;
-            Connection::Iscsi { portals, target: settings.target.clone()?, lun, chap }
+            let pairs = portals.into_iter().zip(settings.portal_targets());
+            let paths =
+                pairs.map(|(portal, target)| IscsiPath { portal, target: target.to_owned() });
+            Connection::Iscsi { paths: paths.collect(), lun, chap }
         }
         SanTransport::NvmeTcp => {
             Connection::NvmeTcp { portals, subsystem: settings.target.clone()?, namespace: number }

@@ -14,7 +14,7 @@ const OTHER_KINDS: [&str; 3] = ["path", "lvm", "rbd"];
 
 #[derive(Debug, Clone, Args, Serialize)]
 pub(super) struct SanFlags {
-    /// Use an iSCSI LUN through these portals, each as IP or IP:PORT
+    /// Use an iSCSI LUN through these portals, each as IP or IP:PORT, and with /IQN if it has its own target
     #[arg(long, value_name = "PORTALS", value_delimiter = ',', group = "portals",
         requires = "target", conflicts_with_all = OTHER_KINDS)]
     iscsi: Vec<String>,

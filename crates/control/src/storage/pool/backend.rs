@@ -7,7 +7,7 @@ use novacron_model::storage::pool::{LvmPool, PoolKind, PoolSpec, RbdPool};
 use novacron_model::storage::replication::ReplicationSettings;
 use novacron_model::{Bytes, Error, Pool, Result, Seconds, Secret};
 use novacron_store::object;
-use novacron_store::version::{POOL_BACKENDS, REPLICATED_POOLS, SAN_POOLS};
+use novacron_store::version::{POOL_BACKENDS, PORTAL_TARGETS, REPLICATED_POOLS, SAN_POOLS};
 
 use super::san_settings;
 use crate::admission::Request;
@@ -73,6 +73,9 @@ pub(super) fn resolve(
     }
     if let Some(san) = &mut spec.san {
         version::require(request.state, SAN_POOLS, "a SAN pool")?;
+        if san.has_portal_targets() {
+            version::require(request.state, PORTAL_TARGETS, "a portal with its own target")?;
+        }
         let old = old.and_then(|old| old.san.as_ref());
         san_settings::check(request.state, san, old)?;
         let stored = old.and_then(|old| old.chap_password.clone());

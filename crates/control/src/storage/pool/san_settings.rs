@@ -74,13 +74,19 @@ fn check_target(san: &SanSettings) -> Result<()> {
     let prefixes: &[&str] = if is_iscsi { &["iqn.", "eui.", "naa."] } else { &["nqn."] };
     let target = san.target.as_deref().unwrap_or_default();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
-    if target.len() > TARGET_MAX
-        || !target.bytes().all(is_allowed)
-        || !prefixes.iter().any(|prefix| target.starts_with(prefix))
-    {
+    let is_valid = |name: &str| {
+        name.len() <= TARGET_MAX
+            && name.bytes().all(is_allowed)
+            && prefixes.iter().any(|prefix| name.starts_with(prefix))
+    };
+    if !is_valid(target) {
         let example = format!("{}2026-01.com.example:vms", prefixes[0]);
         let message = format!("give the target's qualified name, such as {example}");
         return Err(Error::invalid("spec.san.target", message));
+    }
+    if san.has_portal_targets() && !(is_iscsi && san.portal_targets().all(is_valid)) {
+        let message = "only an iSCSI portal can name its own target, as ADDRESS/IQN";
+        return Err(Error::invalid("spec.san.portals", message));
     }
     if is_iscsi && san.lun_number() > ISCSI_LUN_MAX {
         let message = format!("the LUN number must be at most {ISCSI_LUN_MAX}");
@@ -125,7 +131,8 @@ fn check_credential(field: &str, what: &str, text: &str) -> Result<()> {
 
 fn check_unused(state: &Snapshot, san: &SanSettings) -> Result<()> {
     let is_same = |other: &SanSettings| {
-        other.target == san.target
+        let is_shared = |target: &str| other.portal_targets().any(|known| known == target);
+        (other.target == san.target || san.portal_targets().any(is_shared))
             && other.device == san.device
             && other.lun_number() == san.lun_number()
     };

@@ -19,7 +19,7 @@ pub struct SanSettings {
     /// How the nodes reach the LUN.
     pub transport: SanTransport,
     /// The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi`
-    /// and `nvme_tcp`.
+    /// and `nvme_tcp`. An iSCSI portal whose target is not `target` ends with `/IQN`.
     #[serde(default)]
     #[schema(max_items = 16)]
     pub portals: Vec<String>,
@@ -60,10 +60,24 @@ impl SanSettings {
         self.lun.unwrap_or(u32::from(self.transport == SanTransport::NvmeTcp))
     }
 
+    /// Whether a portal names its own target.
+    pub fn has_portal_targets(&self) -> bool {
+        self.portals.iter().any(|portal| portal.contains('/'))
+    }
+
+    /// The target behind each portal, in their order.
+    pub fn portal_targets(&self) -> impl Iterator<Item = &str> {
+        let default = self.target.as_deref().unwrap_or_default();
+        self.portals
+            .iter()
+            .map(move |portal| portal.split_once('/').map_or(default, |(_, own)| own))
+    }
+
     /// `None` if a portal is not an address.
     pub fn portal_addresses(&self) -> Option<Vec<SocketAddr>> {
         let port = if self.transport == SanTransport::NvmeTcp { NVME_TCP_PORT } else { ISCSI_PORT };
         let parse = |portal: &String| {
+            let portal = portal.split_once('/').map_or(portal.as_str(), |(address, _)| address);
             let without_port = || portal.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
             portal.parse().or_else(|_| without_port()).ok()
         };

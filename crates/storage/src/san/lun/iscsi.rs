@@ -1,7 +1,6 @@
 //! Logs in to an iSCSI target with open-iscsi. Its daemon restores a session that has failed.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
@@ -10,7 +9,7 @@ use uuid::Uuid;
 
 use super::{Disk, entries, read, run};
 use crate::io_error;
-use crate::san::Chap;
+use crate::san::{Chap, IscsiPath};
 
 const PACKAGE: &str = "open-iscsi";
 /// Where the distributions keep open-iscsi's records.
@@ -23,21 +22,21 @@ const SETTINGS: [(&str, &str); 2] = [
 ];
 
 /// The session's directory in sysfs.
-pub(super) fn session(portal: SocketAddr, target: &str) -> Option<PathBuf> {
+pub(super) fn session(path: &IscsiPath) -> Option<PathBuf> {
     let has_portal = |connection: &PathBuf| {
         let attributes =
             connection.join("iscsi_connection").join(connection.file_name().unwrap_or_default());
-        read(&attributes.join("persistent_address")).parse() == Ok(portal.ip())
-            && read(&attributes.join("persistent_port")).parse() == Ok(portal.port())
+        read(&attributes.join("persistent_address")).parse() == Ok(path.portal.ip())
+            && read(&attributes.join("persistent_port")).parse() == Ok(path.portal.port())
     };
     entries(Path::new("/sys/class/iscsi_session"), "session").into_iter().find(|session| {
-        read(&session.join("targetname")) == target
+        read(&session.join("targetname")) == path.target
             && entries(&session.join("device"), "connection").iter().any(has_portal)
     })
 }
 
-pub(super) fn disk(portal: SocketAddr, target: &str, lun: u16) -> Option<Disk> {
-    let targets = entries(&session(portal, target)?.join("device"), "target");
+pub(super) fn disk(path: &IscsiPath, lun: u16) -> Option<Disk> {
+    let targets = entries(&session(path)?.join("device"), "target");
     let mut units = targets.iter().flat_map(|target| entries(target, ""));
     let unit = units.find(|unit| unit.to_string_lossy().ends_with(&format!(":{lun}")))?;
     let disk = Disk::from_path(entries(&unit.join("block"), "").first()?);
@@ -52,49 +51,56 @@ fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
 }
 
 /// Leaves working sessions alone, also those of the operator.
-pub(super) async fn log_in(
-    portals: &[SocketAddr],
-    target: &str,
-    chap: Option<&Chap>,
-) -> Result<()> {
-    for portal in portals {
-        if session(*portal, target).is_some_and(|session| is_outdated(&session, chap)) {
-            iscsiadm(*portal, target, &["--logout"]).await?;
+pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<()> {
+    for path in paths {
+        if session(path).is_some_and(|session| is_outdated(&session, chap)) {
+            iscsiadm(path, &["--logout"]).await?;
         }
     }
-    let missing: Vec<SocketAddr> =
-        portals.iter().copied().filter(|portal| session(*portal, target).is_none()).collect();
-    for portal in &missing {
-        configure(*portal, target, chap).await?;
+    let missing: Vec<&IscsiPath> = paths.iter().filter(|path| session(path).is_none()).collect();
+    for path in &missing {
+        configure(path, chap).await?;
     }
-    let logins = missing.iter().map(|portal| async move {
-        let result = iscsiadm(*portal, target, &["--login"]).await;
-        result.map_err(|error| Error {
-            message: format!("portal {portal}: {}", error.message),
-            ..error
-        })
-    });
+    let mut logins = Vec::new();
+    for path in missing {
+        logins.push(start_session(path));
+    }
     join_all(logins).await.into_iter().collect()
 }
 
+/// Logs in with the settings in open-iscsi's record.
+async fn start_session(path: &IscsiPath) -> Result<()> {
+    let result = iscsiadm(path, &["--login"]).await;
+    result.map_err(|error| Error {
+        message: format!("portal {}: {}", path.portal, error.message),
+        ..error
+    })
+}
+
 /// Finds a LUN that the array has mapped since the login.
-pub(super) async fn scan(portals: &[SocketAddr], target: &str, lun: u16) -> Result<()> {
-    let lacking = portals.iter().filter(|portal| disk(**portal, target, lun).is_none());
-    for session in lacking.filter_map(|portal| session(*portal, target)) {
-        let name = session.file_name().unwrap_or_default().to_string_lossy();
-        let id = name.trim_start_matches("session");
-        run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, "--rescan"]).await?;
+pub(super) async fn scan(paths: &[IscsiPath], lun: u16) -> Result<()> {
+    for path in paths {
+        if disk(path, lun).is_none() {
+            rescan(path).await?;
+        }
     }
     Ok(())
 }
 
-async fn iscsiadm(portal: SocketAddr, target: &str, args: &[&str]) -> Result<()> {
-    let portal = portal.to_string();
-    let node = ["iscsiadm", "--mode", "node", "--targetname", target, "--portal", &portal];
+async fn rescan(path: &IscsiPath) -> Result<()> {
+    let Some(session) = session(path) else { return Ok(()) };
+    let name = session.file_name().unwrap_or_default().to_string_lossy();
+    let id = name.trim_start_matches("session");
+    run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, "--rescan"]).await.map(drop)
+}
+
+async fn iscsiadm(path: &IscsiPath, args: &[&str]) -> Result<()> {
+    let portal = path.portal.to_string();
+    let node = ["iscsiadm", "--mode", "node", "--targetname", &path.target, "--portal", &portal];
     run(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await.map(drop)
 }
 
-async fn configure(portal: SocketAddr, target: &str, chap: Option<&Chap>) -> Result<()> {
+async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
     // `iscsiadm` takes a password only on its command line, which every user can read.
     let placeholder = Uuid::now_v7().simple().to_string();
     let mut settings = SETTINGS.to_vec();
@@ -105,9 +111,9 @@ async fn configure(portal: SocketAddr, target: &str, chap: Option<&Chap>) -> Res
     }
     let mut update = vec!["--op", "update"];
     update.extend(settings.iter().flat_map(|(name, value)| ["--name", name, "--value", value]));
-    iscsiadm(portal, target, &["--op", "new"]).await?;
-    iscsiadm(portal, target, &update).await?;
-    chap.map_or(Ok(()), |chap| store_password(target, &placeholder, &chap.password))
+    iscsiadm(path, &["--op", "new"]).await?;
+    iscsiadm(path, &update).await?;
+    chap.map_or(Ok(()), |chap| store_password(&path.target, &placeholder, &chap.password))
 }
 
 /// A record is a file, or a directory with one file for each interface. Only root can read it.
