@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::BoxFuture;
 use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
+use novacron_model::storage::pool::SanDiscovery;
 use novacron_model::{Bytes, Error, Result};
 
 use crate::agents::ByteStream;
@@ -49,6 +51,8 @@ pub struct ApiConfig {
     pub backup: Download,
     /// Produces a support bundle.
     pub support_bundle: Download,
+    /// Lists the LUNs of an iSCSI array from this node.
+    pub discover_luns: Option<DiscoverLuns>,
     /// Reads the VMs of remote hypervisors.
     pub sources: Option<Arc<dyn crate::sources::Sources>>,
     /// Connects to the APIs of other nodes.
@@ -72,6 +76,10 @@ pub struct ApiConfig {
 }
 
 pub type Download = Arc<dyn Fn() -> Result<ByteStream> + Send + Sync>;
+
+/// Takes the portals, and the CHAP user and password.
+pub type DiscoverLuns =
+    fn(Vec<SocketAddr>, Option<[String; 2]>) -> BoxFuture<'static, SanDiscovery>;
 
 pub type StoreSpace = Arc<dyn Fn() -> (Bytes, bool) + Send + Sync>;
 
@@ -114,6 +122,7 @@ impl ApiConfig {
                 Err(Error::unsupported("this node cannot create a support bundle")
                     .hint("run the command on a voter"))
             }),
+            discover_luns: None,
             sources: None,
             nodes: Arc::new(NoPeers),
             upstream: None,

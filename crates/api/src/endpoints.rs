@@ -23,6 +23,7 @@ pub(crate) mod objects;
 mod placement;
 mod predictions;
 mod providers;
+mod san;
 mod search;
 mod sessions;
 pub(crate) mod system;
@@ -58,6 +59,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         placement::operations,
         predictions::operations,
         providers::operations,
+        san::operations,
         search::operations,
         sessions::operations,
         system::operations,

@@ -150,7 +150,7 @@ pub enum Command {
     Dr(backup::dr::DrCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
-    Pool(Box<StandardCommand<novacron_model::Pool>>),
+    Pool(Box<storage::pool::PoolCommand>),
     /// Move volumes between fast and slow pools by their predicted I/O
     #[command(subcommand)]
     Tiering(storage::tiering::TieringCommand),
@@ -318,7 +318,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Repository(command) => backup::repository::run(&session, command).await,
         Command::ImportPlan(command) => compute::import_plan::run(&session, *command).await,
         Command::Dr(command) => backup::dr::run(&session, command).await,
-        Command::Pool(command) => command.run(&session).await,
+        Command::Pool(command) => storage::pool::run(&session, *command).await,
         Command::Tiering(command) => storage::tiering::run(&session, command).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,
         Command::WhatIf(what) => compute::what_if::run(&session, what).await,

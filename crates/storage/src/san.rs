@@ -40,6 +40,7 @@ pub use self::group::Initialization;
 use self::group::VolumeGroup;
 pub use self::layout::Holder;
 use self::lun::Lun;
+pub use self::lun::discover_luns;
 use self::mapping::Mapping;
 use crate::block::volume_prefix;
 use crate::staging::Staging;

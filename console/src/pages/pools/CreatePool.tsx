@@ -8,6 +8,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
+import { LunPicker } from './LunPicker'
 import { LunFields, SanAccessFields, sanFlagsOf, sanFormOf, sanSpecOf, type SanForm } from './san'
 
 const KINDS: Choice<Schemas['PoolKind']>[] = [
@@ -151,6 +152,7 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
             <>
               <LunFields values={form} set={set} problem={problem} />
               <SanAccessFields values={form} set={set} problem={problem} />
+              {form.transport === 'iscsi' && <LunPicker values={form} set={set} />}
             </>
           )}
           <TierFields values={form} set={set} problem={problem} />

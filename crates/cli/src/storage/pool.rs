@@ -1,12 +1,13 @@
 //! `novacron pool …`
 
+mod discover;
 mod san;
 
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use novacron_model::storage::pool::PoolCost;
 use novacron_model::{Bytes, Object, Pool, Seconds};
 use serde::Serialize;
@@ -16,10 +17,26 @@ use self::san::{SanCredentials, SanFlags};
 use crate::args::{bandwidth, put, typed};
 use crate::failure::{Failure, Result};
 use crate::prompt;
+use crate::session::Session;
 use crate::table::{Column, duration, lines, size, text};
-use crate::verbs::{Help, Resource};
+use crate::verbs::{Help, Resource, StandardCommand};
 
 const KEY_FILE_MAX: u64 = 64 << 10;
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum PoolCommand {
+    #[command(flatten)]
+    Standard(Box<StandardCommand<Pool>>),
+    /// List the targets and LUNs of an iSCSI array
+    Discover(discover::DiscoverArgs),
+}
+
+pub async fn run(session: &Session, command: PoolCommand) -> Result<()> {
+    match command {
+        PoolCommand::Standard(command) => command.run(session).await,
+        PoolCommand::Discover(args) => discover::run(session, args).await,
+    }
+}
 
 impl Resource for Pool {
     const HELP: Help = Help {

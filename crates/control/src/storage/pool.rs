@@ -8,6 +8,7 @@ use novacron_model::storage::pool::{self, SanLock};
 use novacron_model::{Bytes, Error, Kind, Name, Object, Pool, Result, Secret, Volume};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
+pub use self::san_settings::check_san_discovery;
 use super::san;
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_immutable, display_keys};
 use crate::index::{self, row};

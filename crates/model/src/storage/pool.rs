@@ -21,7 +21,9 @@ mod tier;
 
 pub use backend::{LvmPool, RbdPool};
 pub use geometry::ThinPoolGeometry;
-pub use san::{SanLock, SanPath, SanSettings, SanTransport};
+pub use san::{
+    DiscoveredLun, SanDiscovery, SanDiscoveryRequest, SanLock, SanPath, SanSettings, SanTransport,
+};
 pub use tier::{PoolCost, PoolTier};
 
 /// Prefix of the per-node status sections: `nodes/NODE`.

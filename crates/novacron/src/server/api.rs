@@ -8,6 +8,7 @@ use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
 use novacron_node::agents::LocalAgents;
 use novacron_node::{history, support};
+use novacron_storage::san::{Chap, discover_luns};
 use tracing::info;
 
 use super::{Node, Role};
@@ -49,6 +50,10 @@ fn role_config(node: &Node) -> ApiConfig {
             ApiConfig {
                 support_bundle: Arc::new(move || {
                     Ok(support::bundle(collector.clone(), report.clone()))
+                }),
+                discover_luns: Some(|portals, chap| {
+                    let chap = chap.map(|[user, password]| Chap { user, password });
+                    Box::pin(discover_luns(portals, chap))
                 }),
                 store_space: Arc::new(move || {
                     let health = monitored.health();

@@ -15,6 +15,7 @@ use novacron_model::{Bytes, Error, Result};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
+pub use self::iscsi::discovery::discover_luns;
 use super::Connection;
 use super::mapping::SECTOR;
 use crate::block::tool;

@@ -6,6 +6,7 @@ mod cluster;
 mod host;
 
 use std::fs::File;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::{Bytes, Code};
 use novacron_storage::san::Initialization::{IfEmpty, Never, Wipe};
-use novacron_storage::san::SanPool;
+use novacron_storage::san::{Chap, Connection, IscsiPath, SanPool, discover_luns};
 use novacron_storage::{BackingImage, Claim, CopySource, VolumeRequest};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -258,6 +259,39 @@ async fn migrate_from_lost_node(cluster: &Cluster, lost: &SanPool, successor: &S
     assert!(timeout(WHILE, lost.device(uid)).await.is_err(), "even with an outdated view");
 }
 
+/// Exports the LUN under another name on another port. os-brick's iSCSI connector pairs each portal
+/// with its own IQN for such arrays, in `_get_ips_iqns_luns`.
+const SECOND_TARGET: &str = "
+    tpg=/sys/kernel/config/target/iscsi/iqn.2026-01.com.example:b0/tpgt_1
+    acl=$tpg/acls/iqn.2026-01.com.example:host
+    mkdir -p $tpg/np/127.0.0.4:3260 $tpg/lun/lun_0 $acl/lun_0
+    ln -s /sys/kernel/config/target/core/iblock_0/lun $tpg/lun/lun_0/store
+    ln -s $tpg/lun/lun_0 $acl/lun_0/lun
+    printf novacron > $acl/auth/userid
+    printf open-sesame-42 > $acl/auth/password
+    echo 1 > $tpg/enable
+";
+
+async fn discover_two_targets() -> Connection {
+    shell(SECOND_TARGET);
+    let portals = [2, 4].map(|host| SocketAddr::from(([127, 0, 0, host], 3260)));
+    let refused = discover_luns(portals.to_vec(), None).await;
+    assert!(refused.luns.is_empty() && refused.warnings.len() == 2, "{refused:?}");
+
+    let chap = Some(Chap { user: "novacron".to_owned(), password: PASSWORD.to_owned() });
+    let discovery = discover_luns(portals.to_vec(), chap.clone()).await;
+    assert_eq!(discovery.luns.len(), 1, "{discovery:?}");
+    let found = &discovery.luns[0];
+    assert_eq!(found.portals, ["127.0.0.2:3260", "127.0.0.4:3260/iqn.2026-01.com.example:b0"]);
+    assert_eq!(found.size_bytes, Bytes::gib(2));
+
+    let paths = vec![
+        IscsiPath { portal: portals[0], target: found.target.clone() },
+        IscsiPath { portal: portals[1], target: "iqn.2026-01.com.example:b0".to_owned() },
+    ];
+    Connection::Iscsi { paths, lun: 0, chap }
+}
+
 /// Writes an MBR with a 32 MiB partition of the VMFS type, maps it as udev does, and mounts it.
 const MOUNTED_PARTITION: &str = r"
     lun=$(echo /dev/mapper/3*)
@@ -277,12 +311,15 @@ const MOUNTED_PARTITION: &str = r"
 
 #[tokio::test]
 #[ignore = "needs the packages of the group san"]
-async fn a_partitioned_lun_is_wiped_only_when_unused() {
-    if ran_on_test_host("a_partitioned_lun_is_wiped_only_when_unused", Transport::Iscsi) {
+async fn a_partitioned_lun_with_two_targets_is_discovered_and_wiped_only_when_unused() {
+    if ran_on_test_host(
+        "a_partitioned_lun_with_two_targets_is_discovered_and_wiped_only_when_unused",
+        Transport::Iscsi,
+    ) {
         return;
     }
-    let cluster = Cluster::new(Transport::Iscsi.connection(PASSWORD));
-    assert!(cluster.open("a", Never).await.is_err(), "this only logs in");
+    let cluster = Cluster::new(discover_two_targets().await);
+    assert!(cluster.open("a", Never).await.is_err(), "this only creates the multipath device");
 
     shell(MOUNTED_PARTITION);
     let refused = cluster.open("a", Wipe).await.err().unwrap();

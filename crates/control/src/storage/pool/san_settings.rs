@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use novacron_model::storage::pool::{SanSettings, SanTransport};
+use novacron_model::storage::pool::{SanDiscoveryRequest, SanSettings, SanTransport};
 use novacron_model::{Error, Pool, Result, Secret};
 use novacron_store::{Snapshot, object};
 
@@ -29,6 +29,19 @@ pub(super) fn check(state: &Snapshot, san: &SanSettings, old: Option<&SanSetting
         check_unused(state, san)?;
     }
     Ok(())
+}
+
+/// Validates a discovery, and returns the addresses of its portals.
+pub fn check_san_discovery(request: &SanDiscoveryRequest) -> Result<Vec<SocketAddr>> {
+    let SanDiscoveryRequest { portals, chap_user, chap_password } = request.clone();
+    if !matches!(chap_password, None | Some(Secret::Plain(_))) {
+        return Err(Error::invalid("chap_password", "give the CHAP password as text"));
+    }
+
+    let san = SanSettings { portals, chap_user, chap_password, ..SanSettings::default() };
+    check_portals(&san).map_err(|error| Error::invalid("portals", error.message))?;
+    check_chap(&san).map_err(|error| Error::invalid("chap_user", error.message))?;
+    Ok(san.portal_addresses().unwrap_or_default())
 }
 
 /// Open volumes keep the device that the pool has begun with: the path's own, or a multipath map.

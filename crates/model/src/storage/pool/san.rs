@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::name::Name;
 use crate::secret::Secret;
+use crate::units::Bytes;
 
 const ISCSI_PORT: u16 = 3260;
 const NVME_TCP_PORT: u16 = 4420;
@@ -83,6 +84,44 @@ impl SanSettings {
         };
         self.portals.iter().map(parse).collect()
     }
+}
+
+/// The iSCSI array whose LUNs are to be listed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SanDiscoveryRequest {
+    /// The array's addresses, each as `IP` or `IP:PORT`, one for each path.
+    #[schema(max_items = 16)]
+    pub portals: Vec<String>,
+    /// The CHAP user name with which the node logs in to the targets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chap_user: Option<String>,
+    /// That user's CHAP password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chap_password: Option<Secret>,
+}
+
+/// What an iSCSI array offers to one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SanDiscovery {
+    /// The LUNs, each with all its paths.
+    pub luns: Vec<DiscoveredLun>,
+    /// The portals and targets that could not be read, with the reasons.
+    pub warnings: Vec<String>,
+}
+
+/// A LUN, with the `portals`, `target` and `lun` that a pool on it needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiscoveredLun {
+    /// Its worldwide identifier; empty if it has none.
+    pub wwid: String,
+    /// Its capacity.
+    pub size_bytes: Bytes,
+    /// The portals that lead to it. One whose target is not `target` ends with `/IQN`.
+    pub portals: Vec<String>,
+    /// The IQN of the first portal's target.
+    pub target: String,
+    /// Its number.
+    pub lun: u32,
 }
 
 /// One way from a node to a SAN pool's LUN.

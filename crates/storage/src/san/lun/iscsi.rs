@@ -1,5 +1,7 @@
 //! Logs in to an iSCSI target with open-iscsi. Its daemon restores a session that has failed.
 
+pub(super) mod discovery;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
