@@ -1,6 +1,8 @@
 //! The health of the host's disks, from `smartctl --json`.
 
 mod inventory;
+#[cfg(test)]
+mod recorded;
 
 use std::time::Duration;
 
@@ -20,12 +22,16 @@ const STANDBY_STATUS: u64 = 3;
 const BAD_SECTOR_ATTRIBUTES: [u64; 2] = [5, 197];
 /// The ATA attributes whose normalized value counts an SSD's life down from 100, with the value at
 /// which it ends. Vendors reuse both IDs and names, so both must match smartmontools' `drivedb.h`.
-const LIFE_ATTRIBUTES: [(u64, &str, i64); 4] = [
+const LIFE_ATTRIBUTES: [(u64, &str, i64); 6] = [
+    (169, "Remaining_Lifetime_Perc", 0),
     (177, "Wear_Leveling_Count", 1),
     (202, "Percent_Lifetime_Remain", 0),
     (231, "SSD_Life_Left", 0),
     (233, "Media_Wearout_Indicator", 1),
+    (245, "Percent_Life_Remaining", 0),
 ];
+/// Some Silicon Motion and Phison controllers keep these at 100, and count down the raw value.
+const RAW_LIFE_ATTRIBUTES: [u64; 2] = [169, 231];
 /// Where the ATA device statistics have the used percentage of the endurance.
 const SSD_STATISTICS_PAGE: u64 = 7;
 const ENDURANCE_OFFSET: u64 = 8;
@@ -158,12 +164,18 @@ fn wear_from_statistics(report: &Value) -> Option<i64> {
 }
 
 fn wear_from_attribute(attribute: &Value) -> Option<i64> {
-    let (_, _, last_value) = LIFE_ATTRIBUTES
+    let (id, _, last_value) = LIFE_ATTRIBUTES
         .into_iter()
         .find(|(id, name, _)| attribute["id"] == *id && attribute["name"] == *name)?;
 
     // Outside this range, the disk uses the attribute for something else.
     let life = attribute["value"].as_i64().filter(|life| (last_value..=100).contains(life))?;
+
+    // Other controllers keep zero or a flag in the raw value.
+    let is_raw = life == 100 && RAW_LIFE_ATTRIBUTES.contains(&id);
+    let raw_life =
+        attribute["raw"]["value"].as_i64().filter(|raw| is_raw && (2..100).contains(raw));
+    let life = raw_life.unwrap_or(life);
     Some(if life == last_value { 100 } else { 100 - life })
 }
 
@@ -214,6 +226,15 @@ mod tests {
                 "ata_device_statistics": {"pages": [{"number": 7, "table": [entry]}]},
             });
             assert_eq!(parse("/dev/x", &report).unwrap().wear_percent, Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_raw_life_counts_if_the_normalized_one_stays_at_100() {
+        for (value, raw, expected) in [(100, 70, 30), (100, 0, 0), (100, 1, 0), (90, 10, 10)] {
+            let raw = json!({"value": raw});
+            let attribute = json!({"id": 231, "name": "SSD_Life_Left", "value": value, "raw": raw});
+            assert_eq!(wear_from_attribute(&attribute), Some(expected), "{attribute}");
         }
     }
 

@@ -74,7 +74,7 @@ pub const AREAS: &[Area] = &[
             "novacron-raft-sim",
             "novacron-store",
         ],
-        before: &[phases::REDFISH_TESTS],
+        before: &[phases::REDFISH_TESTS, phases::REDFISH_RECORDINGS],
         ..DEFAULTS
     },
     Area {
@@ -116,6 +116,7 @@ pub const AREAS: &[Area] = &[
         name: "hosts",
         covers: "Uplinks, the data network, updates, the shutdown, host health and support bundles",
         other_tests: Some("test(/^host_operations::/)"),
+        before: &[phases::SMART_RECORDINGS],
         ..DEFAULTS
     },
     Area {

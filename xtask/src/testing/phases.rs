@@ -106,8 +106,18 @@ pub const SEAWEEDFS_TESTS: Phase = Phase::new("S3 tests on SeaweedFS", |shell| {
 
 pub const REDFISH_TESTS: Phase = Phase::new("Redfish emulator", |shell| {
     shell.export_last_line("NOVACRON_REDFISH_SIMULATOR", &["setup/redfish-simulator"])?;
-    shell.run(&ignored_tests("package(novacron-bmc)"))
+    shell.run(&ignored_tests("package(novacron-bmc) - test(/^recorded::/)"))
 });
+
+pub const REDFISH_RECORDINGS: Phase = Phase::new("Redfish recordings", |shell| {
+    shell.run(&ignored_tests("package(novacron-bmc) & test(/^recorded::/)"))
+})
+.with_data_set("redfish");
+
+pub const SMART_RECORDINGS: Phase = Phase::new("SMART recordings", |shell| {
+    shell.run(&ignored_tests("package(novacron-host) & test(/::recorded::/)"))
+})
+.with_data_set("smartctl");
 
 pub const BUILD_PYTHON_CLIENTS: Phase = Phase::new("build the Python package", |shell| {
     shell.export_last_line("NOVACRON_PYTHON_CLIENTS", &["setup/python-clients"])

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a server that cannot start fails the test")]
 
+mod recorded;
 mod server;
 
 use std::time::Duration;
