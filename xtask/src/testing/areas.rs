@@ -103,6 +103,7 @@ pub const AREAS: &[Area] = &[
             "novacron-driver-containerd",
             "novacron-driver-docker",
         ],
+        before: &[phases::BUILD_TEST_HOST],
         ..DEFAULTS
     },
     Area {

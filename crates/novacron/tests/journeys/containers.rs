@@ -1,5 +1,6 @@
 //! The containerd and Docker drivers against Debian's engines, which each test starts itself.
 
+mod cgroup_v2;
 mod contract;
 pub mod fixture;
 mod lifecycle;
