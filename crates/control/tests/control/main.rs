@@ -57,6 +57,7 @@ mod storage_migration;
 mod stored_specs;
 mod tasks;
 mod templates;
+mod thin_pools;
 mod tiering;
 mod tokens;
 mod unreachable_nodes;

@@ -29,6 +29,22 @@ pub(super) fn is_needed(constraints: &PlacementConstraints) -> bool {
     constraints.replicated.is_empty() && new_pools(constraints).next().is_some()
 }
 
+/// A pool in which new volumes on `node` could get no second copy, while those on others could.
+pub(super) fn pool_without_peer<'a>(
+    constraints: &'a PlacementConstraints,
+    node: &str,
+) -> Option<&'a Object<Pool>> {
+    if !is_needed(constraints) {
+        return None;
+    }
+    new_pools(constraints).find(|pool| {
+        let status = &pool.status;
+        let mut working = status.nodes.iter().filter(|report| report.usage.error.is_none());
+        status.has_unique_sector_size(node)
+            && working.any(|report| !status.has_unique_sector_size(report.node.as_str()))
+    })
+}
+
 /// The node for the second copies: preferably one where the VM could run, which `ha: restart`
 /// requires, then one in another zone, then the one with the most free space.
 pub(super) fn choose<'a>(

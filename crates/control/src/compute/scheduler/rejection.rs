@@ -29,6 +29,8 @@ pub(crate) enum Rejection<'a> {
     Pool(&'a str),
     /// This pool has no space for the disks to copy.
     PoolFull(&'a str),
+    /// No other node of this replicated pool has the node's sector size.
+    SectorSize(&'a str),
     /// The node has no current copy of this replicated volume.
     NoReplica(&'a str),
     /// (replicated volume, the node, since when its copy lacks writes)
@@ -71,6 +73,9 @@ impl fmt::Display for Rejection<'_> {
             Self::MissingFeature(_) => f.write_str("it has no UEFI firmware"),
             Self::MissingMachineType(name) => write!(f, "its QEMU has no machine type {name}"),
             Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
+            Self::SectorSize(pool) => {
+                write!(f, "no node in pool \"{pool}\" has its sector size for a second copy")
+            }
             Self::PoolFull(pool) => {
                 write!(f, "its pool \"{pool}\" has no space for the VM's disks")
             }

@@ -6,6 +6,7 @@ use novacron_model::{Bytes, Object, Pool};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 use crate::compute::scheduler::constraints::LocalVolume;
+use crate::compute::scheduler::peer;
 use crate::storage::storage_placement::can_access;
 
 pub(super) fn local_disks<'a>(
@@ -46,6 +47,10 @@ pub(super) fn shared_pools<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
+    if let Some(pool) = peer::pool_without_peer(request.constraints, candidate.name.as_str()) {
+        return Err(Rejection::SectorSize(pool.name()));
+    }
+
     let inaccessible =
         request.constraints.pools.iter().find(|pool| !can_access(pool, candidate.name.as_str()));
     inaccessible.map_or(Ok(()), |pool| Err(Rejection::Pool(pool.name())))
