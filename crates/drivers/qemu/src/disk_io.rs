@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 const L2_CACHE_MAX: Bytes = Bytes::mib(256);
 
 /// The types of file systems in statfs(2).
+const BCACHEFS_SUPER_MAGIC: FsWord = 0xca45_1a4e;
 const BTRFS_SUPER_MAGIC: FsWord = 0x9123_683e;
 const ZFS_SUPER_MAGIC: FsWord = 0x2fc1_2fc1;
 
@@ -48,7 +49,7 @@ impl DiskIo {
             DiskFormat::Raw => None,
         };
 
-        let is_safe = is_device || !needs_stable_buffers(path);
+        let is_safe = is_device || !statfs(path).is_ok_and(|found| needs_cache(found.f_type));
         Self { direct: direct && is_safe && supports_direct(path), io_uring, cluster_size }
     }
 
@@ -77,11 +78,12 @@ impl DiskIo {
 
 /// A guest may change a buffer while it is being written. With direct I/O, Btrfs then stores a wrong
 /// checksum or unequal mirrors (until Linux commits 968f19c5b1b7 and 7c2830f00c3e), and ZFS fails
-/// the write (`zfs_vdev_direct_write_verify` in zfs(4)).
+/// the write (`zfs_vdev_direct_write_verify` in zfs(4)). bcachefs fails a direct write that is not
+/// aligned to its blocks (<https://github.com/koverstreet/bcachefs/issues/791>).
 ///
 /// A shared pool is on these only on its NFS server, whose cache the other nodes write through.
-fn needs_stable_buffers(path: &Path) -> bool {
-    statfs(path).is_ok_and(|found| matches!(found.f_type, BTRFS_SUPER_MAGIC | ZFS_SUPER_MAGIC))
+fn needs_cache(file_system: FsWord) -> bool {
+    matches!(file_system, BCACHEFS_SUPER_MAGIC | BTRFS_SUPER_MAGIC | ZFS_SUPER_MAGIC)
 }
 
 /// Some file systems, such as older tmpfs, refuse to open files for direct I/O.
@@ -106,5 +108,12 @@ mod tests {
     #[test]
     fn a_file_system_without_direct_io_is_detected() {
         assert!(!supports_direct(Path::new("/proc/version")));
+    }
+
+    #[test]
+    fn zfs_and_bcachefs_need_the_cache_but_nfs_does_not() {
+        assert!(needs_cache(ZFS_SUPER_MAGIC));
+        assert!(needs_cache(BCACHEFS_SUPER_MAGIC));
+        assert!(!needs_cache(rustix::fs::NFS_SUPER_MAGIC));
     }
 }
