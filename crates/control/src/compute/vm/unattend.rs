@@ -74,4 +74,27 @@ mod tests {
             assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
         }
     }
+
+    /// Windows Setup is reported to fail on a byte order mark, and on a wrongly declared encoding:
+    /// <https://github.com/cschneegans/unattend-generator/issues/8> and
+    /// <https://github.com/ChrisTitusTech/winutil/pull/1724>.
+    #[test]
+    fn every_windows_encoding_becomes_utf8_without_a_mark() {
+        let body = "\r\n<unattend>Pässword</unattend>\r\n";
+        let expected = format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>{body}");
+
+        for declared in ["utf-8", "UTF-16"] {
+            // A client of the API may send the text as it is.
+            let text = format!("\u{feff}<?xml version='1.0' encoding='{declared}'?>{body}");
+            assert_eq!(normalize(&text).unwrap(), expected);
+
+            // The CLI decodes a file first.
+            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for file in [text.into_bytes(), little, big] {
+                let decoded = novacron_model::text::decode(&file).unwrap();
+                assert_eq!(normalize(&decoded).unwrap(), expected.replace('\r', ""));
+            }
+        }
+    }
 }
