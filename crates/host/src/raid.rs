@@ -129,4 +129,16 @@ pub(crate) mod tests {
         ]);
         assert_eq!(found, ["rpool", "is DEGRADED; see `zpool status tank`"]);
     }
+
+    /// As in <https://github.com/prometheus/node_exporter/issues/500> and
+    /// <https://github.com/prometheus/node_exporter/issues/308>.
+    #[test]
+    fn a_raid0_and_a_mirror_with_a_pending_resync_are_healthy() {
+        let found = summaries(&[
+            ("sys/block/md0/md/array_state", "clean"),
+            ("sys/block/md1/md/array_state", "read-auto"),
+            ("sys/block/md1/md/degraded", "0"),
+        ]);
+        assert_eq!(found, ["/dev/md0", "/dev/md1"]);
+    }
 }
