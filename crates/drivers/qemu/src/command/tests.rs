@@ -310,3 +310,14 @@ fn memory_is_bound_to_host_numa_cells() {
     }
     assert_eq!(json_of(&cmdline, "-object")[1]["policy"], "bind");
 }
+
+/// As in <https://github.com/canonical/lxd/issues/11449>, where a rollback changed both.
+#[test]
+fn a_new_generation_id_keeps_the_smbios_uuid() {
+    let uuid = machine().uid.to_string();
+    for id in [1, 2].map(Uuid::from_u128) {
+        let args = args(&Machine { generation_id: Some(id), ..machine() });
+        assert!(args.windows(2).any(|pair| pair == ["-uuid", uuid.as_str()]), "{args:?}");
+        assert!(json_of(&args, "-device").contains(&json!({"driver": "vmgenid", "guid": id})));
+    }
+}
