@@ -1,6 +1,6 @@
 //! Sources as they are found in real estates, and the work that goes on around them.
 
-use super::{Fixture, MIB, noise};
+use super::{DISK, Fixture, MIB, noise};
 use crate::support::daemon::{eventually, run_on_host};
 
 #[test]
@@ -102,9 +102,49 @@ fn corrupt_tracking_that_was_already_on_loses_no_data() {
         assert_eq!(check.contains("may be incomplete"), !flags.contains("--cold"), "{check}");
 
         fixture.run("import-plan start wave");
+        let check = fixture.run("import-plan check wave");
+        assert_eq!(check.contains("may be incomplete"), !flags.contains("--cold"), "{check}");
+
         fixture.run("import-plan cutover wave");
         fixture.assert_same_disks("db", &source);
     }
+}
+
+#[test]
+fn untracked_writes_to_a_grown_disk_arrive() {
+    let fixture = Fixture::start(&[]);
+    let source = fixture.source("db", "");
+    fixture.create_plan("--vm db");
+    fixture.run("import-plan start wave");
+
+    fixture.set_guest(&source, &format!("grow={}", 2 * DISK));
+    fixture.simulator.write(&source, "offset=2097152&untracked", &noise(1, MIB)).unwrap();
+    fixture.run("import-plan start wave");
+
+    fixture.run("import-plan cutover wave");
+    fixture.assert_same_disks("db", &source);
+}
+
+#[test]
+fn untracked_writes_arrive_after_a_switch_to_a_cold_copy() {
+    let fixture = Fixture::start(&[]);
+    let source = fixture.source("db", "");
+    fixture.create_plan("--vm db");
+    fixture.run("import-plan start wave");
+
+    // Only a VM that has failed is switched.
+    fixture.control("deny?privilege=Datastore.FileManagement");
+    fixture.fails_with(1, "import-plan cutover wave");
+    fixture.wait_for_entry("db", "failed");
+    fixture.control("deny");
+    fixture.run("import-plan set wave --cold");
+    fixture.run("import-plan start wave");
+    assert_eq!(fixture.entry("db")["cold"], true);
+
+    fixture.set_guest(&source, "corrupt=true");
+    fixture.simulator.write(&source, "offset=2097152&untracked", &noise(1, MIB)).unwrap();
+    fixture.run("import-plan cutover wave");
+    fixture.assert_same_disks("db", &source);
 }
 
 #[test]
