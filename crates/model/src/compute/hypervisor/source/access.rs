@@ -55,3 +55,25 @@ impl SourceVm {
         errors
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cutover_of_a_running_source_needs_to_shut_it_down() {
+        let missing_privileges = vec![POWER_OFF, POWER_ON];
+        let unprivileged = SourceAccess { missing_privileges, ..SourceAccess::default() };
+        let free_licence = SourceAccess { read_only: true, ..SourceAccess::default() };
+
+        for access in [unprivileged, free_licence] {
+            let error_count = |power: PowerState, cutover: bool| {
+                let source = SourceVm { power, access: access.clone(), ..SourceVm::default() };
+                source.access_errors(false, false, cutover).len()
+            };
+            assert_eq!(error_count(PowerState::Running, false), 0, "{access:?}");
+            assert_eq!(error_count(PowerState::Running, true), 1, "{access:?}");
+            assert_eq!(error_count(PowerState::Stopped, true), 0, "{access:?}");
+        }
+    }
+}
