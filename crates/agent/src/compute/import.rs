@@ -6,6 +6,8 @@
 mod boot_probe;
 mod disk_writer;
 mod job;
+#[cfg(test)]
+mod mocks;
 mod pass;
 mod power;
 mod ranges;

@@ -83,7 +83,7 @@ fn check_tracking(job: &mut Job, pass: &Pass<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns when a datastore of the source is nearly full.
+/// Returns when a datastore of the source is nearly full, or its free space stays unknown.
 async fn wait_for_shortage(export: &dyn RemoteExport, source: &SourceVm) -> Error {
     let mut failures = 0;
     loop {
@@ -106,4 +106,31 @@ async fn wait_for_shortage(export: &dyn RemoteExport, source: &SourceVm) -> Erro
 async fn inspect_space(export: &dyn RemoteExport, id: &str) -> Result<SourceVm> {
     export.refresh_free_space(id).await?;
     export.inspect(id).await
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::compute::import::job::is_transient;
+    use crate::compute::import::mocks::FlakyExport;
+
+    async fn shortage_with_outages_of(failures: u32) -> Option<Error> {
+        let export = FlakyExport::new(failures);
+        let source = SourceVm::default();
+        timeout(Duration::from_mins(30), wait_for_shortage(&export, &source)).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_export_ends_if_the_free_space_stays_unknown() {
+        let error = shortage_with_outages_of(u32::MAX).await.unwrap();
+        assert!(error.message.contains("free space"), "{error}");
+        assert!(!is_transient(&error), "a retry would take another snapshot");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_export_outlasts_repeated_short_outages() {
+        assert_eq!(shortage_with_outages_of(SPACE_FAILURES_MAX).await, None);
+    }
 }
