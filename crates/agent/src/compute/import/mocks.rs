@@ -1,13 +1,17 @@
 //! Hypervisors and disks for the tests of an import's timing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes as Chunk;
 use novacron_driver::remote::{Extents, RemoteDisk, RemoteExport};
 use novacron_model::compute::hypervisor::source::SourceVm;
 use novacron_model::compute::hypervisor::source::access::SourceAccess;
 use novacron_model::{Error, Result};
+use tokio::time::{Instant, sleep};
 
 /// Measures the free space once after each `outage` failures.
 pub(super) struct FlakyExport {
@@ -65,6 +69,40 @@ impl RemoteExport for FlakyExport {
     }
 
     async fn export_disk<'a>(&'a self, _: &str, _: Option<&str>, _: &str) -> Result<Extents<'a>> {
+        unreachable!()
+    }
+}
+
+/// A source's disk of zeros, of which each read takes seconds.
+pub(super) struct SlowDisk {
+    pub locked_until: Instant,
+}
+
+#[async_trait]
+impl RemoteDisk for SlowDisk {
+    fn size(&self) -> u64 {
+        32 << 20
+    }
+
+    fn change_id(&self) -> Option<&str> {
+        None
+    }
+
+    async fn is_locked(&self) -> Result<bool> {
+        Ok(Instant::now() < self.locked_until)
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Chunk> {
+        sleep(Duration::from_secs(7)).await;
+        let length = usize::try_from(range.end - range.start).unwrap();
+        Ok(Chunk::from(vec![0_u8; length]))
+    }
+
+    async fn allocated(&self) -> Result<Vec<Range<u64>>> {
+        unreachable!()
+    }
+
+    async fn changed_since(&self, _: &str) -> Result<Option<Vec<Range<u64>>>> {
         unreachable!()
     }
 }

@@ -368,13 +368,9 @@ impl<'a> Pass<'a> {
     async fn is_locked(&self) -> Result<bool> {
         for disk in &self.disks {
             if let Some((remote, _)) = &disk.file
-                && remote.is_locked().await?
+                && stays_locked(remote.as_ref()).await?
             {
-                // A busy host gives the same status, but not for long.
-                sleep(LOCK_CONFIRMATION_DELAY).await;
-                if remote.is_locked().await? {
-                    return Ok(true);
-                }
+                return Ok(true);
             }
         }
         Ok(false)
@@ -464,8 +460,32 @@ impl<'a> Pass<'a> {
     }
 }
 
+async fn stays_locked(disk: &dyn RemoteDisk) -> Result<bool> {
+    if !disk.is_locked().await? {
+        return Ok(false);
+    }
+
+    // A busy host gives the same status, but not for long.
+    sleep(LOCK_CONFIRMATION_DELAY).await;
+    disk.is_locked().await
+}
+
 async fn finish(disk: Box<dyn OpenDisk>) -> Result<()> {
     disk.flush().await?;
     disk.close().await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compute::import::mocks::SlowDisk;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lasting_refusal_counts_as_a_lock() {
+        for (seconds, expected) in [(0, false), (1, false), (60, true)] {
+            let disk = SlowDisk { locked_until: Instant::now() + Duration::from_secs(seconds) };
+            assert_eq!(stays_locked(&disk).await.unwrap(), expected, "{seconds} s");
+        }
+    }
 }
