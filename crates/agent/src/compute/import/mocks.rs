@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes as Chunk;
+use novacron_driver::offline::OpenDisk;
 use novacron_driver::remote::{Extents, RemoteDisk, RemoteExport};
 use novacron_model::compute::hypervisor::source::SourceVm;
 use novacron_model::compute::hypervisor::source::access::SourceAccess;
@@ -103,6 +104,38 @@ impl RemoteDisk for SlowDisk {
     }
 
     async fn changed_since(&self, _: &str) -> Result<Option<Vec<Range<u64>>>> {
+        unreachable!()
+    }
+}
+
+/// A new volume, to which a copy of zeros writes nothing.
+pub(super) struct EmptyVolume;
+
+#[async_trait]
+impl OpenDisk for EmptyVolume {
+    async fn flush(&self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn close(self: Box<Self>) {}
+
+    fn size(&self) -> u64 {
+        unreachable!()
+    }
+
+    async fn read(&self, _: Range<u64>) -> Result<Chunk> {
+        unreachable!()
+    }
+
+    async fn allocated(&self, _: Range<u64>) -> Result<Vec<Range<u64>>> {
+        unreachable!()
+    }
+
+    async fn write(&self, _: u64, _: Chunk) -> Result<()> {
+        unreachable!()
+    }
+
+    async fn write_zeros(&self, _: Range<u64>) -> Result<()> {
         unreachable!()
     }
 }

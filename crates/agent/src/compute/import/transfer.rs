@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes as Chunk;
 use futures::TryStreamExt;
 use futures::stream::FuturesOrdered;
@@ -103,8 +104,8 @@ impl Meter {
     }
 
     /// When a read of this length may begin.
-    fn admit(&mut self, job: &Job, length: u64) -> Instant {
-        self.refresh(job);
+    fn admit(&mut self, job: &dyn TransferJob, length: u64) -> Instant {
+        job.refresh_meter(self);
         let cost = self.rate.map_or(0, |rate| length.saturating_mul(1_000_000_000) / rate);
         let start = self.next_read.max(Instant::now());
         self.next_read = start + Duration::from_nanos(cost);
@@ -128,9 +129,40 @@ impl Meter {
     }
 }
 
+/// What a transfer needs from its job.
+#[async_trait]
+pub(super) trait TransferJob: Send + Sync {
+    /// Shows the meter's progress, and updates its bandwidth limit.
+    fn refresh_meter(&self, meter: &mut Meter);
+
+    async fn save_checkpoint(
+        &mut self,
+        disk: &Name,
+        change_id: Option<&str>,
+        copied: u64,
+    ) -> Result<()>;
+}
+
+#[async_trait]
+impl TransferJob for Job {
+    fn refresh_meter(&self, meter: &mut Meter) {
+        meter.refresh(self);
+    }
+
+    async fn save_checkpoint(
+        &mut self,
+        disk: &Name,
+        change_id: Option<&str>,
+        copied: u64,
+    ) -> Result<()> {
+        set_checkpoint(self, disk, change_id, copied);
+        self.save().await
+    }
+}
+
 /// Copies a delta. With `disk`, it stores checkpoints under that name.
 pub(super) async fn copy_ranges(
-    job: &mut Job,
+    job: &mut dyn TransferJob,
     meter: &mut Meter,
     source: &dyn RemoteDisk,
     writer: &DiskWriter<'_>,
@@ -164,7 +196,7 @@ pub(super) async fn copy_ranges(
         }
         let Some((end, length)): Option<(u64, u64)> = in_flight.try_next().await? else { break };
         meter.done += length;
-        meter.refresh(job);
+        job.refresh_meter(meter);
         // Before `kept`, the earlier checkpoint still says more.
         if let Some(disk) = disk.filter(|_| end >= delta.kept && Instant::now() >= next_checkpoint)
         {
@@ -175,8 +207,7 @@ pub(super) async fn copy_ranges(
             }
 
             writer.disk.flush().await?;
-            set_checkpoint(job, disk, source.change_id(), end);
-            job.save().await?;
+            job.save_checkpoint(disk, source.change_id(), end).await?;
             next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
         }
     }
@@ -230,4 +261,47 @@ pub(super) fn set_checkpoint(job: &mut Job, disk: &Name, change_id: Option<&str>
     job.report.disks.retain(|checkpoint| checkpoint.name != *disk);
     job.report.disks.push(DiskCheckpoint { name, change_id, copied: Bytes(copied) });
     job.report.disks.sort_by(|left, right| left.name.cmp(&right.name));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compute::import::disk_writer::Content;
+    use crate::compute::import::mocks::{EmptyVolume, SlowDisk};
+
+    const PERMITS: usize = 4;
+
+    /// Asserts that all permits are free at each checkpoint.
+    struct PermitCheck {
+        permits: Arc<Semaphore>,
+        checkpoints: Vec<u64>,
+    }
+
+    #[async_trait]
+    impl TransferJob for PermitCheck {
+        fn refresh_meter(&self, _: &mut Meter) {}
+
+        async fn save_checkpoint(&mut self, _: &Name, _: Option<&str>, copied: u64) -> Result<()> {
+            assert_eq!(self.permits.available_permits(), PERMITS);
+            self.checkpoints.push(copied);
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_checkpoint_holds_no_read_permit() {
+        let source = SlowDisk { locked_until: Instant::now() };
+        let delta = Delta::everything(source.size());
+        let writer = DiskWriter::new(&EmptyVolume, Content::Zeros);
+        let name: Name = "root".parse().unwrap();
+
+        let permits = Arc::new(Semaphore::new(PERMITS));
+        let mut meter = Meter::new("copying", delta.to_copy, permits.clone());
+        let mut job = PermitCheck { permits, checkpoints: Vec::new() };
+        copy_ranges(&mut job, &mut meter, &source, &writer, &delta, Some(&name)).await.unwrap();
+
+        // The copy continues after a checkpoint.
+        assert!(job.checkpoints[0] < source.size());
+        assert_eq!(meter.done, source.size());
+    }
 }
