@@ -143,7 +143,7 @@ async fn graphql_reaches_every_kind_and_verb() {
                 let preview = format!("previewDelete{}", &camel["delete".len()..]);
                 mutations.contains(&camel) && queries.contains(&preview)
             }
-            "create" | "patch" | "exec" => mutations.contains(&camel),
+            "create" | "patch" | "exec" | "forget" => mutations.contains(&camel),
             "explain" => queries.contains(&camel),
             // Exports are streamed over REST.
             "export" if noun.ends_with("_history") => continue,
