@@ -1,7 +1,7 @@
 // Operations on the hosts. Simulated nodes have no NICs and run no host commands, so their reports and a running update are mocked.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { saveScreenshot, TestServer } from '../support/server.mjs'
+import { rowAction, saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -45,6 +45,36 @@ test('a node shows its kernel, why it needs a reboot, and its NICs', async () =>
   await page.locator('tr[data-name=eno2]').getByText('uplink lan').waitFor()
   await panel('NICs').scrollIntoViewIfNeeded()
   await saveScreenshot(page, 'node-nics')
+})
+
+test('a vanished disk is forgotten from its alert', async () => {
+  const uid = '00000000-0000-4000-8000-000000000002'
+  const now = new Date().toISOString()
+  const summary = 'disk /dev/sdb (serial OLD1) of node "n2" has vanished'
+  const alert = {
+    meta: { name: 'vanished', uid, project: 'default', created: now, revision: 1, labels: {} },
+    spec: {
+      rule: 'disk-unavailable',
+      scope: 'cluster',
+      severity: 'critical',
+      fingerprint: '1',
+      labels: { node: 'n2', device: '/dev/sdb', serial: 'OLD1' },
+    },
+    status: { state: 'firing', evaluation: { summary, fired: now, updated: now } },
+  }
+  await page.route(/\/v1\/projects\/default\/alerts\?/, (route) =>
+    route.fulfill({ json: { items: [alert], revision: 1 } }),
+  )
+
+  await page.goto(`${server.base}/p/default/alerts`)
+  await rowAction(page, 'vanished', 'Forget disks')
+  assert.equal(await dialog().locator('code').textContent(), 'novacron node forget-disks n2')
+  await saveScreenshot(page, 'forget-disks')
+  await button('Forget disks', dialog()).click()
+
+  await page.getByText('n2 will forget its unavailable disks').waitFor()
+  const node = await server.api(page, 'GET', '/v1/nodes/n2')
+  assert.ok(node.status.disks_forgotten_at)
 })
 
 test('the dry run says why an update cannot start', async () => {

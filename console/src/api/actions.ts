@@ -205,6 +205,12 @@ export const startGuests = (node: Node) => nodeAction(node, 'start-guests', {})
 /** Confirms that a lost node is powered off. */
 export const fenceNode = (node: Node) => nodeAction(node, 'fence', {})
 
+/** Takes a name, since an alert has only that of its node. */
+export async function forgetDisks(node: string): Promise<void> {
+  const path = `${objectPath('node', '', node)}/forget-disks`
+  cacheObject('node', await request<Node>('POST', path, { body: {} }))
+}
+
 async function nodeAction(node: Node, verb: string, body: object): Promise<void> {
   cacheObject(
     'node',

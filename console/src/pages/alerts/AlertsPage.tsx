@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { fetchList, keys } from '../../api/cache'
 import type { Listing } from '../../api/changes'
+import { useSystemRole } from '../../api/queries'
 import { projectOf } from '../../api/refs'
 import type { Alert } from '../../api/types'
 import { useProject } from '../../app/project'
@@ -14,7 +15,8 @@ import { RowMenu } from '../../components/RowMenu'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { dashboardOf, formatLabels } from './alerts'
+import { dashboardOf, formatLabels, nodeWithUnavailableDisk } from './alerts'
+import { ForgetDisks } from './ForgetDisks'
 import { SilenceForm } from './SilenceForm'
 
 const STATES = ['firing', 'pending', 'silenced', 'resolved']
@@ -119,6 +121,8 @@ function Summary({ alert }: { alert: Alert }) {
 }
 
 function Actions({ alert }: { alert: Alert }) {
+  const hasSystemRole = useSystemRole()
+  const node = nodeWithUnavailableDisk(alert)
   return (
     <RowMenu
       name={alert.meta.name}
@@ -129,6 +133,11 @@ function Actions({ alert }: { alert: Alert }) {
             <SilenceForm project={projectOf(alert)} alert={alert} onClose={close} />
           ),
         },
+        hasSystemRole &&
+          node !== undefined && {
+            label: 'Forget disks',
+            dialog: (close) => <ForgetDisks node={node} onClose={close} />,
+          },
       ]}
     />
   )

@@ -41,3 +41,10 @@ export function dashboardOf(alert: Alert): string | undefined {
   if (pool) return `${base}/storage`
   return node ? `${base}/node?node=${encodeURIComponent(node)}` : undefined
 }
+
+/** The node whose disk has vanished or cannot be read, if the alert says so. */
+export function nodeWithUnavailableDisk({ spec }: Alert): string | undefined {
+  // The built-in rule gets a number if a user's rule has its name.
+  const isAboutDisk = spec.scope === 'cluster' && /^disk-unavailable(-\d+)?$/.test(spec.rule)
+  return isAboutDisk ? spec.labels.node : undefined
+}
