@@ -75,10 +75,15 @@ fn entries(directory: &Path, prefix: &str) -> Vec<PathBuf> {
 }
 
 async fn run(package: &str, args: &[&str]) -> Result<String> {
+    capture(package, args).await?.text()
+}
+
+/// Like [`run`], but the caller judges the exit status.
+async fn capture(package: &str, args: &[&str]) -> Result<tool::ToolOutput> {
     let (program, args) = args.split_first().unwrap_or((&"", &[]));
     let mut command = Command::new(program);
     command.args(args);
-    tool::run(command, program, package, TOOL_TIMEOUT).await?.text()
+    tool::run(command, program, package, TOOL_TIMEOUT).await
 }
 
 async fn settle_udev() -> Result<()> {

@@ -9,11 +9,14 @@ use futures::future::join_all;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::{Disk, entries, read, run};
+use super::{Disk, capture, entries, read, run};
+use crate::block::tool::ToolOutput;
 use crate::io_error;
 use crate::san::{Chap, IscsiPath};
 
 const PACKAGE: &str = "open-iscsi";
+/// The exit status `ISCSI_ERR_NO_OBJS_FOUND` of `iscsiadm`.
+const NO_RECORD: i32 = 21;
 /// Where the distributions keep open-iscsi's records.
 const DATABASES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 const SETTINGS: [(&str, &str); 2] = [
@@ -96,10 +99,22 @@ async fn rescan(path: &IscsiPath) -> Result<()> {
     run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, "--rescan"]).await.map(drop)
 }
 
+async fn has_record(path: &IscsiPath) -> Result<bool> {
+    let output = iscsiadm_output(path, &["--op", "show"]).await?;
+    if output.code == Some(NO_RECORD) {
+        return Ok(false);
+    }
+    output.text().map(|_| true)
+}
+
 async fn iscsiadm(path: &IscsiPath, args: &[&str]) -> Result<()> {
+    iscsiadm_output(path, args).await?.text().map(drop)
+}
+
+async fn iscsiadm_output(path: &IscsiPath, args: &[&str]) -> Result<ToolOutput> {
     let portal = path.portal.to_string();
     let node = ["iscsiadm", "--mode", "node", "--targetname", &path.target, "--portal", &portal];
-    run(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await.map(drop)
+    capture(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await
 }
 
 async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {

@@ -7,7 +7,7 @@ use novacron_model::Result;
 use novacron_model::storage::pool::{DiscoveredLun, SanDiscovery};
 use tokio::time::{Instant, sleep};
 
-use super::{PACKAGE, configure, disk, iscsiadm, rescan, session, start_session};
+use super::{PACKAGE, configure, disk, has_record, iscsiadm, rescan, session, start_session};
 use crate::san::lun::{Disk, SCAN_POLL_INTERVAL, entries, multipath, read, run};
 use crate::san::{Chap, IscsiPath};
 
@@ -68,7 +68,7 @@ async fn ensure_session(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
         return rescan(path).await;
     }
 
-    let is_new = iscsiadm(path, &["--op", "show"]).await.is_err();
+    let is_new = !has_record(path).await?;
     if is_new {
         configure(path, chap).await?;
     }
