@@ -13,7 +13,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/v1/san/discover", System("pool:create"))
             .doc("pools", "discover_luns", "Lists the targets and LUNs of an iSCSI array.")
-            .describe("The node that serves the request logs in to them, and stays logged in.")
+            .describe("The node that serves the request logs in to them, and out again.")
             .audited("pool.discover")
             .problems(&[422, 501])
             .returns(200, "The LUNs that the array offers to that node.", discover)
@@ -33,7 +33,7 @@ async fn discover(call: RequestContext, body: SanDiscoveryRequest) -> ApiResult<
     let discover_luns =
         config.discover_luns.filter(|_| !config.simulated).ok_or_else(unsupported)?;
 
-    // A client that gives up must not leave a half-written record of a target on the host.
+    // A client that gives up must not leave a session or a record of a target on the host.
     let discovery = tokio::spawn(discover_luns(portals, chap)).await;
     Ok(discovery.map_err(|error| Error::internal(error.to_string()))?)
 }

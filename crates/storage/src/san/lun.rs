@@ -13,6 +13,7 @@ use std::time::Duration;
 use novacron_model::storage::pool::SanPath;
 use novacron_model::{Bytes, Error, Result};
 use tokio::process::Command;
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 
 pub use self::iscsi::discovery::discover_luns;
@@ -25,6 +26,10 @@ const TOOL_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the kernel may take to scan a target after a login.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Discovery holds this exclusively from a login to its logout. Pools share it while they connect,
+/// so that none adopts a session or a device that is about to be removed.
+static SESSION_LOCK: RwLock<()> = RwLock::const_new(());
 
 /// A block device, by the kernel's name for it: `sda`, `dm-3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,6 +104,7 @@ pub(super) struct Lun {
 impl Lun {
     /// Succeeds if at least one path works.
     pub async fn connect(connection: Connection) -> Result<Self> {
+        let _sessions = SESSION_LOCK.read().await;
         let logged_in = log_in(&connection).await;
         let deadline = Instant::now() + SCAN_TIMEOUT;
         let disk = loop {
@@ -131,6 +137,7 @@ impl Lun {
     }
 
     pub async fn log_in(&self) -> Result<()> {
+        let _sessions = SESSION_LOCK.read().await;
         log_in(&self.connection()).await
     }
 

@@ -272,6 +272,8 @@ const SECOND_TARGET: &str = "
     echo 1 > $tpg/enable
 ";
 
+const LIST_SESSIONS: &str = "ls /sys/class/iscsi_session";
+
 async fn discover_two_targets() -> Connection {
     shell(SECOND_TARGET);
     let portals = [2, 4].map(|host| SocketAddr::from(([127, 0, 0, host], 3260)));
@@ -284,6 +286,9 @@ async fn discover_two_targets() -> Connection {
     let found = &discovery.luns[0];
     assert_eq!(found.portals, ["127.0.0.2:3260", "127.0.0.4:3260/iqn.2026-01.com.example:b0"]);
     assert_eq!(found.size_bytes, Bytes::gib(2));
+
+    assert_eq!(shell(LIST_SESSIONS), "", "{discovery:?}");
+    assert_eq!(shell("iscsiadm --mode node || true"), "", "{discovery:?}");
 
     let paths = vec![
         IscsiPath { portal: portals[0], target: found.target.clone() },
@@ -331,4 +336,10 @@ async fn a_partitioned_lun_with_two_targets_is_discovered_and_wiped_only_when_un
     let pool = cluster.open("a", Wipe).await.unwrap();
     wait_for_paths(&pool, [true, true]).await;
     assert!(!shell("dmsetup ls").contains("-part1"));
+
+    // The pool has no open volume, but its sessions stay.
+    let sessions = shell(LIST_SESSIONS);
+    let discovery = discover_luns(vec![SocketAddr::from(([127, 0, 0, 2], 3260))], None).await;
+    assert_eq!(discovery.luns.len(), 1, "{discovery:?}");
+    assert_eq!(shell(LIST_SESSIONS), sessions);
 }

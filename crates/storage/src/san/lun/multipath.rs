@@ -62,3 +62,8 @@ pub(super) async fn failed_paths(map: &Disk) -> Vec<Disk> {
 pub(super) async fn resize(map: &Disk) -> Result<()> {
     run(PACKAGE, &["multipathd", "resize", "map", &map.attribute("dm/name")]).await.map(drop)
 }
+
+/// Removes a map and its partition mappings. Fails if one of them is open.
+pub(super) async fn remove_map(map: &Disk) -> Result<()> {
+    run(PACKAGE, &["multipath", "-f", &map.attribute("dm/name")]).await.map(drop)
+}

@@ -1,14 +1,22 @@
 //! Lists the targets and LUNs behind iSCSI portals.
 
+use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::time::Duration;
 
-use novacron_model::Result;
 use novacron_model::storage::pool::{DiscoveredLun, SanDiscovery};
+use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
 
 use super::{PACKAGE, configure, disk, has_record, iscsiadm, rescan, session, start_session};
-use crate::san::lun::{Disk, SCAN_POLL_INTERVAL, entries, multipath, read, run};
+use crate::dir::blocking;
+use crate::io_error;
+use crate::san::lun::{
+    Disk, SCAN_POLL_INTERVAL, SESSION_LOCK, entries, multipath, read, run, settle_udev,
+};
 use crate::san::{Chap, IscsiPath};
 
 /// The SCSI device type of a disk. Arrays also list their controllers as LUNs.
@@ -16,8 +24,8 @@ const DISK_TYPE: &str = "0";
 /// How long the kernel may take to create the devices of a scanned target.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Logs in to each target behind the portals. The sessions stay, because a pool or `multipathd` may
-/// have begun to use them.
+/// Lists the LUNs of each target behind the portals. It removes the sessions and records that it
+/// creates, and warns of those that the host has begun to use.
 pub async fn discover_luns(portals: Vec<SocketAddr>, chap: Option<Chap>) -> SanDiscovery {
     let mut discovery = SanDiscovery::default();
     let mut paths = Vec::new();
@@ -32,9 +40,8 @@ pub async fn discover_luns(portals: Vec<SocketAddr>, chap: Option<Chap>) -> SanD
     }
 
     for path in paths {
-        match ensure_session(&path, chap.as_ref()).await {
-            Ok(()) => add_luns(&mut discovery, &path).await,
-            Err(error) => discovery.warnings.push(format!("{}: {}", path.target, error.message)),
+        if let Err(error) = scan_target(&mut discovery, &path, chap.as_ref()).await {
+            discovery.warnings.push(format!("{}: {}", path.target, error.message));
         }
     }
     discovery
@@ -63,21 +70,82 @@ fn parse_targets(listing: &str, portal: SocketAddr) -> Vec<IscsiPath> {
 }
 
 /// Changes no existing session or record, which may be a pool's or the operator's.
-async fn ensure_session(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
+async fn scan_target(
+    discovery: &mut SanDiscovery,
+    path: &IscsiPath,
+    chap: Option<&Chap>,
+) -> Result<()> {
+    let _sessions = SESSION_LOCK.write().await;
     if session(path).is_some() {
-        return rescan(path).await;
+        return add_luns(discovery, path).await;
+    }
+    if has_record(path).await? {
+        return scan_in_new_session(discovery, path).await;
     }
 
-    let is_new = !has_record(path).await?;
-    if is_new {
-        configure(path, chap).await?;
+    let scanned = match configure(path, chap).await {
+        Ok(()) => scan_in_new_session(discovery, path).await,
+        Err(error) => Err(error),
+    };
+
+    // The record holds the password. `iscsiadm` refuses to delete it while it has a session.
+    let deleted = iscsiadm(path, &["--op", "delete"]).await;
+    scanned.and(deleted)
+}
+
+async fn scan_in_new_session(discovery: &mut SanDiscovery, path: &IscsiPath) -> Result<()> {
+    let devices = Path::new("/sys/block");
+    let existing = list_disks(devices).map_err(io_error::at(devices, "read"))?;
+
+    start_session(path).await?;
+    let scanned = add_luns(discovery, path).await;
+
+    log_out_if_unused(path, &existing).await.map_err(|error| Error {
+        message: format!("the node stays logged in to portal {}: {}", path.portal, error.message),
+        ..error
+    })?;
+    scanned
+}
+
+/// Unlisted multipath maps are removed later, so a failed read must be an error.
+fn list_disks(directory: &Path) -> io::Result<Vec<Disk>> {
+    let mut disks = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        disks.push(Disk::from_path(&entry?.path()));
     }
-    let login = start_session(path).await;
-    if is_new && login.is_err() {
-        iscsiadm(path, &["--op", "delete"]).await?;
+    Ok(disks)
+}
+
+/// `existing` are the host's block devices before the login.
+async fn log_out_if_unused(path: &IscsiPath, existing: &[Disk]) -> Result<()> {
+    // udev probes each new disk, and may hand it to `multipathd` or LVM.
+    settle_udev().await?;
+
+    for number in lun_numbers(path) {
+        let Some(disk) = disk(path, number) else { continue };
+
+        // An older map is a pool's or the operator's, and this may be its only working path.
+        for holder in disk.related("holders") {
+            if multipath::is_map(&holder) && !existing.contains(&holder) {
+                multipath::remove_map(&holder).await?;
+            }
+        }
+        blocking(move || check_unclaimed(&disk.node())).await?;
     }
-    login?;
-    rescan(path).await
+
+    iscsiadm(path, &["--logout"]).await
+}
+
+/// Fails if the disk or one of its partitions is mounted, or is part of another device.
+fn check_unclaimed(device: &Path) -> Result<()> {
+    let flags = libc::O_EXCL | libc::O_NONBLOCK;
+    match File::options().read(true).custom_flags(flags).open(device) {
+        Ok(_) => Ok(()),
+        Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
+            Err(Error::conflict(format!("{} is in use; see `lsblk`", device.display())))
+        }
+        Err(error) => Err(io_error::from_io(device, "open", &error)),
+    }
 }
 
 /// The numbers of a session's disks, whose directories are named `HOST:BUS:TARGET:LUN`.
@@ -93,7 +161,9 @@ fn lun_numbers(path: &IscsiPath) -> Vec<u16> {
     numbers
 }
 
-async fn add_luns(discovery: &mut SanDiscovery, path: &IscsiPath) {
+async fn add_luns(discovery: &mut SanDiscovery, path: &IscsiPath) -> Result<()> {
+    rescan(path).await?;
+
     let deadline = Instant::now() + PROBE_TIMEOUT;
     for number in lun_numbers(path) {
         while disk(path, number).is_none() && Instant::now() < deadline {
@@ -104,6 +174,7 @@ async fn add_luns(discovery: &mut SanDiscovery, path: &IscsiPath) {
             None => discovery.warnings.push(format!("{}: LUN {number} has no device", path.target)),
         }
     }
+    Ok(())
 }
 
 /// Paths belong together if they have the same WWID and LUN number.
