@@ -6,39 +6,67 @@ use serde_json::json;
 use super::fixture::World;
 
 /// Node `a` has the most memory.
-fn with_sector_sizes(sizes: [u64; 3]) -> World {
+fn with_sector_sizes(sizes: &[u64]) -> World {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 16), ("c", 8, 16)]);
     world.activate_version(6);
     let lvm = json!({"volume_group": "vg0", "thin_pool": "thin"});
     world.create::<Pool>("mirror", json!({"kind": "drbd", "lvm": lvm})).unwrap();
 
     for (node, size) in ["a", "b", "c"].into_iter().zip(sizes) {
-        let space = Bytes::gib(99);
-        let geometry = json!({"chunk_size_bytes": Bytes::mib(2), "logical_block_size_bytes": size});
-        let usage =
-            json!({"path": "vg0/thin", "total": space, "free": space, "geometry": geometry});
-        let report = json!({"node": node, "usage": usage});
-        world.report(&world.key::<Pool>("mirror"), &format!("nodes/{node}"), &report);
+        report_thin_pool(&mut world, node, *size, Bytes::mib(2), Bytes::gib(99));
     }
     world
 }
 
+fn report_thin_pool(world: &mut World, node: &str, sector: u64, chunk: Bytes, free: Bytes) {
+    let geometry = json!({"chunk_size_bytes": chunk, "logical_block_size_bytes": sector});
+    let total = Bytes::gib(99);
+    let usage = json!({"path": "vg0/thin", "total": total, "free": free, "geometry": geometry});
+
+    let pool_key = world.key::<Pool>("mirror");
+    world.report(&pool_key, &format!("nodes/{node}"), &json!({"node": node, "usage": usage}));
+}
+
+fn create_vm(world: &mut World, ha: &str) {
+    let disk = json!({"name": "root", "size": Bytes::gib(1), "owned": true, "pool": "mirror"});
+    let memory = Bytes::gib(1);
+    let spec = json!({"run": "running", "ha": ha, "cpus": 1, "memory": memory, "disks": [disk]});
+    world.create::<Vm>("web", spec).unwrap();
+    world.run_planners();
+}
+
 #[test]
 fn a_pool_with_large_chunks_has_advice() {
-    let reason = with_sector_sizes([512; 3]).get::<Pool>("mirror").status.reason.unwrap();
+    let reason = with_sector_sizes(&[512; 3]).get::<Pool>("mirror").status.reason.unwrap();
     assert!(reason.contains("chunks of 2 MiB"), "{reason}");
 }
 
 #[test]
 fn a_new_vm_gets_two_nodes_with_the_same_sector_size() {
-    let mut world = with_sector_sizes([4096, 512, 512]);
-    let disk = json!({"name": "root", "size": Bytes::gib(1), "owned": true, "pool": "mirror"});
-    let spec = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(1), "disks": [disk]});
-    world.create::<Vm>("web", spec).unwrap();
-    world.run_planners();
+    let mut world = with_sector_sizes(&[4096, 512, 512]);
+    create_vm(&mut world, "none");
 
     let placement = world.get::<Volume>("web-root").status.replica_placement.unwrap();
     let mut nodes: Vec<&str> = placement.nodes.iter().map(Name::as_str).collect();
     nodes.sort_unstable();
     assert_eq!(nodes, ["b", "c"]);
+}
+
+#[test]
+fn an_ha_vm_without_a_matching_node_names_the_sector_size() {
+    let mut world = with_sector_sizes(&[4096, 512]);
+    create_vm(&mut world, "restart");
+
+    let reason = world.get::<Vm>("web").status.reason.unwrap();
+    assert!(reason.contains("no other node in pool \"mirror\" has the sector size"), "{reason}");
+}
+
+#[test]
+fn an_ha_vm_whose_matching_node_is_full_names_the_sector_size() {
+    let mut world = with_sector_sizes(&[512, 512, 4096]);
+    report_thin_pool(&mut world, "b", 512, Bytes::mib(2), Bytes(0));
+    create_vm(&mut world, "restart");
+
+    let reason = world.get::<Vm>("web").status.reason.unwrap();
+    assert!(reason.contains("with the sector size of \"a\" has space"), "{reason}");
 }

@@ -76,10 +76,20 @@ pub(super) fn choose<'a>(
 /// Why a VM with `ha: restart` stays pending although it fits on `primary`.
 pub(super) fn missing_reason(constraints: &PlacementConstraints, primary: &str) -> String {
     for pool in new_pools(constraints) {
-        if pool.status.has_unique_sector_size(primary) {
+        let status = &pool.status;
+        if status.has_unique_sector_size(primary) {
             return format!(
                 "no other node in pool \"{}\" has the sector size of \"{primary}\", and \
-                 `ha: restart` requires a second copy",
+                 `ha: restart` requires a second copy; add such a node, or use another pool",
+                pool.name()
+            );
+        }
+
+        let mut nodes = status.nodes.iter().map(|report| report.node.as_str());
+        if nodes.any(|node| status.sector_sizes_differ(primary, node)) {
+            return format!(
+                "no other node with the sector size of \"{primary}\" has space in pool \"{}\" and \
+                 could restart the VM, which `ha: restart` requires",
                 pool.name()
             );
         }

@@ -74,7 +74,7 @@ impl fmt::Display for Rejection<'_> {
             Self::MissingMachineType(name) => write!(f, "its QEMU has no machine type {name}"),
             Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
             Self::SectorSize(pool) => {
-                write!(f, "no node in pool \"{pool}\" has its sector size for a second copy")
+                write!(f, "no other node in pool \"{pool}\" has its sector size for a second copy")
             }
             Self::PoolFull(pool) => {
                 write!(f, "its pool \"{pool}\" has no space for the VM's disks")
