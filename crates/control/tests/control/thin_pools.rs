@@ -1,5 +1,7 @@
 //! Replicated pools whose thin pools have large chunks or different sector sizes.
 
+use novacron_control::storage::replication::verbs::move_replica;
+use novacron_model::storage::replication::ReplicaRequest;
 use novacron_model::{Bytes, Name, Pool, Vm, Volume};
 use serde_json::json;
 
@@ -69,4 +71,24 @@ fn an_ha_vm_whose_matching_node_is_full_names_the_sector_size() {
 
     let reason = world.get::<Vm>("web").status.reason.unwrap();
     assert!(reason.contains("with the sector size of \"a\" has space"), "{reason}");
+}
+
+#[test]
+fn a_copy_needs_space_for_its_whole_device_only_with_large_chunks() {
+    let mut world = with_sector_sizes(&[512, 512]);
+    create_vm(&mut world, "none");
+    let volume = world.get::<Volume>("web-root");
+    let device_size = volume.status.replica_set.as_ref().unwrap().device_size;
+    let body = ReplicaRequest { node: Name::new("c").unwrap() };
+
+    let mut admit_move = |chunk: Bytes, free: Bytes| {
+        report_thin_pool(&mut world, "c", 512, chunk, free);
+        world.admit(|request| move_replica(request, &volume, &body)).map(drop)
+    };
+    let too_little = Bytes(device_size.0 - 1);
+    let refused = admit_move(Bytes::mib(2), too_little).unwrap_err();
+    assert!(refused.message.contains("no space for another copy"), "{refused}");
+
+    admit_move(Bytes::mib(2), Bytes(device_size.0 + 1)).unwrap();
+    admit_move(Bytes::mib(1), too_little).unwrap();
 }
