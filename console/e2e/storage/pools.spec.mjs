@@ -85,3 +85,38 @@ test('a SAN pool is created, shows its paths, and keeps its password in a change
   const { spec } = await server.api(page, 'GET', '/v1/pools/array')
   assert.deepEqual([spec.shared, spec.san.chap_password], [true, { set: true }])
 })
+
+test('a discovered LUN fills in the form of a SAN pool', async () => {
+  const target = 'iqn.2026-01.com.example:a0'
+  const portals = ['127.0.0.2:3260', '127.0.0.3:3260/iqn.2026-01.com.example:b0']
+  const luns = [1, 2].map((lun) => ({
+    wwid: `naa.600${lun}`,
+    size_bytes: 2 ** 33,
+    portals,
+    target,
+    lun,
+  }))
+  const warning = 'portal 127.0.0.4:3260 offers no target to this node'
+  let sent
+  await page.route('**/v1/san/discover', (route) => {
+    sent = route.request().postDataJSON()
+    return route.fulfill({ json: { luns, warnings: [warning] } })
+  })
+
+  await page.goto(`${server.base}/pools`)
+  await page.getByRole('button', { name: 'Create a pool' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Name').fill('picked')
+  await dialog.getByLabel('Kind').selectOption('san')
+  await dialog.getByLabel('Portals').fill('127.0.0.2, 127.0.0.3, 127.0.0.4')
+  await dialog.getByRole('button', { name: 'Discover LUNs' }).click()
+  await dialog.getByText(warning).waitFor()
+  assert.deepEqual(sent, { portals: ['127.0.0.2', '127.0.0.3', '127.0.0.4'] })
+
+  await dialog.getByRole('radio', { name: 'LUN 2 of' }).check()
+  await saveScreenshot(page, 'pool-discover')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await page.locator('tr[data-name=picked]').waitFor()
+  const { spec } = await server.api(page, 'GET', '/v1/pools/picked')
+  assert.deepEqual([spec.san.portals, spec.san.target, spec.san.lun], [portals, target, 2])
+})

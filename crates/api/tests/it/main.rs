@@ -28,6 +28,7 @@ mod predictions;
 mod quotas;
 mod rate_limits;
 mod resource_metrics;
+mod san;
 mod search;
 mod sign_in;
 mod tenants;

@@ -1,10 +1,10 @@
-//! Several pools at once: on one iSCSI target, over IPv6, and with NVMe/TCP.
+//! Several pools at once: on one iSCSI target, over IPv6, and with NVMe/TCP. The discovery of LUNs.
 
-use novacron_lab::site::array::IPV6_PORTALS;
-use novacron_lab::site::{POOL, VOLUME, items};
+use novacron_lab::site::array::{CHAP_PASSWORD, CHAP_USER, IPV6_PORTALS, PORTALS, TARGET};
+use novacron_lab::site::{Layout, POOL, Storage, VOLUME, items};
 
-use super::{usage_on, with_lun};
-use crate::support::site::{assert_keeps_writes, launch_writer, migrate};
+use super::{usage_on, wait_for_paths, with_lun};
+use crate::support::site::{assert_keeps_writes, launch_writer, migrate, run_on_site};
 
 const SUBSYSTEM: &str = "nqn.2026-01.com.example:vms";
 /// Host `a` serves its spare disk on both its addresses.
@@ -55,5 +55,30 @@ fn a_guest_runs_on_ipv6_and_nvme_pools_which_return_after_a_reboot() {
         }
         migrate(site, "a")?;
         assert_keeps_writes(site, site.follow_writes()?)
+    });
+}
+
+/// A worker would pass the request on to `w`, which has no initiator.
+#[test]
+fn discovery_lists_a_new_lun_and_keeps_the_sessions_of_a_pool() {
+    run_on_site(Layout::TwoVoters, Storage::San { gib: 1 }, |site| {
+        wait_for_paths(site, "a", [true, true])?;
+        site.add_lun(2, 1)?;
+        let host = site.host("a")?;
+        let sessions = host.run("ls /sys/class/iscsi_session")?;
+
+        let [first, second] = PORTALS;
+        let listing = host.run(&format!(
+            "echo '{CHAP_PASSWORD}' |
+             novacron pool discover --iscsi {first},{second} --chap-user {CHAP_USER}"
+        ))?;
+        let options = format!("--iscsi {first}:3260,{second}:3260 --target {TARGET} --lun 2");
+        assert!(listing.contains(&options), "{listing}");
+        assert!(!listing.contains("--lun 0"), "the controller is not a disk: {listing}");
+        assert_eq!(host.run("ls /sys/class/iscsi_session")?, sessions);
+
+        let failed = site.run(&["pool", "discover", "--iscsi", first]).unwrap_err();
+        assert!(failed.to_string().contains("`iscsiadm` failed"), "{failed}");
+        Ok(())
     });
 }
