@@ -1,12 +1,17 @@
 //! The in-process network between simulated machines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_agent::{AgentHandle, ByteStream, Duplex, Opening, PeerClient, Pools};
 use novacron_model::storage::pool::PoolSpec;
 use novacron_model::{Error, Name, Result};
+use tokio::io::{self, AsyncWrite, DuplexStream, WriteHalf};
+use tokio::time::{Sleep, sleep};
 use uuid::Uuid;
 
 use crate::cluster::SimNode;
@@ -24,6 +29,7 @@ struct Machines {
     pools: BTreeMap<Name, SimPools>,
     agents: BTreeMap<Name, AgentHandle>,
     partitioned: BTreeSet<Name>,
+    flush_delay: Option<Duration>,
 }
 
 impl SimPeerNetwork {
@@ -44,6 +50,12 @@ impl SimPeerNetwork {
     /// Ends the node's partition.
     pub fn heal(&self, node: &Name) {
         self.lock().partitioned.remove(node);
+    }
+
+    /// Makes the accepting side of new connections wait after each flush. Its data arrives at once,
+    /// as if a busy host scheduled the writing task late.
+    pub fn delay_flushes(&self, delay: Duration) {
+        self.lock().flush_delay = Some(delay);
     }
 
     /// Routes new connections for the node to this agent.
@@ -96,8 +108,43 @@ impl PeerClient for Caller {
 
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         let agent = self.reach(node, |machines| &machines.agents)?;
-        let (local, remote) = tokio::io::duplex(BUFFER_BYTES);
-        agent.accept_peer(self.node.clone(), Box::new(remote));
+        let (local, remote) = io::duplex(BUFFER_BYTES);
+        let remote: Box<dyn Duplex> = match self.network.lock().flush_delay {
+            Some(delay) => {
+                let (reader, writer) = io::split(remote);
+                Box::new(io::join(reader, SlowFlush { writer, delay, timer: None }))
+            }
+            None => Box::new(remote),
+        };
+
+        agent.accept_peer(self.node.clone(), remote);
         Ok(Box::new(local))
+    }
+}
+
+struct SlowFlush {
+    writer: WriteHalf<DuplexStream>,
+    delay: Duration,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl AsyncWrite for SlowFlush {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.writer).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let delay = self.delay;
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(delay))).as_mut().poll(context));
+        self.timer = None;
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.writer).poll_shutdown(context)
     }
 }

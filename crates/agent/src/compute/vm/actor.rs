@@ -210,10 +210,13 @@ impl Actor {
     }
 
     fn next_without_effect(&self, step: &Step, has_predecessor: bool, has_guest: bool) -> Next {
+        // Guests and transfers wake a running actor. Only a change in the store starts a new one.
+        let awaits_local_event = has_guest || self.local_state.migration.transferring;
+
         match step {
             Step::Wait(_) if has_predecessor => Next::Wait(Some(POLL_INTERVAL)),
             // Keep the progress entry: a later actor continues from it.
-            Step::Wait(None) if !has_guest => Next::Leave,
+            Step::Wait(None) if !awaits_local_event => Next::Leave,
             Step::Wait(time) => Next::Wait(*time),
             Step::Leave | Step::Do(_) => {
                 self.clear_progress();

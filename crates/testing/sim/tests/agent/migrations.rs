@@ -412,6 +412,20 @@ async fn snapshots_follow_the_guest_at_every_crash_point() {
     assert!(outcomes[0] > 5 && outcomes[1] > 5, "some roll back, some succeed: {outcomes:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_target_continues_if_the_source_reports_the_snapshots_before_their_transfer_ends() {
+    let mut fixture = MigrationFixture::with(1).await;
+    let spec = SnapshotSpec::of(Name::new("web").unwrap());
+    fixture.user.create::<Snapshot>("web.before", spec).await.unwrap();
+    fixture.machines[0].options.peers.delay_flushes(Duration::from_millis(300));
+
+    let task = fixture.migrate("n2").await;
+    fixture.advance(15_000).await;
+
+    assert_eq!(fixture.node(), "n2");
+    fixture.wait_until_stable(task, "slow flushes").await;
+}
+
 /// The request is stored, so the next planner continues it.
 #[tokio::test(start_paused = true)]
 async fn drain_and_restore_complete_at_every_crash_point() {
