@@ -240,7 +240,11 @@ pub(super) async fn receive_file(
             Err(Error::conflict("the migration is being rolled back"))
         }
     };
-    write_json(&mut writer, &StreamResponse { refused: result.err() }).await
+
+    // The source hangs up as soon as it has the response, which can fail the flush. It reports a
+    // missing response itself.
+    let _ = write_json(&mut writer, &StreamResponse { refused: result.err() }).await;
+    Ok(())
 }
 
 /// Returns once the migration is rolled back or gone.
