@@ -49,6 +49,7 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
         node: node.config.node.clone(),
         generation,
         write_error: found.write_error.filter(|_| is_periodic),
+        upgrade_error: found.upgrade_error,
         id: found
             .id
             .or_else(|| last?.id.clone())
@@ -75,6 +76,7 @@ struct ProbeResult {
     format_version: Option<u32>,
     /// A repository that cannot be written still serves restores.
     write_error: Option<Error>,
+    upgrade_error: Option<Error>,
 }
 
 /// Opens, reads and lists a repository, and upgrades it if its spec says so.
@@ -112,7 +114,8 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     Ok(ProbeResult {
         id: opened.id().map(str::to_owned),
         format_version: Some(opened.format() as u32),
-        write_error: written.and(upgraded).err().map(engine_error),
+        write_error: written.err().map(engine_error),
+        upgrade_error: upgraded.err().map(engine_error),
     })
 }
 

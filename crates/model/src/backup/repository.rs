@@ -52,13 +52,16 @@ impl Kind for Repository {
     fn summarize(meta: &Meta, _spec: &RepositorySpec, status: &mut RepositoryStatus) {
         let check = status.check.as_ref().filter(|check| check.generation >= meta.generation);
         let write_error = check.and_then(|check| check.write_error.as_ref());
+        let upgrade_error = check.and_then(|check| check.upgrade_error.as_ref());
+        let warning =
+            write_error.map(|error| format!("it can only be read: {error}")).or_else(|| {
+                upgrade_error.map(|error| format!("its format cannot be changed: {error}"))
+            });
+
         (status.state, status.reason) = match check.map(|check| &check.error) {
             None => (RepositoryState::Pending, None),
             Some(Some(error)) => (RepositoryState::Failed, Some(error.message.clone())),
-            Some(None) => (
-                RepositoryState::Ready,
-                write_error.map(|error| format!("it can only be read: {error}")),
-            ),
+            Some(None) => (RepositoryState::Ready, warning),
         };
     }
 }
@@ -155,6 +158,9 @@ pub struct RepositoryCheck {
     /// Why it could not be written when it last became ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_error: Option<Error>,
+    /// Why it could not be upgraded to the format in its spec. It keeps working in its old format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade_error: Option<Error>,
     /// The time of the last successful check. A repository that has one is never initialized again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succeeded_at: Option<Time>,

@@ -9,7 +9,7 @@ use super::recovery::create_vm;
 use crate::identity::tenants::split_args;
 use crate::release::compatibility::V0_3;
 use crate::release::previous::binary_of;
-use crate::support::daemon::{Daemon, list_dir};
+use crate::support::daemon::{Daemon, list_dir, run_on_host};
 
 /// Creates a repository of format 1, and a VM whose map has two nodes. Returns the disk's content.
 fn set_up(daemon: &Daemon, dir: &Path) -> Vec<u8> {
@@ -25,6 +25,23 @@ fn set_up(daemon: &Daemon, dir: &Path) -> Vec<u8> {
 fn assert_restores(daemon: &Daemon, backup: &str, content: &[u8]) {
     daemon.run(&["backup", "restore", backup, "--disk", "root", "--as", backup]);
     assert_same(&volume_content(daemon, backup)[..content.len()], content, backup);
+}
+
+#[test]
+fn a_failed_upgrade_names_its_cause_and_leaves_the_repository_writable() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    set_up(&daemon, dir.path());
+    let config = format!("{}/vault/config", dir.path().display());
+
+    // A mount point cannot be replaced.
+    run_on_host("mount", &["--bind", &config, &config]);
+    let upgrade = daemon.cli(&split_args("repository upgrade vault --yes"));
+    run_on_host("umount", &[&config]);
+
+    let error = String::from_utf8_lossy(&upgrade.stderr);
+    assert!(error.contains("was not upgraded: its format cannot be changed"), "{error}");
+    back_up(&daemon, "afterwards");
 }
 
 #[test]
