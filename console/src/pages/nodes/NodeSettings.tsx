@@ -28,8 +28,7 @@ export function NodeSettings({ node, onClose }: { node: Node; onClose: () => voi
     memory: String(old.spec.memory_overcommit),
     reserved: bytesFlag(old.spec.memory_reserved),
   })
-  // The server omits the switch if it is off.
-  const [countsOverhead, setCountsOverhead] = useState('count_overhead' in old.spec)
+  const [countsOverhead, setCountsOverhead] = useState(old.spec.count_overhead ?? false)
   const submit = async () => {
     const labels = Object.fromEntries(readPairs('meta.labels', values.labels))
     const reserved = values.reserved.trim()

@@ -63,7 +63,7 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     Column::detail("Memory overcommit", |node| text(&node.spec.memory_overcommit)),
     Column::detail("Memory reserved", |node| size(node.spec.memory_reserved)),
     Column::detail("ZFS cache", |node| size(system(node).and_then(|system| system.zfs_arc_bytes))),
-    Column::detail("Counts overhead", |node| text(&node.spec.count_overhead)),
+    Column::detail("Counts overhead", |node| text(&node.spec.counts_overhead())),
     Column::detail("Zone", |node| text(&node.spec.zone)),
     Column::detail("Accelerator reason", accelerator_reasons),
     Column::detail("Guests", guest_hold),

@@ -142,8 +142,8 @@ pub fn initial_spec(state: &Snapshot) -> NodeSpec {
     let nodes = object::list::<Node>(state, None);
     let mut hosts = nodes.iter().filter(|node| node.status.remote.is_none());
     let count_overhead =
-        version::is_active(state, LARGE_GUESTS) && hosts.all(|node| node.spec.count_overhead);
-    NodeSpec { count_overhead, ..NodeSpec::default() }
+        version::is_active(state, LARGE_GUESTS) && hosts.all(|node| node.spec.counts_overhead());
+    NodeSpec { count_overhead: count_overhead.then_some(true), ..NodeSpec::default() }
 }
 
 impl Resource for Node {
@@ -155,15 +155,20 @@ impl Resource for Node {
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
-        new: Object<Self>,
+        mut new: Object<Self>,
     ) -> Result<Admitted> {
         if old.spec.memory_reserved != new.spec.memory_reserved {
             let checked = Measure::Memory.check_unitless(new.spec.memory_reserved.0);
             checked.map_err(|error| error.at("spec.memory_reserved"))?;
         }
-        if new.spec.count_overhead {
-            version::require(request.state, LARGE_GUESTS, "this setting")
-                .map_err(|error| error.at("spec.count_overhead"))?;
+
+        // Clients of earlier releases replace the spec without this field.
+        new.spec.count_overhead = new.spec.count_overhead.or(old.spec.count_overhead);
+        if let Err(error) = version::require(request.state, LARGE_GUESTS, "this setting") {
+            if new.spec.counts_overhead() {
+                return Err(error.at("spec.count_overhead"));
+            }
+            new.spec.count_overhead = None;
         }
         check(&new.spec)?;
 

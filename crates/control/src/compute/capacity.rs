@@ -130,7 +130,7 @@ fn qemu_overhead(node: &Object<Node>, request: &ResourceRequest) -> Bytes {
     let runs_qemu = request.is_qemu && drivers.any(|report| report.driver == "qemu");
 
     // An allocation on huge pages must equal the pages that the guest takes.
-    if !node.spec.count_overhead || !runs_qemu || request.huge_pages {
+    if !node.spec.counts_overhead() || !runs_qemu || request.huge_pages {
         return Bytes(0);
     }
     Bytes::mib(64 + 8 * u64::from(request.cpus) + request.memory.0 / Bytes::MIB / 256)
@@ -209,7 +209,7 @@ pub(crate) fn corrected_allocation(
     let size = charged_size(node, request);
     let shrinks = size.cpu < placement.cpu || size.memory < placement.memory;
     let costs_more = (request.pinned && size.cpu > placement.cpu)
-        || (node.spec.count_overhead && size.memory > placement.memory);
+        || (node.spec.counts_overhead() && size.memory > placement.memory);
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let uncounted = has_cells && placement.cells.is_empty();
     let repaged = gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;

@@ -150,8 +150,19 @@ fn the_cache_of_zfs_counts_as_overhead() {
         Some(HostSystem { zfs_arc_bytes: Some(Bytes::gib(8)), ..HostSystem::default() });
 
     for (count_overhead, gib) in [(false, 63), (true, 55)] {
-        node.spec.count_overhead = count_overhead;
+        node.spec.count_overhead = Some(count_overhead);
         assert_eq!(node.spec.available_memory(&report), Bytes::gib(gib));
+    }
+}
+
+#[test]
+fn an_update_without_the_overhead_setting_keeps_it() {
+    let mut world = World::single();
+
+    for (sent, expected) in [(Some(true), true), (None, true), (Some(false), false), (None, false)]
+    {
+        world.set::<Node>("n1", &json!({"count_overhead": sent})).unwrap();
+        assert_eq!(world.get::<Node>("n1").spec.counts_overhead(), expected);
     }
 }
 

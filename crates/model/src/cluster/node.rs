@@ -12,8 +12,8 @@ use crate::compute::host_device::HostDevice;
 use crate::compute::hypervisor::RemoteHost;
 use crate::compute::vm::{Cpu, StopOptions, VmSpec};
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, FieldRule, KindId, ProjectDeletion, Rbac, Redaction,
+    Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -39,7 +39,7 @@ impl Kind for Node {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
-        fields: &[],
+        fields: &[FieldRule::mutable("count_overhead").server_default()],
         references: &[],
         agent: AgentWork::None,
     };
@@ -114,9 +114,10 @@ pub struct NodeSpec {
     #[serde(default = "memory_reserved")]
     pub memory_reserved: Bytes,
     /// Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory
-    /// beyond 64 GiB to the host's reserve. A new node has it if all other nodes do.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub count_overhead: bool,
+    /// beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. An update
+    /// without this field keeps its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count_overhead: Option<bool>,
     /// The node's failure domain, such as a room, rack or power circuit. Voters are spread across
     /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,17 +130,21 @@ impl Default for NodeSpec {
             cpu_overcommit: cpu_overcommit(),
             memory_overcommit: memory_overcommit(),
             memory_reserved: memory_reserved(),
-            count_overhead: false,
+            count_overhead: None,
             zone: None,
         }
     }
 }
 
 impl NodeSpec {
+    pub fn counts_overhead(&self) -> bool {
+        self.count_overhead == Some(true)
+    }
+
     /// The part of a host's memory that guests may use, before overcommit.
     pub fn available_memory(&self, report: &NodeReport) -> Bytes {
         let unreserved = report.memory.0.saturating_sub(self.memory_reserved.0);
-        if !self.count_overhead {
+        if !self.counts_overhead() {
             return Bytes(unreserved);
         }
 
