@@ -125,7 +125,7 @@ pub(crate) fn charged_size(node: &Object<Node>, request: &ResourceRequest) -> Ca
 }
 
 /// The memory of QEMU itself, its vCPU threads, and the host's and KVM's page tables for the guest.
-fn qemu_overhead(node: &Object<Node>, request: &ResourceRequest) -> Bytes {
+pub(crate) fn qemu_overhead(node: &Object<Node>, request: &ResourceRequest) -> Bytes {
     let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
     let runs_qemu = request.is_qemu && drivers.any(|report| report.driver == "qemu");
 

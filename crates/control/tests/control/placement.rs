@@ -167,6 +167,20 @@ fn an_update_without_the_overhead_setting_keeps_it() {
 }
 
 #[test]
+fn a_vm_that_fits_no_node_with_its_overhead_is_refused() {
+    let mut world = World::single();
+    let mut report = world.get::<Node>("n1").status.report.unwrap();
+    report.hypervisors[0].driver = "qemu".into();
+    world.report(&world.key::<Node>("n1"), "report", &report);
+    world.set::<Node>("n1", &json!({"count_overhead": true})).unwrap();
+
+    let error = world.create::<Vm>("all", json!({"memory": "63GiB", "nics": []})).unwrap_err();
+
+    assert!(error.message.contains("more than any node has"), "{error}");
+    world.create::<Vm>("most", json!({"memory": "62GiB", "nics": []})).unwrap();
+}
+
+#[test]
 fn capacity_includes_overcommit_and_reserved_memory() {
     let mut world = World::new(&[("n1", 2, 64)]);
     for n in 0..5 {

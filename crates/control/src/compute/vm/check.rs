@@ -9,7 +9,7 @@ use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, Secret, key, 
 use novacron_store::{Snapshot, object};
 
 use crate::admission::Request;
-use crate::compute::capacity::cells::pinnable;
+use crate::compute::capacity::cells::{ResourceRequest, pinnable};
 use crate::compute::capacity::{self, Capacity};
 
 const MEMORY_MIN: Bytes = Bytes::mib(16);
@@ -41,11 +41,13 @@ pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     if spec.pinned {
         pinned(state, spec)?;
     }
-    if some_node_has(state, MilliCpu(u64::from(spec.cpus) * 1000), spec.memory) {
+
+    if some_node_has(state, spec) {
         return Ok(());
     }
     let nodes = object::list::<Node>(state, None);
-    let known: Vec<_> = nodes.iter().filter_map(|node| Some((node, capacity::of(node)?))).collect();
+    let known: Vec<_> =
+        nodes.iter().filter_map(|node| Some((node, capacity_for_guest(node, spec)?))).collect();
     largest(&known, |capacity| capacity.cpu.0, u64::from(spec.cpus) * 1000).map_or(
         Ok(()),
         |(node, max)| {
@@ -63,14 +65,23 @@ pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     })
 }
 
+/// A node's capacity without the overhead that this VM would have there.
+fn capacity_for_guest(node: &Object<Node>, spec: &VmSpec) -> Option<Capacity> {
+    let total = capacity::of(node)?;
+    let overhead = capacity::qemu_overhead(node, &ResourceRequest::of(spec));
+    Some(Capacity { memory: Bytes(total.memory.0.saturating_sub(overhead.0)), ..total })
+}
+
 /// Stops at the first match, because a cluster may have thousands of nodes.
-fn some_node_has(state: &Snapshot, cpu: MilliCpu, memory: Bytes) -> bool {
+fn some_node_has(state: &Snapshot, spec: &VmSpec) -> bool {
+    let cpu = MilliCpu(u64::from(spec.cpus) * 1000);
     let prefix = key::prefix::<Node>(None);
     let keys = state.scan(&prefix, &prefix).map(|record| &record.key);
     let keys = keys.filter(|key| key.section().is_none());
     let mut nodes = keys.filter_map(|key| object::by_key::<Node>(state, key.as_str()).ok()?);
     nodes.any(|node| {
-        capacity::of(&node).is_some_and(|total| total.cpu >= cpu && total.memory >= memory)
+        capacity_for_guest(&node, spec)
+            .is_some_and(|total| total.cpu >= cpu && total.memory >= spec.memory)
     })
 }
 
