@@ -136,6 +136,13 @@ impl Backups for QemuHypervisor {
         let Some(guest) = self.shared.find(vm)? else {
             return self.run_dir(vm).remove_socket(live::SOCKET);
         };
+
+        // A disk that is being filled must not get its export while the NBD server stops.
+        let lock = self.shared.guest_lock(vm);
+        let guard = lock.lock().await;
+        guest.remove_capture_exports().await?;
+        drop(guard);
+
         guest.release_capture().await
     }
 

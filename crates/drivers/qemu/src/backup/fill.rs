@@ -26,15 +26,16 @@ use crate::run_dir::RunDir;
 const WINDOW_BYTES: usize = 1 << 30;
 /// Requests are aligned to this size. Before 8.1, QEMU can abort at one that starts inside a cluster.
 const REQUEST_BYTES: u64 = cluster_size::MAX.0;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The start of the IDs of the exports and jobs that fill disks.
+pub(super) const FILL_PREFIX: &str = "fill-";
 
 impl Guest {
     /// Exports a block node for [`copy_backing`].
     pub(super) async fn export_for_fill(&self, node: &str) -> Result<NbdExport> {
         let id = fill_id(node);
-        let exports = self.call("query-block-exports", Value::Null).await?;
-        let exports = exports.as_array().map_or(&[][..], Vec::as_slice);
-        if exports.iter().any(|export| export["id"] == id) {
+        let exports = self.export_ids().await?;
+        if exports.contains(&id) {
             return self.connect_export(id).await;
         }
         // A daemon may have died while it started the server.
@@ -93,7 +94,7 @@ impl Guest {
 }
 
 fn fill_id(node: &str) -> String {
-    format!("fill-{node}")
+    format!("{FILL_PREFIX}{node}")
 }
 
 /// Fills a disk that no guest has open.

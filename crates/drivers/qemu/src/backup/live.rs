@@ -21,10 +21,12 @@ use novacron_model::storage::volume::DiskFormat;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::fill::{FILL_PREFIX, POLL_INTERVAL};
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 
 pub(super) const SOCKET: &str = "backup.sock";
+const HELPER_PREFIX: &str = "backup-";
 /// The disabled copy of the base bitmap; NBD cannot export one that still changes.
 const EXPORTED_BITMAP: &str = "novacron-export";
 /// How long a guest's write may wait for the scratch file, in seconds.
@@ -33,7 +35,10 @@ const COPY_TIMEOUT: u32 = 5;
 /// The name of a helper node of a disk's node. QEMU allows 31 characters.
 pub(crate) fn helper(role: &str, disk: &str) -> String {
     let hash = Sha256::digest(disk);
-    format!("backup-{role}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
+    format!(
+        "{HELPER_PREFIX}{role}-{:08x}",
+        u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+    )
 }
 
 fn switch_options(disk: &str, target: &str) -> Value {
@@ -194,8 +199,30 @@ impl Guest {
         Ok(())
     }
 
+    pub(super) async fn export_ids(&self) -> Result<Vec<String>> {
+        let exports = self.call("query-block-exports", Value::Null).await?;
+        let exports = exports.as_array().into_iter().flatten();
+        Ok(exports.filter_map(|export| export["id"].as_str().map(str::to_owned)).collect())
+    }
+
+    /// Also stops the NBD server, unless an instant restore fills a disk through it.
+    pub(super) async fn remove_capture_exports(&self) -> Result<()> {
+        let exports = self.export_ids().await?;
+        if !exports.iter().any(|id| id.starts_with(FILL_PREFIX)) {
+            return self.stop_backup_server().await;
+        }
+
+        for id in exports.iter().filter(|id| id.starts_with(HELPER_PREFIX)) {
+            self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn release_capture(&self) -> Result<()> {
-        self.stop_backup_server().await?;
+        // A removed export holds its node until its last request has ended.
+        while self.export_ids().await?.iter().any(|id| id.starts_with(HELPER_PREFIX)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
 
         let names = self.node_names().await?;
         for node in &names {

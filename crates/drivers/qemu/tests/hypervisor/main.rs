@@ -1,6 +1,8 @@
 //! The driver contract on real QEMU, and behaviour that is specific to QEMU.
 
 #[cfg(test)]
+mod backups;
+#[cfg(test)]
 mod disk_sources;
 #[cfg(test)]
 mod doctor;
