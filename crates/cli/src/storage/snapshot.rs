@@ -146,6 +146,7 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
             let mut spec = json!({"vm": snapshot_name.vm});
             put(&mut spec, "memory", memory.then_some(true));
             put(&mut spec, "description", description);
+            print_disk_warnings(session, &snapshot_name.vm).await;
             create(session, &NOUN, &snapshot_name.name(), &labels, &spec, &wait).await
         }
         SnapshotCommand::List { vm, list: args } => {
@@ -176,6 +177,15 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
             let args = DeleteArgs { selector, yes, wait, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
+    }
+}
+
+/// Prints the warnings of a VM's volumes, such as the pause that a snapshot causes.
+async fn print_disk_warnings(session: &Session, name: &str) {
+    // The request for the snapshot reports a VM that is missing.
+    let Ok(vm) = session.get(&vm::NOUN, name).await else { return };
+    for volume in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        super::volume::print_warnings(session, volume.as_str()).await;
     }
 }
 

@@ -366,7 +366,7 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
 }
 
 /// Prints a volume's warnings, if the user may read it.
-async fn print_warnings(session: &Session, name: &str) {
+pub(super) async fn print_warnings(session: &Session, name: &str) {
     let Ok(volume) = session.get(&NOUN, name).await else { return };
     for warning in &volume.status.warnings {
         output::note(format!("warning: {}: {warning}", NOUN.display_name(name)));

@@ -108,7 +108,8 @@ fn a_volume_with_small_clusters_warns_and_is_converted_under_its_guest() {
     let guest = pid_of(&daemon.vm("web"));
 
     let convert = ["volume", "move", "data", "--pool", "default", "--cluster-size", "2MiB"];
-    run(&daemon, "snapshot create web kept");
+    let snapshot = daemon.cli(&["snapshot", "create", "web", "kept"]);
+    assert!(String::from_utf8_lossy(&snapshot.stderr).contains("pauses its guest for about"));
     assert!(daemon.fails_with(4, &convert).contains("would lose snapshot \"web.kept\""));
     run(&daemon, "snapshot delete web kept --yes");
     daemon.run(&convert);
