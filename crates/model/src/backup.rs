@@ -136,7 +136,8 @@ pub struct BackupSpec {
     #[serde(default)]
     pub rescan: bool,
     /// Space per disk for the old data that the guest overwrites during the backup. The default
-    /// and maximum is a share of half the free space in the node's data directory.
+    /// and maximum is a share of half the free space in the node's `backup_scratch_dir`, or else in
+    /// its data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_limit: Option<Bytes>,
     /// The names of the VM's disks that are left out.
