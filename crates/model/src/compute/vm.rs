@@ -324,7 +324,7 @@ pub struct VmSpec {
     /// change, unless it is suspended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enroll_certificates: bool,
-    /// An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM.
+    /// An answer file for Windows Setup, of at most 256 KiB. The guest gets it on an additional CD-ROM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattend: Option<Secret>,
     /// Adds a TPM 2.0, emulated by swtpm.

@@ -10,7 +10,7 @@ use crate::admission::Request;
 use crate::cluster::member::version;
 
 const FIELD: &str = "spec.unattend";
-const LIMITS: Limits = Limits { bytes: 64 << 10, depth: 32, elements: 10_000 };
+const LIMITS: Limits = Limits { bytes: 256 << 10, depth: 32, elements: 10_000 };
 
 /// `stored` is the spec whose encrypted file this one may keep.
 pub(crate) fn seal(
@@ -68,7 +68,7 @@ mod tests {
             ("<unattend><Value>a<hunter2></Value></unattend>", "line 1"),
             ("<unattend><Value>hunter2", "ends too early"),
             ("<domain/>", "root element"),
-            (&" ".repeat(70_000), "larger than"),
+            (&" ".repeat(270_000), "larger than"),
         ] {
             let message = normalize(text).unwrap_err().message;
             assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
