@@ -64,9 +64,18 @@ fn parse_targets(listing: &str, portal: SocketAddr) -> Vec<IscsiPath> {
         let target = rest.split_whitespace().nth(1)?;
         let is_plain = target.bytes().all(is_allowed) && !target.starts_with(['.', '-']);
         let is_chosen = address.parse::<SocketAddr>() == Ok(portal);
-        (is_plain && is_chosen).then(|| IscsiPath { portal, target: target.to_owned() })
+        is_plain.then(|| (target.to_owned(), is_chosen))
     };
-    listing.lines().filter_map(parse).collect()
+    let mut targets: Vec<_> = listing.lines().filter_map(parse).collect();
+
+    // Behind NAT or a group address, no line names the portal. The login then shows what it serves.
+    if targets.iter().any(|(_, is_chosen)| *is_chosen) {
+        targets.retain(|(_, is_chosen)| *is_chosen);
+    }
+
+    targets.sort();
+    targets.dedup();
+    targets.into_iter().map(|(target, _)| IscsiPath { portal, target }).collect()
 }
 
 /// Changes no existing session or record, which may be a pool's or the operator's.
@@ -206,6 +215,14 @@ fn add_path(luns: &mut Vec<DiscoveredLun>, path: &IscsiPath, lun: u32, disk: &Di
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_target_behind_nat_is_tried_at_the_chosen_portal() {
+        let portal = "192.0.2.5:3260".parse().unwrap();
+        let listing = "10.0.1.5:3260,1 iqn.x:a\n10.0.2.5:3260,-1 iqn.x:a\n";
+        let expected = IscsiPath { portal, target: "iqn.x:a".to_owned() };
+        assert_eq!(parse_targets(listing, portal), [expected]);
+    }
 
     #[test]
     fn only_plain_targets_of_the_chosen_portal_are_used() {
