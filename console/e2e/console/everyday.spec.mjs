@@ -154,12 +154,17 @@ job('create a VM from an ISO', async () => {
 job('create a VM from a template', async () => {
   await navigate(page, 'Auto-scaling', 'Templates')
   await click('Create a template')
-  await submit({ Name: 'app', Image: 'tiny', Memory: '256MiB' }, 'Create')
+  await submit(
+    { Name: 'app', Image: 'tiny', Memory: '256MiB', 'Answer file': '<unattend/>' },
+    'Create',
+  )
   await navigate(page, 'VMs')
   await click('From template …')
   await submit({ Template: 'app' }, 'Launch')
   await isRunning('app-1')
-  assert.equal((await show('show', 'app-1')).spec.memory, 256 << 20)
+  const { spec } = await show('show', 'app-1')
+  assert.equal(spec.memory, 256 << 20)
+  assert.deepEqual(spec.unattend, { set: true })
 })
 
 job('change hardware', async () => {

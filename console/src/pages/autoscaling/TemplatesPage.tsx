@@ -11,7 +11,7 @@ import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { choices, useNames } from '../../components/form/choices'
 import { DialogButton } from '../../components/form/DialogButton'
-import { SelectField, TextField } from '../../components/form/Field'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { numberField, quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
@@ -151,16 +151,22 @@ function TemplateDialog({
     image: '',
     cpus: '',
     memory: '',
+    unattend: '',
   })
   const { name, from, copy, image, cpus, memory } = values
+  const unattend = values.unattend || undefined
   const submit = async () => {
     const spec = from
-      ? { from: { vm: from, no_disks: !copy, copied: old && null } }
+      ? {
+          from: { vm: from, no_disks: !copy, copied: old && null },
+          ...(unattend ? { vm: { unattend } } : {}),
+        }
       : {
           vm: {
             image: image || undefined,
             cpus: numberField('spec.vm.cpus', cpus),
             memory: quantityField('spec.vm.memory', memory, 'memory'),
+            unattend,
           },
         }
     await (old
@@ -177,7 +183,8 @@ function TemplateDialog({
         ['cpus', cpus],
         ['memory', memory],
       ]
-  const isComplete = name && (from || image || (old && (cpus || memory)))
+  if (unattend) options.push(['unattend', 'FILE'])
+  const isComplete = name && (from || image || (old && (cpus || memory || unattend)))
   return (
     <FormDialog
       title={old ? `Template ${name}` : 'Create a template'}
@@ -224,6 +231,12 @@ function TemplateDialog({
               />
             </div>
           )}
+          <TextArea
+            label="Answer file"
+            hint="Optional XML for Windows Setup. It is stored as a secret."
+            placeholder={old?.spec.vm.unattend ? 'Unchanged' : undefined}
+            {...bind('unattend', problem, 'spec.vm.unattend')}
+          />
           <CommandLine
             text={commandLine(['template', old ? 'set' : 'create', name || 'NAME'], options)}
             stacked
