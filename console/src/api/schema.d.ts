@@ -4750,6 +4750,26 @@ export interface paths {
         patch: operations["patch_role"];
         trace?: never;
     };
+    "/v1/san/discover": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Lists the targets and LUNs of an iSCSI array.
+         * @description The node that serves the request logs in to them, and out again.
+         */
+        post: operations["discover_luns"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/search": {
         parameters: {
             query?: never;
@@ -6661,7 +6681,7 @@ export interface components {
             repository: components["schemas"]["Name"];
             /** @description Read all data even if change tracking is available. */
             rescan?: boolean;
-            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's data directory. */
+            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's `backup_scratch_dir`, or else in its data directory. */
             scratch_limit?: components["schemas"]["Bytes"] | null;
             /** @description The VM to back up. The backup outlives it. */
             vm: components["schemas"]["Name"];
@@ -6679,7 +6699,7 @@ export interface components {
             repository: components["schemas"]["Name"];
             /** @description Read all data even if change tracking is available. */
             rescan?: boolean;
-            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's data directory. */
+            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's `backup_scratch_dir`, or else in its data directory. */
             scratch_limit?: components["schemas"]["BytesInput"] | null;
             /** @description The VM to back up. The backup outlives it. */
             vm: components["schemas"]["Name"];
@@ -6697,7 +6717,7 @@ export interface components {
             repository?: components["schemas"]["Name"];
             /** @description Read all data even if change tracking is available. */
             rescan?: boolean | null;
-            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's data directory. */
+            /** @description Space per disk for the old data that the guest overwrites during the backup. The default and maximum is a share of half the free space in the node's `backup_scratch_dir`, or else in its data directory. */
             scratch_limit?: components["schemas"]["BytesInput"] | null;
             /** @description The VM to back up. The backup outlives it. */
             vm?: components["schemas"]["Name"];
@@ -8612,6 +8632,22 @@ export interface components {
              * @description The number of devices of this class. Defaults to 1.
              */
             count?: number;
+        };
+        /** @description A LUN, with the `portals`, `target` and `lun` that a pool on it needs. */
+        DiscoveredLun: {
+            /**
+             * Format: int32
+             * @description Its number.
+             */
+            lun: number;
+            /** @description The portals that lead to it. One whose target is not `target` ends with `/IQN`. */
+            portals: string[];
+            /** @description Its capacity. */
+            size_bytes: components["schemas"]["Bytes"];
+            /** @description The IQN of the first portal's target. */
+            target: string;
+            /** @description Its worldwide identifier; empty if it has none. */
+            wwid: string;
         };
         DiscoveredVm: {
             /** @description The object's identity, labels and annotations. */
@@ -12032,8 +12068,8 @@ export interface components {
             version: string;
         };
         NodeSpec: {
-            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
-            count_overhead?: boolean;
+            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. An update without this field keeps its value. */
+            count_overhead?: boolean | null;
             /**
              * Format: double
              * @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU.
@@ -12050,8 +12086,8 @@ export interface components {
             zone?: components["schemas"]["Name"] | null;
         };
         NodeSpecPatch: {
-            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. */
-            count_overhead?: boolean | null;
+            /** @description Adds QEMU's own memory to the allocation of each guest, and ZFS's cache and 2 % of the memory beyond 64 GiB to the host's reserve. A new node has it if all other nodes do. An update without this field keeps its value. */
+            count_overhead?: (boolean | null) | null;
             /** @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU. */
             cpu_overcommit?: number | null;
             /** @description Memory overcommit ratio: allocatable guest memory per byte available to guests. */
@@ -12601,6 +12637,8 @@ export interface components {
             error?: string | null;
             /** @description The free space, in bytes. */
             free: components["schemas"]["Bytes"];
+            /** @description A node's thin pool below a replicated pool. Absent in the total over all nodes, and before cluster version 6. */
+            geometry?: components["schemas"]["ThinPoolGeometry"] | null;
             /** @description The mount that holds the pool on a node; absent in the total over all nodes. */
             mount?: components["schemas"]["PoolMount"] | null;
             /** @description The directory, thin pool, Ceph pool or LUN in use. In the total over several nodes, empty unless all use the same one. */
@@ -13929,6 +13967,8 @@ export interface components {
             node: components["schemas"]["Name"];
             /** @description The time of the last successful check. A repository that has one is never initialized again. */
             succeeded_at?: components["schemas"]["Time"] | null;
+            /** @description Why it could not be upgraded to the format in its spec. It keeps working in its old format. */
+            upgrade_error?: components["schemas"]["Error"] | null;
             /** @description Why it could not be written when it last became ready. */
             write_error?: components["schemas"]["Error"] | null;
         };
@@ -14246,6 +14286,22 @@ export interface components {
             /** @description The first label of the host name is the bucket. Detected for well-known providers. */
             virtual_hosted?: boolean | null;
         };
+        /** @description What an iSCSI array offers to one node. */
+        SanDiscovery: {
+            /** @description The LUNs, each with all its paths. */
+            luns: components["schemas"]["DiscoveredLun"][];
+            /** @description The portals and targets that could not be read, with the reasons. */
+            warnings: string[];
+        };
+        /** @description The iSCSI array whose LUNs are to be listed. */
+        SanDiscoveryRequest: {
+            /** @description That user's CHAP password. */
+            chap_password?: components["schemas"]["Secret"] | null;
+            /** @description The CHAP user name with which the node logs in to the targets. */
+            chap_user?: string | null;
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. */
+            portals: string[];
+        };
         /** @description One way from a node to a SAN pool's LUN. */
         SanPath: {
             /** @description Why the path carries no I/O; absent while it works. */
@@ -14266,7 +14322,7 @@ export interface components {
              * @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1.
              */
             lun?: number | null;
-            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. An iSCSI portal whose target is not `target` ends with `/IQN`. */
             portals?: string[];
             /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
             target?: string | null;
@@ -14288,7 +14344,7 @@ export interface components {
              * @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1.
              */
             lun?: number | null;
-            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. An iSCSI portal whose target is not `target` ends with `/IQN`. */
             portals?: string[];
             /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
             target?: string | null;
@@ -14307,7 +14363,7 @@ export interface components {
             device?: (string | null) | null;
             /** @description The number of the iSCSI LUN, by default 0, or the NVMe namespace ID, by default 1. */
             lun?: (number | null) | null;
-            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. */
+            /** @description The array's addresses, each as `IP` or `IP:PORT`, one for each path. Required for `iscsi` and `nvme_tcp`. An iSCSI portal whose target is not `target` ends with `/IQN`. */
             portals?: string[] | null;
             /** @description The IQN of the iSCSI target, or the NQN of the NVMe subsystem. */
             target?: (string | null) | null;
@@ -15732,6 +15788,13 @@ export interface components {
              */
             version: number;
         };
+        /** @description The units in which a thin pool allocates and writes. */
+        ThinPoolGeometry: {
+            /** @description The unit of allocation. */
+            chunk_size_bytes: components["schemas"]["Bytes"];
+            /** @description The smallest write that its disks accept. */
+            logical_block_size_bytes: components["schemas"]["Bytes"];
+        };
         /** @description A single-use ticket, valid for 30 seconds. */
         Ticket: {
             /** @description When the ticket expires. */
@@ -16748,7 +16811,7 @@ export interface components {
             tpm?: boolean;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpec"] | null;
-            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            /** @description An answer file for Windows Setup, of at most 256 KiB. The guest gets it on an additional CD-ROM. */
             unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean;
@@ -16865,7 +16928,7 @@ export interface components {
             tpm?: boolean;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpecInput"] | null;
-            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            /** @description An answer file for Windows Setup, of at most 256 KiB. The guest gets it on an additional CD-ROM. */
             unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean;
@@ -16967,7 +17030,7 @@ export interface components {
             tpm?: boolean | null;
             /** @description The profile's options, copied when it was assigned. Remove them to have them copied again. */
             readonly tuning?: components["schemas"]["ProfileSpecPatch"] | null;
-            /** @description An answer file for Windows Setup, of at most 64 KiB. The guest gets it on an additional CD-ROM. */
+            /** @description An answer file for Windows Setup, of at most 256 KiB. The guest gets it on an additional CD-ROM. */
             unattend?: components["schemas"]["Secret"] | null;
             /** @description When the host boots, VMs with a higher `restart_order` wait until this one's guest agent answers, for at most five minutes. */
             wait_for_agent?: boolean | null;
@@ -32259,6 +32322,39 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    discover_luns: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SanDiscoveryRequest"];
+            };
+        };
+        responses: {
+            /** @description The LUNs that the array offers to that node. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SanDiscovery"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
         };
     };
     search_vms: {
