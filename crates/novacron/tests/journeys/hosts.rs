@@ -1,5 +1,6 @@
 //! Operating the hosts: uplinks, the data network, updates, the shutdown, health and support.
 
+mod arrays;
 mod bonds;
 mod data_network;
 pub mod fixture;
