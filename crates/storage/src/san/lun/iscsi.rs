@@ -94,9 +94,13 @@ pub(super) async fn scan(paths: &[IscsiPath], lun: u16) -> Result<()> {
 
 async fn rescan(path: &IscsiPath) -> Result<()> {
     let Some(session) = session(path) else { return Ok(()) };
+    run_on_session(&session, "--rescan").await
+}
+
+async fn run_on_session(session: &Path, action: &str) -> Result<()> {
     let name = session.file_name().unwrap_or_default().to_string_lossy();
     let id = name.trim_start_matches("session");
-    run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, "--rescan"]).await.map(drop)
+    run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, action]).await.map(drop)
 }
 
 async fn has_record(path: &IscsiPath) -> Result<bool> {

@@ -11,7 +11,9 @@ use novacron_model::storage::pool::{DiscoveredLun, SanDiscovery};
 use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
 
-use super::{PACKAGE, configure, disk, has_record, iscsiadm, rescan, session, start_session};
+use super::{
+    PACKAGE, configure, disk, has_record, iscsiadm, rescan, run_on_session, session, start_session,
+};
 use crate::dir::blocking;
 use crate::io_error;
 use crate::san::lun::{
@@ -127,6 +129,10 @@ fn list_disks(directory: &Path) -> io::Result<Vec<Disk>> {
 
 /// `existing` are the host's block devices before the login.
 async fn log_out_if_unused(path: &IscsiPath, existing: &[Disk]) -> Result<()> {
+    // `iscsiadm` also matches a session that the operator has opened under the portal's host name.
+    let session =
+        session(path).ok_or_else(|| Error::conflict("the session has another address"))?;
+
     // udev probes each new disk, and may hand it to `multipathd` or LVM.
     settle_udev().await?;
 
@@ -142,7 +148,7 @@ async fn log_out_if_unused(path: &IscsiPath, existing: &[Disk]) -> Result<()> {
         blocking(move || check_unclaimed(&disk.node())).await?;
     }
 
-    iscsiadm(path, &["--logout"]).await
+    run_on_session(&session, "--logout").await
 }
 
 /// Fails if the disk or one of its partitions is mounted, or is part of another device.
