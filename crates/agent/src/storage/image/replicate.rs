@@ -145,9 +145,14 @@ pub(super) async fn reconcile(
     }
     let content = image.status.content.as_ref().filter(|content| content.ready.is_some());
     let Some(content) = content else { return Ok(()) };
-    if own.is_some_and(|copy| copy.ready.is_some()) || is_shared(state, image)? {
+    if is_shared(state, image)? {
         return Ok(());
     }
+    if own.is_some_and(|copy| copy.ready.is_some()) {
+        // The report may have been stored although its commit returned an error.
+        return wake_users(node, image);
+    }
+
     if users(node, state, image)?.is_empty() && !image.status.is_prefetched_to(node.name()) {
         // No VM or volume needs the image any more.
         return remove(node, slot, image, own).await;
@@ -169,10 +174,7 @@ pub(super) async fn reconcile(
         report_copy(node, slot, image, ready, error).await?;
     }
     node.progress.clear(uid);
-    // Wake the users, so that they continue or report the error.
-    for user in users(node, &node.store.snapshot(), image)? {
-        assignments::wake(node, &user);
-    }
+    wake_users(node, image)?;
     if fetched.is_err() {
         // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
         tokio::select! {
@@ -182,6 +184,14 @@ pub(super) async fn reconcile(
         }
     }
     fetched
+}
+
+/// Lets the VMs and volumes that wait for the image continue, or report its error.
+fn wake_users(node: &Arc<Node>, image: &Object<Image>) -> Result<()> {
+    for user in users(node, &node.store.snapshot(), image)? {
+        assignments::wake(node, &user);
+    }
+    Ok(())
 }
 
 /// Reports the state of this node's copy.
