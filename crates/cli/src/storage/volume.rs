@@ -1,7 +1,7 @@
 //! `novacron volume …`
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
 use novacron_model::storage::volume::VolumeStatus;
@@ -15,7 +15,7 @@ use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::compute::vm;
 use crate::decode::decode_field;
-use crate::failure::{Failure, Result, reported};
+use crate::failure::{CONFLICT, Failure, Result, TIMEOUT, reported};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, size, text};
@@ -412,19 +412,41 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
         )
         .await;
     }
-    // No task was created, because this size had already been requested.
-    let mut volume = response.value;
+
+    wait_for_earlier_resize(session, args, size, response.value).await
+}
+
+/// A request for the size that the spec already has starts no task, so this polls the volume.
+async fn wait_for_earlier_resize(
+    session: &Session,
+    args: &ResizeArgs,
+    size: Bytes,
+    mut volume: Value,
+) -> Result<()> {
+    let display_name = NOUN.display_name(&args.name);
     if args.wait.no_wait {
         return session.report(&format!("{display_name} is resizing to {size}"), &volume);
     }
+
     let generation = decode_field::<Meta>(&volume, "meta")?.generation;
+    let started_at = Instant::now();
     let data = loop {
-        match decode_field::<VolumeStatus>(&volume, "status")?.data {
-            Some(data) if data.observed_generation >= generation => break data,
-            _ => tokio::time::sleep(POLL_INTERVAL).await,
+        let status: VolumeStatus = decode_field(&volume, "status")?;
+        if status.is_archived() {
+            let hint = format!("run `novacron volume recall {}` first", args.name);
+            return Err(Failure::new(CONFLICT, format!("{display_name} is archived")).hint(hint));
         }
+        if let Some(data) = status.data.filter(|data| data.observed_generation >= generation) {
+            break data;
+        }
+        if args.wait.timeout.is_some_and(|limit| started_at.elapsed().as_secs() >= limit.0) {
+            return Err(Failure::new(TIMEOUT, "timed out waiting for the resize"));
+        }
+
+        tokio::time::sleep(POLL_INTERVAL).await;
         volume = session.read(&NOUN, &args.name).await?;
     };
+
     match data.error.or(data.grow_error).map(reported) {
         None => session.report(&format!("{display_name} resized to {size}"), &volume),
         Some(error) => {

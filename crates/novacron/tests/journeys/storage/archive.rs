@@ -75,6 +75,9 @@ fn a_detached_volume_survives_kills_and_a_lost_repository() {
         wait_until(&daemon, "released");
         assert_eq!(pool_files(&daemon), [""; 0]);
         daemon.fails_with(4, &["volume", "export", "data", "-"]);
+        let same_size = daemon.json(&SHOW)["spec"]["size"].to_string();
+        let resize = ["volume", "resize", "data", &same_size, "--timeout", "10s"];
+        assert!(daemon.fails_with(4, &resize).contains("is archived"));
 
         fs::rename(&vault, &away).unwrap();
         daemon.fails_with(1, &["volume", "recall", "data"]);
