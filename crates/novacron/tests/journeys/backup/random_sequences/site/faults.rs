@@ -23,7 +23,7 @@ impl Site {
         if fault == Fault::SaveState {
             self.save_state_in_mid_operation(&mut child);
         }
-        let succeeded = self.finish(child, fault, line);
+        let succeeded = self.finish(child, fault, line)?;
 
         self.repair(fault);
         self.settle(line)?;
@@ -45,7 +45,9 @@ impl Site {
         let second = self.spawn(lines[1]);
 
         let first = self.finish(first, Fault::None, lines[0]);
-        let second = self.finish(second, Fault::None, lines[1]);
+        let second = self.finish(second, Fault::None, lines[1])?;
+        let first = first?;
+
         self.settle(line)?;
         Ok(if lines[0] == line { first } else { second })
     }
@@ -57,7 +59,7 @@ impl Site {
     }
 
     /// Waits for a command as long as the fault allows, and adds it to the script.
-    fn finish(&mut self, mut child: Child, fault: Fault, line: &str) -> bool {
+    fn finish(&mut self, mut child: Child, fault: Fault, line: &str) -> Result<bool, String> {
         let limit = match fault {
             Fault::None | Fault::ClockAhead | Fault::SaveState | Fault::Overlap(_) => {
                 SETTLE_TIMEOUT
@@ -65,6 +67,7 @@ impl Site {
             Fault::Kill(after) => Duration::from_millis(after),
             _ => BROKEN_STORAGE_TIME,
         };
+        let started_at = Instant::now();
         let succeeded = wait(&mut child, limit);
 
         let mut notes = Vec::new();
@@ -78,7 +81,13 @@ impl Site {
         }
         let comment = if notes.is_empty() { "" } else { "  # " };
         self.script.push(format!("novacron {line}{comment}{}", notes.join("; ")));
-        succeeded
+
+        if !succeeded && started_at.elapsed() >= SETTLE_TIMEOUT {
+            // A task that does not end tells more than its command.
+            self.settle(line)?;
+            return Err(format!("`{line}` hangs"));
+        }
+        Ok(succeeded)
     }
 
     /// The directory that a fault makes look empty, and the place of its content meanwhile.
