@@ -120,17 +120,24 @@ impl Copy<'_> {
         if let Some(tag) = self.snapshot {
             args.extend(["-l".into(), format!("snapshot.name={tag}").into()]);
         }
-        match image {
-            // Write only the clusters that differ from the backing image.
-            Some((path, format)) => {
-                args.extend(["-B".into(), path.into(), "-F".into(), format.as_str().into()]);
-            }
-            None => args.push("--target-is-zero".into()),
-        }
+        args.extend(empty_target_arguments(image).into_iter().map(OsString::from));
         for (path, key) in [self.from, self.to].into_iter().zip(self.keys) {
             args.push((layers::options((path, self.format), image) + &keys::options(key)).into());
         }
         args
+    }
+}
+
+/// The arguments that make `convert` skip what its new target already reads as.
+///
+/// With a `backing` image, which must be the source's too, that is the image. Zeros must then be
+/// written, because they hide its data.
+fn empty_target_arguments(backing: Option<(&Path, DiskFormat)>) -> Vec<&OsStr> {
+    match backing {
+        Some((path, format)) => {
+            vec!["-B".as_ref(), path.as_os_str(), "-F".as_ref(), format.as_str().as_ref()]
+        }
+        None => vec!["--target-is-zero".as_ref()],
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{Percent, io_error, layers};
 pub struct DiskCopy<'a> {
     /// No guest may write to it.
     pub from: &'a DiskLayers,
-    /// It reads as zeros, has no backing image, and is at least as large as `from`.
+    /// It is empty and at least as large as `from`. If it has a backing image, `from` has the same.
     pub to: &'a DiskLayers,
     pub size: Bytes,
     /// In bytes per second.
@@ -25,14 +25,14 @@ pub struct DiskCopy<'a> {
 }
 
 impl QemuImg {
-    /// Returns once the data is durable. Zeros are not written, so a thin target stays thin.
+    /// Returns once the data is durable. A thin target stays thin.
     pub async fn write_disk(&self, copy: DiskCopy<'_>, progress: Percent<'_>) -> Result<()> {
         let (from, to) = (layers::checked_options(copy.from)?, layers::checked_options(copy.to)?);
         // The default cache mode never flushes. A block device reports a full thin pool at once
         // only without the page cache.
         let cache =
             if matches!(copy.to.source, DiskSource::File(_)) { "writeback" } else { "none" };
-        let mut args = vec!["convert", "-p", "-n", "--target-is-zero", "-t", cache];
+        let mut args = vec!["convert", "-p", "-n", "-t", cache];
         if cache == "none" {
             args.push("-W");
         }
@@ -41,8 +41,15 @@ impl QemuImg {
         if copy.bitmaps {
             args.extend(["--bitmaps", "--skip-broken-bitmaps"]);
         }
-        args.extend(["--image-opts", "--target-image-opts", &from, &to]);
-        let args: Vec<&OsStr> = args.into_iter().map(OsStr::new).collect();
+
+        let backing = match &copy.to.backing {
+            Some((image, format)) => Some((image.require_path()?, *format)),
+            None => None,
+        };
+        let mut args: Vec<&OsStr> = args.into_iter().map(OsStr::new).collect();
+        args.extend(super::empty_target_arguments(backing));
+        args.extend(["--image-opts", "--target-image-opts", &from, &to].map(OsStr::new));
+
         let throttled = copy.bandwidth.map_or(0, |limit| copy.size.0 / limit.0.max(1));
         let time = time_for(copy.size.0) + Duration::from_secs(throttled);
         let keys = [copy.from.key.as_ref(), copy.to.key.as_ref()];

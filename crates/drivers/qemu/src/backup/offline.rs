@@ -88,7 +88,8 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
     // The most requests that it allows at once, which hides the latency of the repository.
     command.args(["-m", "16"]);
-    command.args(is_empty.then_some("--target-is-zero"));
+    let reads_as_zeros = is_empty && disk.backing.is_none();
+    command.args(reads_as_zeros.then_some("--target-is-zero"));
     keys::pass(&mut command, &disk.key)?;
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
     let (child, source) = (spawn(command.stdin(remote), "qemu-img")?, disk.source.clone());

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{add_repository, daemon_with_repository, qemu_io, run, volume_file};
-use crate::backup::fixture::{back_up, rescan_reason};
+use crate::backup::fixture::{assert_same, back_up, rescan_reason, volume_content};
 use crate::migration::qemu_versions::old_qemu_settings;
 use crate::support::daemon::{Daemon, pid_of, run_on_host};
 
@@ -125,6 +125,49 @@ fn a_volume_with_small_clusters_warns_and_is_converted_under_its_guest() {
     run(&daemon, "volume rotate-key data");
     run(&daemon, "snapshot restore web converted --stop --yes");
     assert_eq!(read_mark(&daemon), "AAAA");
+}
+
+/// Creates a volume from the image `base`, which holds sevens. Returns the volume's content.
+fn volume_with_zeros(daemon: &Daemon, name: &str, options: &str) -> Vec<u8> {
+    run(daemon, &format!("volume create {name} --size 8MiB --image base {options}"));
+
+    let mut content = vec![7; 8 << 20];
+    let writes = [("-P 0", 777, 130_001), ("-z", 1 << 20, 8192), ("-z -u", 3 << 20, 3 << 20)];
+    for (flags, offset, length) in writes {
+        qemu_io(daemon, name, &format!("write {flags} {offset} {length}"));
+        content[offset..offset + length].fill(0);
+    }
+    content
+}
+
+#[test]
+fn zeros_that_hide_an_image_survive_a_conversion() {
+    let daemon = Daemon::start();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    std::fs::write(directory.path().join("base.raw"), vec![7; 8 << 20]).unwrap();
+    run(&daemon, &format!("image import {path}/base.raw --name base --format raw"));
+    run(&daemon, &format!("pool create other --path {path}/pool"));
+
+    for (from, to) in [(64, 2048), (2048, 64), (256, 128)] {
+        let [stopped, live, clone] =
+            ["stopped", "live", "clone"].map(|kind| format!("{kind}{from}"));
+        let options = format!("--cluster-size {from}KiB");
+        let expected = volume_with_zeros(&daemon, &stopped, &options);
+        volume_with_zeros(&daemon, &live, &options);
+        run(&daemon, &format!("vm create web --cpus 1 --memory 64MiB --volume {live}"));
+        run(&daemon, "start web");
+
+        run(&daemon, &format!("volume clone {stopped} {clone} --cluster-size {to}KiB"));
+        for name in [&stopped, &live] {
+            run(&daemon, &format!("volume move {name} --pool other --cluster-size {to}KiB"));
+        }
+
+        run(&daemon, "delete web --force --yes");
+        for name in [stopped, live, clone] {
+            assert_same(&volume_content(&daemon, &name), &expected, &name);
+        }
+    }
 }
 
 #[test]
