@@ -20,7 +20,12 @@ impl Chooser<'_> {
         });
         let volume =
             self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
-        let (mut content, byte) = (known(volume)?.content, u8::try_from(self.choices[2]).unwrap());
+
+        // Copies take shortcuts for zeros, so every third write has them.
+        let choice = u8::try_from(self.choices[2]).unwrap();
+        let byte = if choice.is_multiple_of(3) { 0 } else { choice };
+
+        let mut content = known(volume)?.content;
         site.write(volume, content.fill(self.choices[1], byte), byte);
         Some(Effects {
             is_certain: true,
