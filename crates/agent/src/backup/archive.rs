@@ -101,7 +101,7 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             }
         }
         ArchivePhase::Archived => {
-            if !release(node, key, volume).await? {
+            if !release(node, key, volume, archive).await? {
                 return Ok(());
             }
             progress.step = ArchiveStep::Released;
@@ -137,7 +137,12 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
 }
 
 /// Deletes the volume's copy in the pool. Returns `false` if that is no longer this node's job.
-async fn release(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<bool> {
+async fn release(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    archive: &VolumeArchive,
+) -> Result<bool> {
     let uid = volume.meta.uid;
     let _locks = node.volume_locks.lock(vec![uid]).await;
     let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
@@ -151,11 +156,18 @@ async fn release(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<bool
     let txn = Txn::new().delete(key::section(key.as_str(), DATA));
     let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
     commit(node, &state, key, txn).await?;
-    if let Some(archive) = volume.status.archive.clone() {
-        let recorded = volume_record::write(node, volume, Content::Archived(archive)).await;
-        volume_record::unless_full(recorded)?;
-    }
+
+    // A restored state finds the archive through this record.
+    let content = Content::Archived(archive.clone());
+    let recorded = volume_record::write(node, volume, content.clone()).await;
+    volume_record::unless_full(recorded.clone())?;
+
     pool.volumes().delete_volume(uid).await?;
+
+    // A pool that was too full for the record has room now.
+    if recorded.is_err() {
+        volume_record::write(node, volume, content).await?;
+    }
     Ok(true)
 }
 

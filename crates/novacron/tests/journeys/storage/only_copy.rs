@@ -6,6 +6,7 @@ use super::writer::{create_pool, create_repository};
 use crate::backup::fixture::{assert_same, volume_content};
 use crate::cluster::membership::{server, token};
 use crate::identity::tenants::split_args;
+use crate::node::disk_full::SmallDisk;
 use crate::support::daemon::{Daemon, eventually, list_dir, pid_of, run_on_host};
 
 /// A guest without a system starts in a second.
@@ -83,6 +84,28 @@ fn a_volume_that_grew_after_the_restored_state_returns_whole_from_its_archive() 
     run(&daemon, "volume archive data");
 
     // Now only the archive knows the size.
+    restore_state(&mut daemon, &state);
+    run(&daemon, "volume recall data");
+    assert_same(&volume_content(&daemon, "data"), &content, "after the recall");
+}
+
+#[test]
+fn a_restored_state_finds_a_volume_that_was_archived_from_a_full_pool() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(&dir.path().join("data/pools/default"), 32);
+    let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]);
+    daemon.up();
+    create_repository(&daemon);
+    run(&daemon, "volume create data --size 8MiB");
+    run(&daemon, "backup key create");
+    let content = write_at(&daemon, "data", 1);
+    let state = dir.path().join("state");
+    daemon.run(&["state", "backup", state.to_str().unwrap()]);
+
+    disk.fill(0);
+    run(&daemon, "volume archive data");
+    disk.free_space();
+
     restore_state(&mut daemon, &state);
     run(&daemon, "volume recall data");
     assert_same(&volume_content(&daemon, "data"), &content, "after the recall");
