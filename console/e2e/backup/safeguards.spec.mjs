@@ -69,6 +69,12 @@ test('the preview of a prune names the backup that it then deletes', async () =>
   await saveScreenshot(page, 'prune-preview')
   await click('Prune', dialog())
   await until('one backup has expired', async () => (await show('backup', 'list')).length === 2)
+
+  // The run ends with a job, which would replace the next test's as the repository's latest.
+  await until(
+    'the run has ended',
+    async () => (await show('task', 'list', '--running')).length === 0,
+  )
 })
 
 test('a repository is repaired from another one, and its path can be edited', async () => {
