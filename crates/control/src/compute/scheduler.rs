@@ -113,11 +113,15 @@ pub(crate) fn assign(
     }
 
     let request = PlacementRequest::of(cache, vm, &constraints);
-    let Some(assignment) =
+    let Some(mut assignment) =
         cache.best(&request).and_then(|candidate| candidate.assignment(&request))
     else {
         return Ok(Err(pending_reason(state, cache, &request)));
     };
+    if let Some(other) = peer::better_primary(cache, &request, vm, &assignment.node) {
+        assignment = other.assignment(&request).unwrap_or(assignment);
+    }
+
     let mut txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
     if peer::is_needed(&constraints) && !txn.is_empty() {
         let is_reserved = vm.spec.ha == Ha::Restart && !constraints.released;

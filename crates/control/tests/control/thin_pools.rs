@@ -9,12 +9,12 @@ use super::fixture::World;
 
 /// Node `a` has the most memory.
 fn with_sector_sizes(sizes: &[u64]) -> World {
-    let mut world = World::new(&[("a", 8, 64), ("b", 8, 16), ("c", 8, 16)]);
+    let mut world = World::new(&[("a", 8, 64), ("b", 8, 16), ("c", 8, 16), ("d", 8, 16)]);
     world.activate_version(6);
     let lvm = json!({"volume_group": "vg0", "thin_pool": "thin"});
     world.create::<Pool>("mirror", json!({"kind": "drbd", "lvm": lvm})).unwrap();
 
-    for (node, size) in ["a", "b", "c"].into_iter().zip(sizes) {
+    for (node, size) in ["a", "b", "c", "d"].into_iter().zip(sizes) {
         report_thin_pool(&mut world, node, *size, Bytes::mib(2), Bytes::gib(99));
     }
     world
@@ -71,6 +71,18 @@ fn an_ha_vm_whose_matching_node_is_full_names_the_sector_size() {
 
     let reason = world.get::<Vm>("web").status.reason.unwrap();
     assert!(reason.contains("with the sector size of \"a\" has space"), "{reason}");
+}
+
+#[test]
+fn an_ha_vm_uses_the_other_pair_when_the_best_node_has_no_peer_with_space() {
+    let mut world = with_sector_sizes(&[512, 512, 4096, 4096]);
+    report_thin_pool(&mut world, "b", 512, Bytes::mib(2), Bytes(0));
+    create_vm(&mut world, "restart");
+
+    let placement = world.get::<Volume>("web-root").status.replica_placement.unwrap();
+    let mut nodes: Vec<&str> = placement.nodes.iter().map(Name::as_str).collect();
+    nodes.sort_unstable();
+    assert_eq!(nodes, ["c", "d"]);
 }
 
 #[test]

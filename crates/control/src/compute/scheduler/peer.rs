@@ -2,14 +2,14 @@
 
 use novacron_model::compute::vm::Ha;
 use novacron_model::storage::replication::FailoverReservation;
-use novacron_model::{Name, Object, Pool, Result, Time, Vm};
+use novacron_model::{Bytes, Name, Object, Pool, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn};
 
 use super::candidate::CandidateNode;
 use super::constraints::PlacementConstraints;
-use super::filter;
 use super::node_cache::NodeCache;
 use super::request::PlacementRequest;
+use super::{filter, score};
 use crate::compute::capacity::Capacity;
 use crate::compute::vm::replicas;
 use crate::storage::replication::ReplicatedVolume;
@@ -45,6 +45,13 @@ pub(super) fn pool_without_peer<'a>(
     })
 }
 
+/// The node's free space in the fullest of the pools that get new volumes.
+fn least_free(request: &PlacementRequest<'_>, candidate: &CandidateNode) -> Bytes {
+    let pools = new_pools(request.constraints);
+    let least = pools.map(|pool| free_space(pool, candidate.name.as_str())).min();
+    least.flatten().unwrap_or_default()
+}
+
 /// The node for the second copies: preferably one where the VM could run, which `ha: restart`
 /// requires, then one in another zone, then the one with the most free space.
 pub(super) fn choose<'a>(
@@ -53,24 +60,40 @@ pub(super) fn choose<'a>(
     vm: &Object<Vm>,
     primary: &Object<novacron_model::Node>,
 ) -> Option<&'a CandidateNode> {
-    let least_free = |candidate: &CandidateNode| {
-        let pools = new_pools(request.constraints);
-        pools.map(|pool| free_space(pool, candidate.name.as_str())).min().flatten()
-    };
     let candidates = cache.candidate_nodes().iter().rev().filter(|candidate| {
         candidate.name.as_str() != primary.name()
             && candidate.unschedulable.is_none()
             && !new_pools(request.constraints).any(|pool| {
                 pool.status.sector_sizes_differ(primary.name(), candidate.name.as_str())
             })
-            && least_free(candidate).is_some_and(|free| free.0 > 0)
+            && least_free(request, candidate) > Bytes(0)
     });
     let fits = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
     let best = candidates.max_by_key(|candidate| {
         let is_in_other_zone = candidate.node.spec.zone != primary.spec.zone;
-        (fits(candidate), is_in_other_zone, least_free(candidate))
+        (fits(candidate), is_in_other_zone, least_free(request, candidate))
     });
     best.filter(|best| vm.spec.ha == Ha::None || fits(best))
+}
+
+/// The best node that has a peer, if the VM needs one and `preferred` has none. Only nodes with the
+/// same sector size are paired, so one pair can be full while another has room.
+pub(super) fn better_primary<'a>(
+    cache: &'a NodeCache,
+    request: &PlacementRequest<'_>,
+    vm: &Object<Vm>,
+    preferred: &Object<novacron_model::Node>,
+) -> Option<&'a CandidateNode> {
+    if !is_needed(request.constraints) || choose(cache, request, vm, preferred).is_some() {
+        return None;
+    }
+
+    let paired = cache.candidate_nodes().iter().rev().filter(|candidate| {
+        filter::check(candidate, request).is_ok()
+            && least_free(request, candidate) > Bytes(0)
+            && choose(cache, request, vm, &candidate.node).is_some()
+    });
+    paired.max_by_key(|candidate| score::sum(candidate, request))
 }
 
 /// Why a VM with `ha: restart` stays pending although it fits on `primary`.
