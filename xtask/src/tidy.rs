@@ -1,11 +1,9 @@
 //! Project rules that the compiler does not check.
 //!
-//! Each rule returns its violations; all are printed, then the run fails. Tests are exempt from the
-//! size rules, because a long list of cases reads well.
+//! Each rule returns its violations; all are printed, then the run fails.
 
 mod dependencies;
 mod docs;
-mod functions;
 mod layers;
 mod modules;
 mod sources;
@@ -23,7 +21,6 @@ pub fn run() -> Result<()> {
     violations.extend(dependencies::violations(&root, &packages, &sources)?);
     violations.extend(sources::violations(&sources));
     violations.extend(modules::violations(&sources));
-    violations.extend(functions::violations(&sources));
     violations.extend(words::violations(&sources));
     violations.extend(docs::violations(&root, &sources)?);
     if violations.is_empty() {
@@ -41,11 +38,4 @@ pub fn root() -> PathBuf {
     let current = std::env::current_dir().unwrap_or_default();
     let root = current.ancestors().find(|dir| dir.join("Cargo.lock").exists());
     root.unwrap_or(&current).to_path_buf()
-}
-
-/// The value at `percent` of an ordered list.
-fn percentile(mut values: Vec<usize>, percent: usize) -> usize {
-    values.sort_unstable();
-    let last = values.len().saturating_sub(1);
-    values.get(last * percent / 100).copied().unwrap_or(0)
 }

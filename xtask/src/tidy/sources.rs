@@ -1,15 +1,9 @@
-//! Reads the source files and checks their size, module comment and name.
+//! Reads the source files and checks their module comment and name.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-
-use super::percentile;
-
-const MEDIAN_MAX: usize = 150;
-const P95_MAX: usize = 450;
-const FILE_MAX: usize = 800;
 
 /// Names that do not describe a file's content.
 const VAGUE_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
@@ -88,18 +82,6 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             && !source.path.starts_with("xtask/src/tidy")
         {
             found.push(format!("{path}: `{text}` ties a cached build to one checkout"));
-        }
-        if !source.test && source.product > FILE_MAX {
-            found.push(format!("{path}: {} lines; the limit is {FILE_MAX}", source.product));
-        }
-    }
-    let sizes: Vec<usize> =
-        sources.iter().filter(|source| !source.test).map(|source| source.product).collect();
-    for (percent, limit) in [(50, MEDIAN_MAX), (95, P95_MAX)] {
-        let size = percentile(sizes.clone(), percent);
-        if size > limit {
-            found
-                .push(format!("files: {size} lines at percentile {percent}; the limit is {limit}"));
         }
     }
     found

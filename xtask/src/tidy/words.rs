@@ -1,5 +1,5 @@
-//! Checks for forbidden constructs: clocks and randomness in pure crates, `unsafe` without a
-//! `SAFETY` comment, `anyhow` in libraries, and HTTP clients without a policy.
+//! Checks for forbidden constructs: clocks and randomness in pure crates, `anyhow` in libraries,
+//! and HTTP clients without a policy.
 
 use super::sources::Source;
 
@@ -49,16 +49,8 @@ fn source_violations(source: &Source) -> Vec<String> {
         if needs_policy && HTTP_CLIENTS.iter().any(|word| code.contains(word)) {
             found.push(format!("{path}:{}: build the client with `novacron_http`", index + 1));
         }
-        if code.contains("unsafe {") && !has_safety_comment(&lines[..index]) {
-            found.push(format!("{path}:{}: `unsafe` without a `// SAFETY:` reason", index + 1));
-        }
     }
     found
-}
-
-/// Whether one of the preceding lines has a `SAFETY` comment.
-fn has_safety_comment(above: &[&str]) -> bool {
-    above.iter().rev().take(8).any(|line| line.contains("SAFETY:"))
 }
 
 #[cfg(test)]

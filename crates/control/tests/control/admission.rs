@@ -101,6 +101,7 @@ fn bundle_without_disk_creates_no_volume() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a list of cases")]
 fn invalid_vm_error_names_the_field() {
     let mut world = world();
     let mut refused = |spec: Value, expect: Expect| check(world.create::<Vm>("x", spec), &expect);
