@@ -105,12 +105,8 @@ mod tests {
             ("a/tests/all.rs", "tar::Builder; tempfile::tempdir()"),
             ("b/src/lib.rs", "subtle::Choice"),
         ];
-        let sources = files.map(|(path, text)| Source {
-            path: path.into(),
-            text: text.into(),
-            product: 0,
-            test: false,
-        });
+        let sources =
+            files.map(|(path, text)| Source { path: path.into(), text: text.into(), test: false });
         let dependencies =
             [("serde-json", None), ("subtle", None), ("tar", None), ("tempfile", Some("dev"))];
         assert_eq!(

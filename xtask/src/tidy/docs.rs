@@ -129,7 +129,7 @@ mod tests {
             fs::write(root.path().join(path), text).unwrap();
         }
         let text = "// See docs/start/a.md, and docs/b.md.".to_owned();
-        let source = Source { path: "lib.rs".into(), text, product: 1, test: false };
+        let source = Source { path: "lib.rs".into(), text, test: false };
         assert_eq!(
             violations(root.path(), &[source]).unwrap(),
             [

@@ -35,12 +35,7 @@ mod tests {
             ("a/tests/all/network/lost.rs", ""),
             ("a/tests/single.rs", ""),
         ]
-        .map(|(path, text)| Source {
-            path: path.into(),
-            text: text.into(),
-            product: 0,
-            test: true,
-        });
+        .map(|(path, text)| Source { path: path.into(), text: text.into(), test: true });
         assert_eq!(violations(&sources), ["a/tests/all/network/lost.rs: no `mod` declares it"]);
     }
 }

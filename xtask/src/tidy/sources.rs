@@ -12,21 +12,36 @@ const VAGUE_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 /// so read `CARGO_MANIFEST_DIR` at run time instead.
 const CHECKOUT_PATHS: [&str; 2] = ["env!(\"CARGO_MANIFEST_DIR", "include_str!(\"../../../"];
 
-/// One Rust file of the product, without its test module.
+/// One Rust file of the workspace.
 pub struct Source {
     pub path: PathBuf,
     /// Everything, tests included.
     pub text: String,
-    /// Lines before the first `#[cfg(test)]` module; all of the file when it has none.
-    pub product: usize,
     /// The whole file is a test.
     pub test: bool,
 }
 
 impl Source {
-    pub fn product_lines(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().take(self.product)
+    /// The lines outside top-level `#[cfg(test)]` items, with their numbers.
+    pub fn product_lines(&self) -> Vec<(usize, &str)> {
+        let mut lines = Vec::new();
+        let mut is_in_test_item = false;
+        for (number, line) in (1..).zip(self.text.lines()) {
+            if line == "#[cfg(test)]" {
+                is_in_test_item = true;
+            } else if is_in_test_item {
+                is_in_test_item = !ends_item(line);
+            } else {
+                lines.push((number, line));
+            }
+        }
+        lines
     }
+}
+
+/// Whether this line of formatted code is the last one of a top-level item.
+fn ends_item(line: &str) -> bool {
+    !line.starts_with([' ', '/']) && line.ends_with([';', '}'])
 }
 
 /// All Rust files of the workspace, in path order.
@@ -58,9 +73,7 @@ fn source(root: &Path, path: &Path) -> Result<Source> {
     let in_tests = path.components().any(|part| part.as_os_str() == "tests");
     let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let is_test = in_tests || name == "tests" || name.ends_with("_tests");
-    let lines = text.lines().count();
-    let product = text.lines().position(|line| line == "#[cfg(test)]").unwrap_or(lines);
-    Ok(Source { path, text, product, test: is_test })
+    Ok(Source { path, text, test: is_test })
 }
 
 pub fn violations(sources: &[Source]) -> Vec<String> {
@@ -85,4 +98,17 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_after_a_test_item_belongs_to_the_product() {
+        let text = "#[cfg(test)]\nmod tests;\nuse a;\n#[cfg(test)]\nmod b {\n    use c;\n}\nuse d;";
+        let source = Source { path: "lib.rs".into(), text: text.into(), test: false };
+
+        assert_eq!(source.product_lines(), [(3, "use a;"), (8, "use d;")]);
+    }
 }

@@ -36,18 +36,18 @@ fn source_violations(source: &Source) -> Vec<String> {
     let pure = PURE.iter().any(|dir| path.starts_with(dir));
     let anyhow = ANYHOW.iter().any(|dir| path.starts_with(dir));
     let needs_policy = !path.starts_with(HTTP_CRATE) && source.text.contains("reqwest");
-    let lines: Vec<&str> = source.product_lines().collect();
+
     let mut found = Vec::new();
-    for (index, line) in lines.iter().enumerate() {
+    for (number, line) in source.product_lines() {
         let code = line.split("//").next().unwrap_or_default();
         if pure && let Some(word) = IMPURE.iter().find(|word| code.contains(**word)) {
-            found.push(format!("{path}:{}: `{word}` in a deterministic crate", index + 1));
+            found.push(format!("{path}:{number}: `{word}` in a deterministic crate"));
         }
         if !anyhow && code.contains("anyhow::") {
-            found.push(format!("{path}:{}: `anyhow` in a library", index + 1));
+            found.push(format!("{path}:{number}: `anyhow` in a library"));
         }
         if needs_policy && HTTP_CLIENTS.iter().any(|word| code.contains(word)) {
-            found.push(format!("{path}:{}: build the client with `novacron_http`", index + 1));
+            found.push(format!("{path}:{number}: build the client with `novacron_http`"));
         }
     }
     found
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn only_the_http_crate_builds_a_client() {
         let count = |path: &str, text: &str| {
-            let source = Source { path: path.into(), text: text.into(), product: 2, test: false };
+            let source = Source { path: path.into(), text: text.into(), test: false };
             violations(&[source]).len()
         };
         let builds = "use reqwest::Client;\nClient::builder()";
