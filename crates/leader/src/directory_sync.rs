@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use novacron_control::identity::provider;
 use novacron_control::identity::provider::sync::{DirectoryAccount, plan_result, plan_user};
-use novacron_directory::{Directory, DirectoryGroup};
+use novacron_ldap::{Directory, DirectoryGroup};
 use novacron_model::identity::ldap::LdapSpec;
 use novacron_model::{Code, Error, Keyring, Object, Provider, Result, User};
 use novacron_raft::RaftStore;

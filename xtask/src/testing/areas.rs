@@ -130,7 +130,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "identity",
         covers: "Authentication, single sign-on, LDAP, RBAC, tenants, secrets and the audit log",
-        packages: &["novacron-access", "novacron-directory", "novacron-history"],
+        packages: &["novacron-access", "novacron-ldap", "novacron-history"],
         before: &[phases::SAMBA_TESTS],
         ..DEFAULTS
     },

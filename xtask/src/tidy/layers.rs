@@ -17,7 +17,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-client", 1),
     ("novacron-pki", 1),
     ("novacron-bmc", 1),
-    ("novacron-directory", 1),
+    ("novacron-ldap", 1),
     ("novacron-trace", 1),
     ("novacron-backup", 1),
     ("novacron-guestfs", 1),

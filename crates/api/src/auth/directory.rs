@@ -9,7 +9,7 @@ use novacron_control::identity::provider::sign_in::{
 };
 use novacron_control::identity::user::credentials::Credentials;
 use novacron_control::identity::user::sign_in::Account;
-use novacron_directory::{Directory, DirectoryGroup, Login, PasswordCheck, UserEntry};
+use novacron_ldap::{Directory, DirectoryGroup, Login, PasswordCheck, UserEntry};
 use novacron_model::identity::ldap::LdapSpec;
 use novacron_model::{Code, Error, Object, Provider, Result, User};
 use novacron_store::{Snapshot, object};

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use novacron_control::identity::provider::sign_in::mapped_roles;
-use novacron_directory::{Directory, DirectoryGroup, Login, PasswordCheck, UserEntry};
+use novacron_ldap::{Directory, DirectoryGroup, Login, PasswordCheck, UserEntry};
 use novacron_model::identity::ldap::LdapSpec;
 use novacron_model::identity::provider::{
     GroupRole, ProviderKind, ProviderTest, ProviderTestRequest, ProviderTestStep,
