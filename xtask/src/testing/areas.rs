@@ -220,7 +220,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "vsphere",
         covers: "Remote hypervisors, the vSphere driver and import plans, against the govmomi simulator",
-        packages: &["novacron-driver-vsphere", "novacron-remote"],
+        packages: &["novacron-driver-vsphere", "novacron-remote-hypervisors"],
         other_tests: Some("test(/^hypervisors::/)"),
         after: &[phases::VIRT_V2V_TESTS],
         ..DEFAULTS

@@ -36,7 +36,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-agent", 3),
     ("novacron-api", 3),
     ("novacron-alerting", 3),
-    ("novacron-remote", 3),
+    ("novacron-remote-hypervisors", 3),
     ("novacron-driver-vsphere", 3),
     ("novacron-raft-sim", 3),
     ("novacron-driver-qemu", 3),

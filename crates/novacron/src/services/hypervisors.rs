@@ -18,7 +18,7 @@ use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::compute::hypervisor::source::SourceVm;
 use novacron_model::{Error, Result};
-use novacron_remote::{Connector, NodeLease, RemoteHypervisors, RemoteMetrics};
+use novacron_remote_hypervisors::{Connector, NodeLease, RemoteHypervisors, RemoteMetrics};
 use rustls::ClientConfig;
 
 use crate::server::{Node, Role};

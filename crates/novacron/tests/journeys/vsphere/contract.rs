@@ -19,6 +19,7 @@ async fn the_driver_keeps_the_contract() {
     };
     let spec =
         json!({"kind": "vsphere", "url": "", "user": "", "fingerprint": simulator.fingerprint});
-    let tls = novacron_remote::client_config(&serde_json::from_value(spec).unwrap()).unwrap();
+    let tls =
+        novacron_remote_hypervisors::client_config(&serde_json::from_value(spec).unwrap()).unwrap();
     remote_vm_lifecycle(&Vsphere::new(endpoint, tls).unwrap(), Driver::Vsphere).await;
 }
