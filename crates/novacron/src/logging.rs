@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use novacron_agent::NODE_SPAN;
 use novacron_cluster::clock;
-use novacron_node::log_ring::LogRing;
+use novacron_node_services::log_ring::LogRing;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::{Event, Subscriber};

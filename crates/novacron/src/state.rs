@@ -1,6 +1,6 @@
 //! Opens the store, with a backup before an upgrade, and locates the daily state backups.
 //!
-//! `novacron_node::state_backup` writes a backup, and `restore` restores one.
+//! `novacron_node_services::state_backup` writes a backup, and `restore` restores one.
 
 pub mod recover;
 pub mod restore;

@@ -165,7 +165,7 @@ pub const AREAS: &[Area] = &[
     Area {
         name: "node",
         covers: "Settings, logs, state backups, daemon crashes and full disks",
-        packages: &["novacron-base", "novacron-host", "novacron-http", "novacron-node"],
+        packages: &["novacron-base", "novacron-host", "novacron-http", "novacron-node-services"],
         other_tests: Some("package(novacron) - binary(journeys)"),
         ..DEFAULTS
     },

@@ -51,7 +51,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-bench", 5),
     ("novacron-cluster", 5),
     ("novacron-metrics", 6),
-    ("novacron-node", 6),
+    ("novacron-node-services", 6),
     ("novacron", 7),
     ("xtask", 8),
 ];
@@ -86,7 +86,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("novacron-sim", "novacron-raft-sim"),
     ("novacron-cluster", "novacron-raft-sim"),
     ("novacron-metrics", "novacron-raft-sim"),
-    ("novacron-node", "novacron-raft-sim"),
+    ("novacron-node-services", "novacron-raft-sim"),
     ("novacron", "novacron-raft-sim"),
 ];
 

@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use novacron_api::{ApiConfig, Keys, ServerHandle, StandbyServer, TlsFiles};
 use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
-use novacron_node::agents::LocalAgents;
-use novacron_node::{history, support};
+use novacron_node_services::agents::LocalAgents;
+use novacron_node_services::{history, support};
 use novacron_storage::san::{Chap, discover_luns};
 use tracing::info;
 

@@ -9,7 +9,7 @@ use novacron_alerting::{Alerting, Sources};
 use novacron_cluster::ReplicaClusterApi;
 use novacron_cluster::service::NodeService;
 use novacron_leader::series::AlertSeries;
-use novacron_node::alerts::{
+use novacron_node_services::alerts::{
     AlertService, ClockSkew, DeadNetworks, DegradedArrays, FailingDisks, HostDirectory, LocalHost,
     QuorumAtRisk, UnavailableDisks,
 };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_node::contact::{announce_to_workers, monitor_until_removed};
+use novacron_node_services::contact::{announce_to_workers, monitor_until_removed};
 
 use crate::server::{Node, Role};
 

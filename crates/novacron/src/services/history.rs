@@ -6,7 +6,7 @@ use std::sync::Arc;
 use novacron_cluster::NodeRouter;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_leader::HistoryMirror;
-use novacron_node::history::fill_gaps;
+use novacron_node_services::history::fill_gaps;
 use tracing::warn;
 
 use crate::server::{Node, Role};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_node::host_operations;
+use novacron_node_services::host_operations;
 
 use crate::server::{Node, Role};
 

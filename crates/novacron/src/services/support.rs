@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use novacron_cluster::service::NodeService;
-use novacron_node::support::LocalReport;
+use novacron_node_services::support::LocalReport;
 
 use crate::config::HIDDEN;
 use crate::server::Node;

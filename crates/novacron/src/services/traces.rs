@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use novacron_cluster::service::NodeService;
-use novacron_node::trace_export::{self, Settings};
+use novacron_node_services::trace_export::{self, Settings};
 
 use crate::server::Node;
 

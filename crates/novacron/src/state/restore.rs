@@ -22,7 +22,7 @@ use novacron_base::file::{self, AtomicFile};
 use novacron_cli::{Globals, RestoreArgs};
 use novacron_cluster::files::replaced_dir;
 use novacron_cluster::{Membership, identity};
-use novacron_node::state_backup::FILES;
+use novacron_node_services::state_backup::FILES;
 use novacron_raft::{Backup, BackupDir, Options};
 
 use crate::config::Config;
