@@ -5,9 +5,10 @@
 //! reconcile once more before it can release its slot.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use novacron_store::Key;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -30,7 +31,7 @@ struct SlotState {
 impl Actors {
     /// Wakes the object's actor; returns `true` if it has one.
     pub fn wake(&self, key: &Key) -> bool {
-        let mut slots = lock(&self.slots);
+        let mut slots = self.slots.lock();
         let Some(entry) = slots.get_mut(key) else { return false };
         entry.woken = true;
         entry.wake.notify_one();
@@ -39,7 +40,7 @@ impl Actors {
 
     /// Acquires the object's slot for a new actor; `None` if the slot is taken.
     pub fn acquire_slot(self: &Arc<Self>, key: &Key) -> Option<ActorSlot> {
-        let mut slots = lock(&self.slots);
+        let mut slots = self.slots.lock();
         if slots.contains_key(key) {
             return None;
         }
@@ -63,22 +64,18 @@ impl Actors {
 
     /// The object key of a guest that has an actor.
     pub fn guest_key(&self, uid: Uuid) -> Option<Key> {
-        lock(&self.guests).get(&uid).cloned()
+        self.guests.lock().get(&uid).cloned()
     }
 
     /// Object keys of the guests that have an actor.
     pub fn guests(&self) -> Vec<Key> {
-        lock(&self.guests).values().cloned().collect()
+        self.guests.lock().values().cloned().collect()
     }
 
     /// Keys of all objects that currently have an actor.
     pub fn active_keys(&self) -> Vec<Key> {
-        lock(&self.slots).keys().cloned().collect()
+        self.slots.lock().keys().cloned().collect()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// An actor slot: the exclusive right to act on one object. Dropping it, even in a panic, releases
@@ -99,7 +96,7 @@ impl ActorSlot {
 
     /// Events of this guest wake the actor from now on.
     pub fn register_guest(&mut self, uid: Uuid) {
-        let mut guests = lock(&self.actors.guests);
+        let mut guests = self.actors.guests.lock();
         if let Some(previous) = self.guest.replace(uid) {
             self.unregister(&mut guests, previous);
         }
@@ -108,7 +105,7 @@ impl ActorSlot {
 
     /// Marks all wake-ups so far as handled. Call it before reading the state.
     pub fn clear_wakeup(&self) {
-        if let Some(entry) = lock(&self.actors.slots).get_mut(&self.key) {
+        if let Some(entry) = self.actors.slots.lock().get_mut(&self.key) {
             entry.woken = false;
         }
     }
@@ -121,7 +118,7 @@ impl ActorSlot {
     /// Releases the slot; returns `false` and keeps it if a wake-up arrived since the last
     /// `clear_wakeup`.
     pub fn try_release(&mut self) -> bool {
-        let mut slots = lock(&self.actors.slots);
+        let mut slots = self.actors.slots.lock();
         if slots.get(&self.key).is_some_and(|entry| entry.woken) {
             return false;
         }
@@ -134,7 +131,7 @@ impl ActorSlot {
     /// Runs with the slots locked, so that it cannot remove the guest entry of a successor actor.
     fn remove_from(&self, slots: &mut ActorSlots) {
         if let Some(guest) = self.guest {
-            self.unregister(&mut lock(&self.actors.guests), guest);
+            self.unregister(&mut self.actors.guests.lock(), guest);
         }
         slots.remove(&self.key);
     }
@@ -150,7 +147,7 @@ impl ActorSlot {
 impl Drop for ActorSlot {
     fn drop(&mut self) {
         if !self.released {
-            self.remove_from(&mut lock(&self.actors.slots));
+            self.remove_from(&mut self.actors.slots.lock());
         }
     }
 }

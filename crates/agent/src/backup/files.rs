@@ -1,7 +1,7 @@
 //! Lists and downloads the files in a backup. `novacron file-reader` parses the disk; this side
 //! holds the key.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::TryStreamExt;
 use novacron_guestfs::protocol::Message;
@@ -9,6 +9,7 @@ use novacron_model::backup::BackupData;
 use novacron_model::backup::files::{DOWNLOAD_FAILED, FileEntry, FileKind, FileListing};
 use novacron_model::{Backup, Bytes, Code, Error, Level, Object, Project, Result, key};
 use novacron_store::{Key, Txn, object};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
@@ -27,7 +28,7 @@ pub(crate) struct ReaderLimit(Mutex<Vec<(Uuid, Arc<Semaphore>)>>);
 
 impl ReaderLimit {
     fn acquire(&self, project: Uuid) -> Result<OwnedSemaphorePermit> {
-        let mut projects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut projects = self.0.lock();
         let used = |slots: &Semaphore| READERS_PER_PROJECT - slots.available_permits();
         projects.retain(|(_, slots)| used(slots) > 0);
         if !projects.iter().any(|(uid, _)| *uid == project) {

@@ -1,7 +1,7 @@
 //! The CPU and the machine type that this node shares with the nodes that its guests could migrate
 //! to. They are cached, because decoding all node reports would slow down every start.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use novacron_driver::Capabilities;
 use novacron_model::cluster::member::MemberRole;
@@ -10,6 +10,7 @@ use novacron_model::compute::vm::platform::PVPANIC_PCI;
 use novacron_model::compute::vm::{Cpu, Platform};
 use novacron_model::{Kind, Member, Node, key};
 use novacron_store::{Record, Revision, Snapshot, object};
+use parking_lot::Mutex;
 
 const REPORT: &str = "report";
 
@@ -35,7 +36,7 @@ impl BaselineCache {
         let mut count = |record: &Record| stamp = (stamp.0 + 1, stamp.1.max(record.revision));
         sections::<Node>(state, Some(REPORT), &mut count);
         sections::<Member>(state, None, count);
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         latest.take_if(|(known, _)| *known != stamp);
         Arc::clone(&latest.get_or_insert_with(|| (stamp, Arc::new(baseline(local, state)))).1)
     }

@@ -9,7 +9,7 @@
 //! This runs apart from the VM's actor, which may be waiting for the frozen process to respond.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_driver::Handle;
@@ -19,6 +19,7 @@ use novacron_model::compute::vm::Run;
 use novacron_model::storage::replication::SET;
 use novacron_model::{Error, Kind, Level, Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
@@ -50,12 +51,8 @@ pub(crate) struct FrozenGuests {
 
 impl FrozenGuests {
     pub fn contains(&self, vm: Uuid) -> bool {
-        lock(&self.seen).contains(&vm)
+        self.seen.lock().contains(&vm)
     }
-}
-
-fn lock<T>(set: &Mutex<T>) -> MutexGuard<'_, T> {
-    set.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Looks for frozen guests until the agent shuts down.
@@ -69,7 +66,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         is_first_check = false;
 
-        let is_alert = Instant::now() < alert_until || !lock(&node.frozen_guests.seen).is_empty();
+        let is_alert = Instant::now() < alert_until || !node.frozen_guests.seen.lock().is_empty();
         tokio::select! {
             () = node.shutdown.cancelled() => return,
             () = node.leases.changed.notified() => alert_until = Instant::now() + SETTLE_TIME,
@@ -85,13 +82,13 @@ async fn check(
 ) -> Result<()> {
     let frozen = if watchdog.is_needed() { watchdog.frozen_guests().await? } else { Vec::new() };
     let uids: BTreeSet<Uuid> = frozen.iter().map(|guest| guest.uid).collect();
-    let previous = std::mem::replace(&mut *lock(&node.frozen_guests.seen), uids.clone());
+    let previous = std::mem::replace(&mut *node.frozen_guests.seen.lock(), uids.clone());
     for uid in previous.difference(&uids) {
         node.actors.wake_guest(*uid);
     }
 
     for guest in frozen {
-        if lock(&node.frozen_guests.attended).insert(guest) {
+        if node.frozen_guests.attended.lock().insert(guest) {
             warn!(uid = %guest.uid, "the guest is frozen, because the node's lease has expired");
             node.spawn_on_this_runtime(FrozenGuest::new(node, watchdog, guest, is_first).attend());
         }
@@ -188,7 +185,7 @@ impl FrozenGuest {
             sleep(POLL_INTERVAL).await;
         };
         node.shutdown.run_until_cancelled(resolve).await;
-        lock(&node.frozen_guests.attended).remove(&self.process);
+        node.frozen_guests.attended.lock().remove(&self.process);
     }
 
     /// Returns whether the guest was thawed or killed.

@@ -19,13 +19,14 @@ mod memory;
 mod relay;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_driver::Handle;
 use novacron_model::compute::vm::{Migration, MigrationStats, MigrationStep};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
 use novacron_store::{Key, object};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::io;
 use tokio::net::TcpStream;
@@ -146,7 +147,7 @@ impl Transfers {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, TransferEntry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

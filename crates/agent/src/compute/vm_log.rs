@@ -2,10 +2,11 @@
 //! history is in the daemon's own log.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -109,7 +110,7 @@ impl VmLogs {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Log>> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logs.lock()
     }
 }
 

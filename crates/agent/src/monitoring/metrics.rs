@@ -2,7 +2,7 @@
 //! metrics store, which [`series`](super::series) feeds.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -10,6 +10,7 @@ use novacron_driver::Handle;
 use novacron_model::monitoring::metrics::{Counters, MetricSample, NetworkCounters, Reading};
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::{Bytes, MilliCpu, Object, Pool, Time};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use uuid::Uuid;
 
@@ -86,7 +87,7 @@ impl MetricsCollector {
     }
 
     pub fn set_pool_usage(&self, uid: Uuid, usage: Option<PoolUsage>) {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner).insert(uid, usage);
+        self.pools.lock().insert(uid, usage);
     }
 
     /// The usage of those of `all` pools that were measured. Other pools are forgotten.
@@ -94,7 +95,7 @@ impl MetricsCollector {
         &self,
         all: &'a [Object<Pool>],
     ) -> Vec<(&'a Object<Pool>, Option<PoolUsage>)> {
-        let mut known = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.pools.lock();
         known.retain(|uid, _| all.iter().any(|pool| pool.meta.uid == *uid));
         all.iter().filter_map(|pool| Some((pool, known.get(&pool.meta.uid)?.clone()))).collect()
     }
@@ -130,7 +131,7 @@ impl MetricsCollector {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Subject>> {
-        self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subjects.lock()
     }
 }
 

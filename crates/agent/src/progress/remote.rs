@@ -1,12 +1,13 @@
 //! Mirrors the progress trackers of other nodes while a local client is reading them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::task::Live;
 use novacron_model::{Member, Name};
 use novacron_store::object;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -32,7 +33,7 @@ struct Subscription {
 
 impl RemoteProgress {
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Subscription>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

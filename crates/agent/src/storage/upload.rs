@@ -7,13 +7,14 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as MapEntry;
 use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use novacron_model::storage::image::{ImageSource, Uploaded};
 use novacron_model::{Error, Image, Kind, Object, Result};
 use novacron_store::{Key, Snapshot, object};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -45,7 +46,7 @@ struct Entry {
 
 impl Uploads {
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Entry>> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     pub fn is_receiving(&self, image: Uuid) -> bool {

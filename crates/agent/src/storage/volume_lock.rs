@@ -2,10 +2,11 @@
 //! changes while a guest is starting on it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -50,11 +51,11 @@ impl VolumeLocks {
 
     /// Removes the lock of a deleted volume.
     pub fn forget(&self, volume: Uuid) {
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
+        self.locks.lock().remove(&volume);
     }
 
     fn mutex(&self, volume: Uuid) -> VolumeMutex {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.entry(volume).or_default().clone()
     }
 }

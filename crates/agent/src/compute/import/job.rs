@@ -1,7 +1,7 @@
 //! One job of an import: its connection to the hypervisor, its retries and its report.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::Backoff;
@@ -17,6 +17,7 @@ use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::compute::hypervisor::source::SourceDisk;
 use novacron_model::{BulkImport, Code, Error, Hypervisor, Object, Result, Vm, key};
 use novacron_store::{CommitError, Key, Put, Snapshot, Txn, object, version};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -194,8 +195,7 @@ impl Job {
         };
         result.inspect_err(|error| {
             if error.code == Code::Unauthenticated {
-                let mut rejected =
-                    self.node.rejected_logins.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut rejected = self.node.rejected_logins.0.lock();
                 let id = (hypervisor.meta.uid, hypervisor.meta.generation);
                 rejected.insert(id, (Instant::now(), error.clone()));
             }
@@ -204,8 +204,7 @@ impl Job {
 
     async fn connect(&self, hypervisor: &Object<Hypervisor>) -> Result<Connection> {
         let rejection = {
-            let mut rejected =
-                self.node.rejected_logins.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut rejected = self.node.rejected_logins.0.lock();
             rejected.retain(|_, (time, _)| time.elapsed() < REJECTED_RETRY);
             rejected.get(&(hypervisor.meta.uid, hypervisor.meta.generation)).cloned()
         };

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use novacron_proxy::host::firewall::{self, Firewall};
 use novacron_proxy::host::process::SelfLauncher;
 use novacron_proxy::status::LogQuery;
 use novacron_proxy::{Config, Error, Instance, Status};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 /// The user ids of proxies. They follow those of the guests.
@@ -48,7 +49,7 @@ impl Proxy {
     }
 
     pub fn latest(&self) -> Option<Status> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.latest.lock().clone()
     }
 
     async fn with_host<T: Send + 'static>(
@@ -57,7 +58,7 @@ impl Proxy {
     ) -> io::Result<T> {
         let proxy = self.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let mut host = proxy.host.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut host = proxy.host.lock();
             let (instance, firewall) = &mut *host;
             work(instance, firewall)
         });
@@ -74,7 +75,7 @@ impl Proxy {
         };
         let result = self.with_host(work).await?;
         let status = result.as_ref().ok().map(|applied| applied.status.clone());
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        *self.latest.lock() = status;
         result
     }
 

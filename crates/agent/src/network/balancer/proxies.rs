@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::{LoadBalancer, Object};
 use novacron_proxy::acme::Directory;
 use novacron_store::{Key, object};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -38,7 +39,7 @@ impl Proxies {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Arc<Proxy>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,12 +2,13 @@
 //! that finds it empty (the founder) records that in the store, then writes the marker. Otherwise a
 //! node with an empty mount point, or with another LUN, would turn that into a separate pool.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
 use novacron_storage::san::Coordinator;
 use novacron_store::{CommitError, Key, Precondition, Snapshot, object};
+use parking_lot::Mutex;
 
 use super::san_coordinator::StoreCoordinator;
 use super::{Opening, Pool};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
 use novacron_storage::san::{Chap, Connection, Initialization, IscsiPath, SanConfig, SanPool};
 use novacron_storage::{QemuImg, ReceiveMode};
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -109,7 +110,7 @@ impl SanPools {
     /// Opens a pool, or gives an open one its changed settings. `all_pools` are those that exist.
     pub async fn open(&self, config: SanConfig, all_pools: &[Uuid]) -> Result<Arc<San>> {
         let uid = config.uid;
-        let pools = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let pools = || self.0.lock();
         pools().retain(|open, _| *open == uid || all_pools.contains(open));
         let open = pools().get(&uid).cloned();
         if let Some(open) = open.filter(|open| open.pool.set_connection(config.connection.clone()))

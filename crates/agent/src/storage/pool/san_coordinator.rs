@@ -1,7 +1,7 @@
 //! Coordinates this node's use of a SAN pool with the other nodes, through the store.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use novacron_model::storage::pool::SanLock;
 use novacron_model::{Error, Name, Result, Vm, Volume, key};
 use novacron_storage::san::{Assignment, Coordinator, Holder};
 use novacron_store::{CommitError, Key, Put, Revision, Snapshot, Store, Txn, object};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -182,7 +183,7 @@ impl Coordinator for StoreCoordinator {
     }
 
     fn assignment(&self, volume: Uuid) -> Option<Assignment> {
-        let mut cache = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.assignments.lock();
         let state = self.store.snapshot();
         if cache.0 != state.revision() {
             *cache = (state.revision(), self.find_assignments(&state));
