@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use novacron_control::tenancy::quota;
 use novacron_model::tenancy::project::organization_of;
 use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::{Code, Error, Name, ProjectName};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -100,7 +100,7 @@ struct Ledger {
 impl Limiter {
     /// Charges all limits or none: a rejected token does not consume its user's allowance.
     fn take(&self, limits: &[(LimitKey, u32)], now: Instant) -> ApiResult<()> {
-        let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = self.0.lock();
         let mut next = Vec::new();
         for (key, rate) in limits.iter().filter(|(_, rate)| *rate > 0) {
             let from = ledger.due.get(key).map_or(now, |due| now.max(*due));
@@ -168,6 +168,6 @@ mod tests {
                 .take(&[(token(number.into()), 1)], start + Duration::from_secs(number))
                 .unwrap();
         }
-        assert!(limiter.0.lock().unwrap().due.len() <= 2);
+        assert!(limiter.0.lock().due.len() <= 2);
     }
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use novacron_model::AuditEntry;
 use novacron_model::monitoring::audit::AuditResult;
+use parking_lot::Mutex;
 
 use crate::auth::Caller;
 use crate::{entropy, trace};
@@ -46,7 +46,7 @@ pub fn denied(caller: &Caller, what: &str) {
 impl Denials {
     /// Adds a denial; returns whether it is the first pending one.
     fn add(&self, mut entry: AuditEntry) -> bool {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         let first = pending.is_empty();
         let address = entry.address.map(|address| address.to_string()).unwrap_or_default();
         let mut key = (entry.actor.clone(), address, entry.action.clone());
@@ -64,7 +64,7 @@ impl Denials {
     }
 
     fn take(&self) -> Vec<AuditEntry> {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         std::mem::take(&mut *pending).into_values().collect()
     }
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use novacron_control::identity::user::backoff::{self, FREE_FOR_ADDRESS, FREE_FOR_USER};
 use novacron_model::Time;
 use novacron_model::identity::user::SignInLock;
+use parking_lot::{Mutex, MutexGuard};
 
 const SOURCES_MAX: usize = 10_000;
 
@@ -56,7 +56,7 @@ impl Attempts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Source, SignInLock>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

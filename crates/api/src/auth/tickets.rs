@@ -2,10 +2,10 @@
 //! memory, is valid for one use within 30 seconds, and acts as the caller who requested it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use axum::http::Uri;
 use novacron_model::{Error, Result, Seconds, Time};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Caller;
 use crate::entropy;
@@ -49,7 +49,7 @@ impl Tickets {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Waiting>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

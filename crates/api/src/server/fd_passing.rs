@@ -10,9 +10,10 @@ use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use rustix::cmsg_space;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -27,11 +28,11 @@ pub struct ReceivedFd(Arc<Mutex<Option<OwnedFd>>>);
 
 impl ReceivedFd {
     pub fn take(&self) -> Option<File> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take().map(File::from)
+        self.0.lock().take().map(File::from)
     }
 
     fn put(&self, descriptor: OwnedFd) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(descriptor);
+        *self.0.lock() = Some(descriptor);
     }
 }
 

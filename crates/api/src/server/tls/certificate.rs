@@ -2,11 +2,12 @@
 //! one that they started with.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use novacron_model::{Error, Result};
 use novacron_pki::{Authority, Purpose};
+use parking_lot::RwLock;
 use rcgen::KeyPair;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -72,7 +73,7 @@ impl CertificateResolver {
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 
@@ -145,7 +146,7 @@ impl Renewer {
                 self.is_rotated = false;
                 self.error = None;
                 if loaded.cert != certificate.current().cert {
-                    *certificate.0.write().unwrap_or_else(PoisonError::into_inner) = loaded.into();
+                    *certificate.0.write() = loaded.into();
                     self.publish(&certificate);
                     info!("the API serves a renewed certificate");
                 }
