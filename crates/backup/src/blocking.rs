@@ -1,7 +1,7 @@
 //! Blocking work on a bounded number of threads. The allocator keeps free memory for each thread,
 //! so a thread for every concurrent read costs more than the buffers do.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
@@ -19,9 +19,4 @@ pub(crate) async fn run_limited<T: Send + 'static>(
     });
     let joined = task.await?;
     joined.map_err(Error::from)
-}
-
-/// Locks a mutex, also after a holder has panicked.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

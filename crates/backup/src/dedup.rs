@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::TryStreamExt;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use crate::blocking::lock;
 use crate::chunk::ChunkId;
 use crate::fetch::ChunkReader;
 use crate::index::builder::{PENDING_MAX, RunBuilder};
@@ -58,7 +58,7 @@ impl Deduplicator {
         let candidates = cache_io(move || {
             let mut candidates = Vec::new();
             for id in ids {
-                let is_added = lock(&this.added).contains(&id)?;
+                let is_added = this.added.lock().contains(&id)?;
                 if !is_added {
                     candidates.push((id, this.index.copies(&id)?));
                 }
@@ -89,18 +89,18 @@ impl Deduplicator {
     /// Records that the caller is going to store the chunk. Returns false if it was already
     /// added. It blocks.
     pub fn add(&self, id: &ChunkId) -> Result<bool> {
-        lock(&self.added).insert(id).map_err(|error| Error::cache(&error))
+        self.added.lock().insert(id).map_err(|error| Error::cache(&error))
     }
 
     /// The packs in which chunks were found since the last call.
     pub fn take_reused_packs(&self) -> BTreeSet<PackRef> {
-        std::mem::take(&mut lock(&self.reused_packs))
+        std::mem::take(&mut self.reused_packs.lock())
     }
 
     async fn reuse(&self, id: &ChunkId, copies: Vec<ChunkCopy>) -> Result<bool> {
         for copy in copies {
             if copy.state == PackState::Usable && self.is_confirmed(id, &copy.pack).await? {
-                lock(&self.reused_packs).insert(copy.pack);
+                self.reused_packs.lock().insert(copy.pack);
                 return Ok(true);
             }
         }
@@ -113,7 +113,7 @@ impl Deduplicator {
             return Ok(true);
         }
 
-        let cell = lock(&self.tables).cell(pack);
+        let cell = self.tables.lock().cell(pack);
         let ids = cell.get_or_try_init(|| self.read_ids(pack)).await?;
         Ok(ids.binary_search(id).is_ok())
     }

@@ -1,14 +1,15 @@
 //! Reading chunks: adjacent ones in one request, and from another copy if one is damaged.
 
 use std::num::NonZero;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
-use crate::blocking::{lock, run_limited};
+use crate::blocking::run_limited;
 use crate::chunk::{ChunkId, Decoder};
 use crate::error::readable;
 use crate::index::{ChunkCopy, Filter, Index, PackScan, PackState};
@@ -177,7 +178,7 @@ impl ChunkReader {
         let namespace = &self.namespace;
         let mut chunks = vec![None; ids.len()];
 
-        let current = lock(&self.indexes.current).clone();
+        let current = self.indexes.current.lock().clone();
         let scanned = self.indexes.scanned.get().filter(|_| current.is_hint);
         for index in std::iter::once(&current).chain(scanned) {
             if ids.is_empty() || fetch(namespace, index, ids, form, &mut chunks).await? {
@@ -207,10 +208,10 @@ impl ChunkReader {
     /// Replaces a stale index, unless a concurrent read has done so.
     async fn reload(&self, stale: &Arc<Index>) -> Result<Arc<Index>> {
         let _reloading = self.indexes.reloading.lock().await;
-        let mut current = lock(&self.indexes.current).clone();
+        let mut current = self.indexes.current.lock().clone();
         if Arc::ptr_eq(&current, stale) {
             current = Index::open(&self.namespace, self.filter.clone()).await?;
-            *lock(&self.indexes.current) = current.clone();
+            *self.indexes.current.lock() = current.clone();
         }
         Ok(current)
     }

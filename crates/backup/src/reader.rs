@@ -6,18 +6,18 @@ mod prefetch;
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
 use self::map_cache::MapCache;
 use crate::block::{checked_range, push_merged};
-use crate::blocking::lock;
 use crate::chunk::{CHUNK_SIZE, ChunkId};
 use crate::error::readable;
 use crate::fetch::{BATCH, ChunkReader, Form};
@@ -183,7 +183,7 @@ impl DiskReader {
 
     /// The block's cell in the cache, and whether this call added it.
     fn cell(&self, block: u64) -> (Arc<OnceCell<Bytes>>, bool) {
-        use_cell(&mut lock(&self.0.cache), block, CACHE_BLOCKS)
+        use_cell(&mut self.0.cache.lock(), block, CACHE_BLOCKS)
     }
 
     async fn load_block(&self, block: u64, cell: &OnceCell<Bytes>) -> Result<Bytes> {

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use crate::Result;
 use crate::block::overlaps;
-use crate::blocking::lock;
 use crate::chunk::CHUNK_SIZE;
 use crate::fetch::ChunkReader;
 use crate::map::{DiskMap, MapNode, MapRow, NodeContent};
@@ -75,6 +75,6 @@ impl MapCache {
         if let NodeContent::Inline(rows) = &node.content {
             return Arc::new(rows.clone().into());
         }
-        super::use_cell(&mut lock(&self.cells), node.number, CACHE_NODES).0
+        super::use_cell(&mut self.cells.lock(), node.number, CACHE_NODES).0
     }
 }

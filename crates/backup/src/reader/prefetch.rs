@@ -6,12 +6,13 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use novacron_ml::prefetch::{PROFILE_MAX, Prefetcher};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{BLOCK_SIZE, DiskReader};
 use crate::block::checked_range;
@@ -110,7 +111,7 @@ async fn save_periodically(shared: Weak<Shared>) {
 
 impl PrefetchingReader {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Stores the order of the reads so far, if it has grown. This also happens every few seconds.
@@ -135,7 +136,7 @@ impl PrefetchingReader {
     fn is_missing(&self, block: u64) -> bool {
         let disk = &self.0.disk;
         let is_cached = || {
-            let cache = disk.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+            let cache = disk.0.cache.lock();
             cache.iter().any(|(number, _)| *number == block)
         };
         block < disk.0.size.div_ceil(BLOCK_SIZE)
@@ -183,7 +184,7 @@ impl PrefetchingReader {
     #[cfg(test)]
     pub(crate) fn activity(&self) -> (usize, usize) {
         let prefetches = self.state().prefetches;
-        (prefetches, self.0.disk.0.cache.lock().unwrap().len())
+        (prefetches, self.0.disk.0.cache.lock().len())
     }
 }
 

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::S3Location;
 use super::versions::{Retention, Version, VersionedBucket};
@@ -42,7 +42,7 @@ impl ImmutableS3 {
     }
 
     fn originals(&self) -> MutexGuard<'_, HashMap<String, Original>> {
-        self.originals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.originals.lock()
     }
 
     fn remember(&self, oldest: &Version) -> Original {
