@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use novacron_base::file::AtomicFile;
 use novacron_model::{DataKey, Error, Keyring, Result};
+use parking_lot::Mutex;
 
 use crate::error::{Context, internal};
 
@@ -55,7 +55,7 @@ impl KeyFile {
 
     /// Adds a key and returns once it is durable.
     pub fn add(&self, key: DataKey) -> io::Result<()> {
-        let data = self.data.lock().unwrap_or_else(PoisonError::into_inner);
+        let data = self.data.lock();
         write(&data, &[self.ring.to_bytes().as_slice(), key.as_bytes()].concat())?;
         self.ring.add(key);
         Ok(())

@@ -2,7 +2,7 @@
 //! when that one disconnects or goes silent.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -22,6 +22,7 @@ use novacron_raft::transport::{PeerConnections, Service, full};
 use novacron_raft::{CallError, Peer};
 use novacron_store::view::{Committed, Patch, ViewVersion};
 use novacron_store::{CommitError, Key, ReplicaClient, Revision, Txn, version};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,7 +123,7 @@ impl ReplicaLink {
     }
 
     fn lock(&self) -> MutexGuard<'_, Replicas> {
-        self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
+        self.replicas.lock()
     }
 
     fn current_replica(&self) -> Option<Peer> {

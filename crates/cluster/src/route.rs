@@ -6,13 +6,14 @@
 //! route on the cluster version.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
 use novacron_model::{Error, Result};
 use novacron_raft::transport::{Body, refuse};
+use parking_lot::RwLock;
 
 use crate::PeerCaller;
 use crate::check_in::CHECK_IN;
@@ -71,7 +72,7 @@ impl RouteTable {
         if name.is_empty() || name.contains('/') {
             return Err(Error::internal(format!("route name \"{name}\" is not one path segment")));
         }
-        let mut routes = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.0.write();
         if routes.contains_key(name)
             || [JOIN, KEY, CA, LEASE, CHECK_IN].contains(&path(name).as_str())
         {
@@ -84,7 +85,7 @@ impl RouteTable {
     pub fn find(&self, method: &Method, path: &str) -> Option<RouteMatch> {
         let path = path.strip_prefix(PREFIX)?;
         let (name, subpath) = path.split_once('/').unwrap_or((path, ""));
-        let route = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name)?.clone();
+        let route = self.0.read().get(name)?.clone();
         (route.method() == *method).then(|| RouteMatch { route, subpath: subpath.to_owned() })
     }
 }
