@@ -19,10 +19,11 @@ mod node_view;
 mod rules;
 mod writes;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use novacron_store::view::{ViewBuilder, ViewPolicy};
 use novacron_store::{Change, Precondition, Snapshot, Txn};
+use parking_lot::{Mutex, MutexGuard};
 
 use global_objects::GlobalObjects;
 pub(crate) use rules::{References, Sections, WorkerRules, Write};
@@ -35,7 +36,7 @@ pub struct WorkerPolicy(Arc<Mutex<Arc<GlobalObjects>>>);
 
 impl WorkerPolicy {
     fn lock(&self) -> MutexGuard<'_, Arc<GlobalObjects>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The objects that are currently visible to every worker.
