@@ -14,11 +14,12 @@ mod registry;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use novacron_driver::{Container, ContainerImage};
 use novacron_model::{Bytes, Code, Error, Result};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -246,7 +247,7 @@ impl Images {
     }
 
     fn lock_of(&self, key: String) -> Arc<tokio::sync::Mutex<()>> {
-        let mut loading = self.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loading = self.loading.lock();
         loading.retain(|_, lock| lock.strong_count() > 0);
         let lock = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         loading.insert(key, Arc::downgrade(&lock));

@@ -25,7 +25,7 @@ mod volumes;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -36,6 +36,7 @@ use novacron_driver::{
     still_running,
 };
 use novacron_model::Result;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -140,7 +141,7 @@ impl ContainerDriver {
 
     /// Sends an event once the engine reports the exit of the container's first process.
     fn watch(&self, handle: &Handle) {
-        let mut watchers = self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchers = self.watchers.lock();
         watchers.entry(handle.uid).or_insert_with(|| {
             let (engine, events) = (self.engine.clone(), self.events.clone());
             let (dir, handle) = (self.dir(handle.uid), handle.clone());
@@ -154,7 +155,7 @@ impl ContainerDriver {
 
     /// Kills the container and releases its network and volumes.
     async fn end_run(&self, dir: &ContainerDir) -> Result<()> {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner).remove(&dir.uid);
+        self.watchers.lock().remove(&dir.uid);
         self.engine.kill(dir).await?;
         idmap::unmount_all(self.engine.socket(), dir).await?;
         network::detach(dir).await?;
