@@ -5,14 +5,15 @@
 //! guest keeps running.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use novacron_base::Backoff;
 use novacron_base::process::Process;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::{Bytes, Code, Error, Result};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::sync::{broadcast, watch};
@@ -348,7 +349,7 @@ impl Guest {
         self.lock_agent().present
     }
 
-    fn lock_agent(&self) -> std::sync::MutexGuard<'_, AgentCache> {
-        self.agent.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_agent(&self) -> parking_lot::MutexGuard<'_, AgentCache> {
+        self.agent.lock()
     }
 }

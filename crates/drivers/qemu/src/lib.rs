@@ -75,7 +75,7 @@ mod vnc;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -85,6 +85,7 @@ use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::vm::Platform;
 use novacron_model::compute::vm::platform::VIRT_V2V;
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::broadcast;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -439,8 +440,8 @@ impl Hypervisor for QemuHypervisor {
             tpm::stop(&state_dir.tpm_path()).await?;
         }
         state_dir.remove()?;
-        lock(&self.shared.exit_reasons).remove(&uid);
-        lock(&self.shared.guest_locks).remove(&uid);
+        self.shared.exit_reasons.lock().remove(&uid);
+        self.shared.guest_locks.lock().remove(&uid);
         Ok(())
     }
 
@@ -533,12 +534,12 @@ impl Shared {
     }
 
     fn guest_lock(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<()>> {
-        Arc::clone(lock(&self.guest_locks).entry(uid).or_default())
+        Arc::clone(self.guest_locks.lock().entry(uid).or_default())
     }
 
     /// Returns the guest that matches this handle exactly, adopting it if needed.
     fn live(self: &Arc<Self>, handle: &Handle) -> Result<Option<Arc<Guest>>> {
-        let mut guests = lock(&self.guests);
+        let mut guests = self.guests.lock();
         if let Some(guest) = guests.get(&handle.uid) {
             return Ok((guest.handle == *handle).then(|| Arc::clone(guest)));
         }
@@ -556,7 +557,7 @@ impl Shared {
 
     /// Returns the live guest of a VM, even if an earlier daemon started it.
     fn find(self: &Arc<Self>, uid: Uuid) -> Result<Option<Arc<Guest>>> {
-        let mut guests = lock(&self.guests);
+        let mut guests = self.guests.lock();
         if let Some(guest) = guests.get(&uid) {
             return Ok(Some(Arc::clone(guest)));
         }
@@ -645,7 +646,7 @@ impl Shared {
 
     /// Returns why a VM's process exited, if known.
     fn exit_reason(&self, uid: Uuid, same_boot: bool) -> Option<String> {
-        if let Some(reason) = lock(&self.exit_reasons).get(&uid) {
+        if let Some(reason) = self.exit_reasons.lock().get(&uid) {
             return Some(reason.clone());
         }
         if !same_boot {
@@ -665,8 +666,8 @@ async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     // Before the guest counts as gone, so that the devices are free for its next start.
     shared.devices.release(uid, &[]).await;
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
-    lock(&shared.exit_reasons).insert(uid, failure::exit_reason(ended.as_deref(), &output));
-    let mut guests = lock(&shared.guests);
+    shared.exit_reasons.lock().insert(uid, failure::exit_reason(ended.as_deref(), &output));
+    let mut guests = shared.guests.lock();
     if guests.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &guest)) {
         guests.remove(&uid);
     }
@@ -736,7 +737,7 @@ fn handle_of(uid: Uuid, epoch: u64, process: &Process) -> Handle {
 async fn trim_logs(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(TRIM_EVERY).await;
-        let guests: Vec<Arc<Guest>> = lock(&shared.guests).values().cloned().collect();
+        let guests: Vec<Arc<Guest>> = shared.guests.lock().values().cloned().collect();
         let limit = shared.largest_file;
         let trim = move || {
             for guest in guests {
@@ -763,8 +764,4 @@ fn qemu_output(run: &RunDir, largest_file: Option<u64>, limit: u64) -> String {
     text.rsplit_once(LOG_MARK)
         .map_or(&*text, |(_, since)| since.split_once('\n').map_or("", |(_, output)| output))
         .to_owned()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

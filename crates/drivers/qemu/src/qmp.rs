@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use serde_json::{Value, json};
 use tokio::io::Interest;
@@ -140,7 +141,7 @@ impl Qmp {
         let span = novacron_trace::Span::child(format_args!("qmp: {command}"));
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (response, response_rx) = oneshot::channel();
-        lock(&self.pending).insert(id, response);
+        self.pending.lock().insert(id, response);
         let _pending_guard = PendingGuard { pending: &self.pending, id };
         let mut line = json!({"execute": command, "id": id});
         if !arguments.is_null() {
@@ -196,12 +197,8 @@ struct PendingGuard<'a> {
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        lock(self.pending).remove(&self.id);
+        self.pending.lock().remove(&self.id);
     }
-}
-
-fn lock(pending: &Pending) -> std::sync::MutexGuard<'_, BTreeMap<u64, oneshot::Sender<QmpResult>>> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Reader {
@@ -241,7 +238,7 @@ impl Reader {
             // There may be no subscriber.
             Message::Event(event) => drop(self.events.send(event)),
             Message::Response { id, response } => {
-                if let Some(waiting) = lock(&self.pending).remove(&id) {
+                if let Some(waiting) = self.pending.lock().remove(&id) {
                     let _ = waiting.send(response);
                 }
             }

@@ -18,8 +18,8 @@ use super::run_dir::{AGENT, Marker, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
 use super::{
-    LOG_MARK, Shared, affinity, command, failure, handle_of, lock, oob_monitor, qemu_log,
-    qemu_output, tpm, user,
+    LOG_MARK, Shared, affinity, command, failure, handle_of, oob_monitor, qemu_log, qemu_output,
+    tpm, user,
 };
 use novacron_driver::{Handle, Machine};
 use novacron_network::Tap;
@@ -52,7 +52,7 @@ impl Shared {
 
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
-        lock(&self.exit_reasons).remove(&machine.uid);
+        self.exit_reasons.lock().remove(&machine.uid);
         run.create()?;
         self.tuning_record(machine).write(&run)?;
         let mut machine = self.supported(machine);
@@ -71,7 +71,7 @@ impl Shared {
             return Err(self.start_failed(machine, &run));
         };
         let handle = handle_of(machine.uid, machine.epoch, &process);
-        let guest = self.adopt(&mut lock(&self.guests), handle.clone(), process);
+        let guest = self.adopt(&mut self.guests.lock(), handle.clone(), process);
         if let Err(error) = run.write_pid(pid) {
             // Without its pid file the guest could not be found again after a restart.
             guest.terminate().await?;
@@ -188,7 +188,7 @@ impl Shared {
 
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
         let output = qemu_output(run, self.largest_file, 16 << 10);
-        let ended = lock(&self.exit_reasons).remove(&machine.uid);
+        let ended = self.exit_reasons.lock().remove(&machine.uid);
         // The failed attempt's files no longer describe a live guest.
         if let Err(error) = run.clear() {
             return error;

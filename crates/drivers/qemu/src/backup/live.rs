@@ -246,7 +246,7 @@ impl Guest {
                 self.remove_bitmap(&node, &bitmap.name).await?;
             }
         }
-        crate::lock(&self.scratch_claim).take();
+        self.scratch_claim.lock().take();
         Ok(())
     }
 }

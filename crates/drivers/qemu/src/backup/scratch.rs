@@ -21,10 +21,10 @@ use serde_json::{Value, json};
 use tokio_util::sync::DropGuard;
 
 use super::live::helper;
+use crate::QemuHypervisor;
 use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
-use crate::{QemuHypervisor, lock};
 
 const WINDOW_MIN_MIB: u64 = 4;
 /// Below the file size limit of ext4.
@@ -110,11 +110,11 @@ impl QemuHypervisor {
         let released = self.shared.stop.child_token();
         let claim = {
             // The lock orders the claims of backups that start together.
-            let guests = lock(&self.shared.guests);
+            let guests = self.shared.guests.lock();
             let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
-            let claimed = others.filter_map(|other| Some(lock(&other.scratch_claim).as_ref()?.mib));
+            let claimed = others.filter_map(|other| Some(other.scratch_claim.lock().as_ref()?.mib));
             let mib = fit_windows(&mut windows, free_mib.saturating_sub(claimed.sum()))?;
-            *lock(&guest.scratch_claim) =
+            *guest.scratch_claim.lock() =
                 Some(ScratchClaim { mib, _growth: released.clone().drop_guard() });
             mib
         };

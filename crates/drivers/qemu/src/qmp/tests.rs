@@ -96,7 +96,7 @@ async fn call_to_unresponsive_peer_times_out() {
     qmp.time_limit = Duration::from_millis(50);
     let result = qmp.call("query-status", Value::Null).await;
     assert!(matches!(result, Err(QmpError::Timeout { .. })), "{result:?}");
-    assert!(lock(&qmp.pending).is_empty());
+    assert!(qmp.pending.lock().is_empty());
 }
 
 #[tokio::test]
