@@ -11,7 +11,6 @@ mod tests;
 mod xml;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
 use novacron_driver::remote::{
@@ -20,6 +19,7 @@ use novacron_driver::remote::{
 };
 use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::{Bytes, Code, MilliCpu, Result};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use create::Location;
@@ -59,23 +59,20 @@ impl Vsphere {
             Some(feed) => feed,
             None => Feed::open(&self.client).await?,
         };
-        let abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let abandoned = self.abandoned.lock().take();
         if let Some(abandoned) = abandoned {
             abandoned.close(&self.client).await;
         }
         let changes = feed.next(&self.client).await;
         match &changes {
             Ok(_) => {
-                *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = feed.host_ids();
-                self.port_groups
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .clone_from(&feed.port_groups);
+                *self.hosts.lock() = feed.host_ids();
+                self.port_groups.lock().clone_from(&feed.port_groups);
                 *current = Some(feed);
             }
             // Waiting for more timeouts would delay the report that the server is unreachable.
             Err(error) if error.code == Code::Unavailable => {
-                *self.abandoned.lock().unwrap_or_else(PoisonError::into_inner) = Some(feed);
+                *self.abandoned.lock() = Some(feed);
             }
             Err(_) => feed.close(&self.client).await,
         }
@@ -99,7 +96,7 @@ impl RemoteHypervisor for Vsphere {
             Ok(properties) => {
                 let mut record = VmRecord::default();
                 record.apply(&properties);
-                let port_groups = self.port_groups.lock().unwrap_or_else(PoisonError::into_inner);
+                let port_groups = self.port_groups.lock();
                 Ok(Some(record.info(&port_groups)))
             }
             Err(error) if error.code == Code::NotFound => Ok(None),
@@ -112,7 +109,7 @@ impl RemoteHypervisor for Vsphere {
     }
 
     async fn datastores(&self) -> Result<Option<Vec<String>>> {
-        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let hosts = self.hosts.lock().clone();
         create::datastore_names(&self.client, &hosts).await.map(Some)
     }
 
@@ -156,7 +153,7 @@ impl RemoteHypervisor for Vsphere {
     async fn usage(&self, vms: &[String]) -> Result<Vec<Usage>> {
         const STATS: &str = "summary.quickStats";
         const MHZ: &str = "summary.hardware.cpuMhz";
-        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let hosts = self.hosts.lock().clone();
         let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
         let vms: Vec<&str> = vms.iter().map(String::as_str).collect();
         let hosts = self.client.retrieve(HOST, &hosts, &[STATS, MHZ]).await?;
