@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_driver::{GuestEvent, Handle, not_running};
 use novacron_model::Result;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedMutexGuard, broadcast};
 use uuid::Uuid;
 
@@ -134,6 +135,6 @@ impl Host {
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<Uuid, SharedGuest>> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.guests.lock()
     }
 }
