@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
 use novacron_base::file::AtomicFile;
 use novacron_base::tool;
 use novacron_model::compute::host_device::{AssignedDevice, DeviceBus};
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -56,7 +56,7 @@ impl DeviceClaims {
     /// Makes a device usable by a VM's hypervisor, which runs as `user`, and returns its device
     /// node. Idempotent. After an error, [`Self::release`] undoes the steps that were taken.
     pub fn claim(&self, vm: Uuid, device: &AssignedDevice, user: Option<u32>) -> Result<PathBuf> {
-        let mut unreleased = self.unreleased.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreleased = self.unreleased.lock();
         unreleased.retain(|other| *other != vm && self.release_locked(*other, &[]).is_err());
         let refuse = |reason: String| {
             let (address, class) = (&device.address, &device.class);
@@ -85,7 +85,7 @@ impl DeviceClaims {
     /// Returns a VM's devices to the host, except those in `keep`. No process may have them open.
     /// If releasing all of them fails, the next claim of any VM tries again.
     pub fn release(&self, vm: Uuid, keep: &[AssignedDevice]) -> Result<()> {
-        let mut unreleased = self.unreleased.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreleased = self.unreleased.lock();
         let released = self.release_locked(vm, keep);
         if released.is_err() && keep.is_empty() {
             unreleased.insert(vm);

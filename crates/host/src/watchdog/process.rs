@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::cluster::lease::{FENCE_MARGIN, Lease};
 use novacron_model::{Error, Result};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::files::{Files, List};
 use super::watch::SLOTS;
@@ -202,11 +203,11 @@ impl Shared {
     }
 
     fn guests(&self) -> MutexGuard<'_, BTreeSet<GuestProcess>> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.guests.lock()
     }
 
     fn started_at(&self) -> MutexGuard<'_, Option<Duration>> {
-        self.started_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.started_at.lock()
     }
 
     fn is_starting(&self) -> bool {
