@@ -4,7 +4,7 @@
 mod prediction;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use novacron_model::monitoring::collect::{MetricSource, Scrape};
 use novacron_model::monitoring::query::MetricsQuery;
 use novacron_model::{Object, ProjectName, Result, ScalingGroup, Time};
 use novacron_store::{CommitError, Store, object};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
@@ -82,7 +83,7 @@ impl Autoscaler {
         }
         let after: BTreeMap<Uuid, Tracked> =
             futures::stream::iter(work).buffer_unordered(CONCURRENT_GROUPS).collect().await;
-        let mut published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.published.lock();
         published.retain(|uid, _| after.contains_key(uid));
         after
     }
@@ -124,10 +125,7 @@ impl Autoscaler {
             tracked.evaluator.evaluate(&state, &latest, &readings, &predictions, now)?;
         let txn = evaluation.txn.take();
         add_sizes(&mut series, &latest, &evaluation);
-        self.published
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(group.meta.uid, series);
+        self.published.lock().insert(group.meta.uid, series);
         let Some(txn) = txn else { return Ok(()) };
         match self.store.commit(txn).await {
             // The next evaluation starts from whatever changed.
@@ -177,7 +175,7 @@ fn add_sizes(series: &mut Scrape, group: &Object<ScalingGroup>, evaluation: &Eva
 #[async_trait]
 impl MetricSource for Autoscaler {
     async fn collect(&self, out: &mut Scrape) {
-        for series in self.published.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for series in self.published.lock().values() {
             out.merge(series.clone());
         }
     }

@@ -1,7 +1,7 @@
 //! Both sides of the node lease protocol. Every node renews its lease with the leader. The leader
 //! grants renewals and records the health of the other nodes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,6 +12,7 @@ use novacron_model::cluster::lease::{Grant, UNSTATED_LENGTH};
 use novacron_model::{Error, Name, Result, Seconds};
 use novacron_raft::{Peer, RaftStore};
 use novacron_store::{CommitError, Revision, Store, Txn};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -172,11 +173,11 @@ impl Leases {
     }
 
     fn search(&self) -> MutexGuard<'_, (LeaderSearch, Option<u64>)> {
-        self.search.lock().unwrap_or_else(PoisonError::into_inner)
+        self.search.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<LeaseTable>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Handles a renewal request as the leader. Confirms leadership with a quorum first, so a

@@ -1,6 +1,6 @@
 //! The leader's series for capacity planning: the cluster's allocations, and the time that is left.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_agent::Clock;
@@ -11,6 +11,7 @@ use novacron_model::monitoring::query::MetricsQuery;
 use novacron_model::{Node, Result, Time};
 use novacron_raft::RaftStore;
 use novacron_store::{Store, object};
+use parking_lot::Mutex;
 
 use crate::leadership::{LeaderFlag, leader_flag};
 
@@ -31,7 +32,7 @@ impl CapacityMetrics {
     pub async fn refresh(&self, metrics: &dyn MetricsQuery, now: Time) -> Result<()> {
         let items = plan(metrics, &self.store.snapshot(), DEFAULT_WINDOW, now).await?.items;
         let deadlines = items.into_iter().filter_map(|item| Some((item.name, item.runs_out?)));
-        *self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) = deadlines.collect();
+        *self.deadlines.lock() = deadlines.collect();
         Ok(())
     }
 }
@@ -61,7 +62,7 @@ impl MetricSource for CapacityMetrics {
         for (name, total) in series.into_iter().zip(totals) {
             out.record(name, &[], total);
         }
-        for (name, deadline) in &*self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) {
+        for (name, deadline) in &*self.deadlines.lock() {
             out.record(
                 "novacron_capacity_remaining_seconds",
                 &[("resource", name.as_str())],
