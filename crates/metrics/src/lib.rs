@@ -15,13 +15,14 @@ mod scrape;
 mod settings;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use novacron_cluster::Member;
 use novacron_model::Result;
 use novacron_model::monitoring::collect::MetricSource;
 use novacron_model::monitoring::query::MetricsQuery;
 use novacron_store::Store;
+use parking_lot::Mutex;
 
 use local::LocalStore;
 use query::ClusterQuery;
@@ -53,7 +54,7 @@ impl NodeMetrics {
 
     /// Adds a source to every later scrape.
     pub fn register(&self, source: Arc<dyn MetricSource>) {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner).push(source);
+        self.sources.lock().push(source);
     }
 
     /// Queries the whole cluster on a replica, and only this node on a worker.
@@ -62,6 +63,6 @@ impl NodeMetrics {
     }
 
     fn sources(&self) -> Vec<Arc<dyn MetricSource>> {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.sources.lock().clone()
     }
 }

@@ -1,13 +1,14 @@
 //! This node's time-series store, used from asynchronous code.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use novacron_model::monitoring::collect::Scrape;
 use novacron_model::{Code, Error, Result};
 use novacron_tsdb::promql::check_sample_count;
 use novacron_tsdb::{Options, Selected, Selection, Store};
+use parking_lot::Mutex;
 
 use crate::Settings;
 
@@ -83,11 +84,11 @@ impl LocalStore {
     }
 
     pub fn last_scrape(&self) -> Arc<Scrape> {
-        self.last_scrape.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_scrape.lock().clone()
     }
 
     pub fn set_last_scrape(&self, scrape: Scrape) {
-        *self.last_scrape.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(scrape);
+        *self.last_scrape.lock() = Arc::new(scrape);
     }
 }
 
