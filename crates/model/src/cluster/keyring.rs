@@ -1,7 +1,8 @@
 //! A node's data keys: the active key and earlier ones. The store holds the id of the active key.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -34,7 +35,7 @@ impl Keyring {
     }
 
     pub fn add(&self, key: DataKey) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).push(key);
+        self.0.write().push(key);
     }
 
     /// The key with this [`DataKey::id`]; without one, the cluster's first.
@@ -53,7 +54,7 @@ impl Keyring {
     }
 
     fn with_keys<T>(&self, read: impl FnOnce(&[DataKey]) -> T) -> T {
-        read(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.0.read())
     }
 }
 
