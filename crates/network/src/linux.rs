@@ -48,7 +48,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -56,6 +56,7 @@ use novacron_base::file::AtomicFile;
 use novacron_model::network::addressing::RESERVED;
 pub use novacron_model::network::addressing::VXLAN_PORT;
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::driver::{
@@ -130,7 +131,7 @@ impl LinuxNetworks {
     /// Removes the processes, links and rules that a daemon has left for this data directory.
     pub fn remove_all(data_dir: &Path) -> Result<()> {
         let driver = Self::new(data_dir, HostOptions::default());
-        let mut state = driver.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = driver.state.lock();
         let nothing = NodeNetworks::default();
         let firewalls = state.outbound.apply_firewalls(&nothing, true);
         let failures = state.apply(nothing, true);
@@ -206,8 +207,7 @@ impl NetworkDriver for LinuxNetworks {
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
-        let work =
-            move || state.lock().unwrap_or_else(PoisonError::into_inner).apply(desired, repair);
+        let work = move || state.lock().apply(desired, repair);
         tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
             let error = Error::internal(format!("the network driver failed: {error}"));
             let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
@@ -227,8 +227,7 @@ impl NetworkDriver for LinuxNetworks {
 
     async fn restore_ruleset(&self) -> Result<()> {
         let state = Arc::clone(&self.state);
-        let work =
-            move || state.lock().unwrap_or_else(PoisonError::into_inner).host.restore_rules();
+        let work = move || state.lock().host.restore_rules();
         let restored = tokio::task::spawn_blocking(work).await;
         restored.map_err(|error| Error::internal(format!("the network driver failed: {error}")))?
     }
@@ -236,8 +235,7 @@ impl NetworkDriver for LinuxNetworks {
     async fn inspect(&self) -> Option<Inspection> {
         let state = Arc::clone(&self.state);
         let work = move || {
-            let inspector =
-                state.lock().unwrap_or_else(PoisonError::into_inner).outbound.inspector.clone();
+            let inspector = state.lock().outbound.inspector.clone();
             inspector.map(|inspector| inspector.inspect())
         };
         tokio::task::spawn_blocking(work).await.ok().flatten()
@@ -249,8 +247,7 @@ impl NetworkDriver for LinuxNetworks {
 
     async fn tunnels(&self) -> Tunnels {
         let state = Arc::clone(&self.state);
-        let work =
-            move || state.lock().unwrap_or_else(PoisonError::into_inner).wireguard.tunnels.clone();
+        let work = move || state.lock().wireguard.tunnels.clone();
         tokio::task::spawn_blocking(work).await.unwrap_or_default()
     }
 

@@ -19,13 +19,14 @@ mod layout;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use novacron_base::file::AtomicFile;
 use novacron_model::network::host_nic::HostNic;
 use novacron_model::network::uplink::{BondMode, UplinkLink, UplinkMode};
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -207,7 +208,7 @@ impl HostUplinks {
     ) -> Result<T> {
         let Self { path, lock } = self.clone();
         let done = tokio::task::spawn_blocking(move || {
-            let _exclusive = lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _exclusive = lock.lock();
             work(&mut Records::read(path)?)
         });
         done.await.map_err(|error| Error::internal(format!("the uplink driver failed: {error}")))?
