@@ -5,11 +5,12 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::agents::ByteStream;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Capacity in lines and in bytes; whichever is reached first applies.
@@ -112,7 +113,7 @@ impl LogRing {
     }
 
     fn lock(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock()
     }
 }
 

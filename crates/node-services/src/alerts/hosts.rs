@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -198,12 +198,12 @@ pub struct HostDirectory {
     /// By member name, with the time of the latest request.
     known: Mutex<BTreeMap<String, (Instant, Facts)>>,
     /// By member name: when it was measured, and the milliseconds that its clock is ahead of this.
-    clocks: std::sync::Mutex<BTreeMap<String, (Instant, i64)>>,
+    clocks: parking_lot::Mutex<BTreeMap<String, (Instant, i64)>>,
 }
 
 impl HostDirectory {
     pub fn new(member: Arc<Member>, local: Arc<LocalHost>) -> Self {
-        Self { member, local, known: Mutex::default(), clocks: std::sync::Mutex::default() }
+        Self { member, local, known: Mutex::default(), clocks: parking_lot::Mutex::default() }
     }
 
     pub(super) fn state(&self) -> Result<Snapshot> {
@@ -212,13 +212,13 @@ impl HostDirectory {
 
     /// The recent measurements of the members' clocks. Only the leader makes them.
     pub(super) fn clock_offsets(&self) -> Vec<(String, i64)> {
-        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clocks = self.clocks.lock();
         clocks.retain(|_, (measured, _)| measured.elapsed() < 2 * REFRESH_INTERVAL);
         clocks.iter().map(|(node, (_, offset))| (node.clone(), *offset)).collect()
     }
 
     fn set_clock_offset(&self, node: &str, offset: i64) {
-        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clocks = self.clocks.lock();
         clocks.insert(node.to_owned(), (Instant::now(), offset));
     }
 
