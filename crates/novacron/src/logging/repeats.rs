@@ -3,9 +3,9 @@
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -39,7 +39,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimit {
         }
         let mut peer = Peer::default();
         event.record(&mut peer);
-        let mut last_logged = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_logged = self.last_logged.lock();
         let key = (metadata.callsite(), peer);
         let is_due = last_logged.get(&key).is_none_or(|time| time.elapsed() >= INTERVAL);
         if is_due {
