@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
+use parking_lot::RwLock;
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs;
@@ -145,7 +146,7 @@ impl Identity {
         certificate: CertificateDer<'static>,
     ) -> Result<()> {
         let certified_key = certified(ca, key, certificate)?;
-        *self.resolver.0.write().unwrap_or_else(PoisonError::into_inner) = certified_key;
+        *self.resolver.0.write() = certified_key;
         Ok(())
     }
 
@@ -190,7 +191,7 @@ fn certified(
 
 impl CertResolver {
     fn current(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

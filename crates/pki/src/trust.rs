@@ -1,10 +1,11 @@
 //! The CAs that a member trusts. They change during a rotation, while connections are open.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use novacron_model::Result;
+use parking_lot::RwLock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
@@ -60,25 +61,24 @@ impl Trust {
 
     /// Sets the CAs for new connections.
     pub fn set_authorities(&self, authorities: &[CertificateDer<'static>]) -> Result<()> {
-        *self.verifiers.write().unwrap_or_else(PoisonError::into_inner) =
-            Verifiers::new(authorities)?;
+        *self.verifiers.write() = Verifiers::new(authorities)?;
         Ok(())
     }
 
     /// Ends the open connections from the holders of certificates that are no longer trusted. Those
     /// of `members` stay, because a member keeps its key, and a migration may depend on one.
     pub fn end_untrusted_connections(&self, members: BTreeSet<(u64, String)>) {
-        *self.members.write().unwrap_or_else(PoisonError::into_inner) = members;
+        *self.members.write() = members;
         self.retirements.fetch_add(1, Ordering::Release);
     }
 
     fn verifiers(&self) -> Verifiers {
-        self.verifiers.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.verifiers.read().clone()
     }
 
     fn accepts(&self, certificate: &CertificateDer<'_>) -> bool {
         let peer = member_of(certificate).zip(key_fingerprint_of(certificate));
-        let members = self.members.read().unwrap_or_else(PoisonError::into_inner);
+        let members = self.members.read();
         peer.is_some_and(|peer| members.contains(&peer))
             || self.verify_client_cert(certificate, &[], UnixTime::now()).is_ok()
     }
