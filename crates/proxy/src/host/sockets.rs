@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 
 use crate::Error;
@@ -40,7 +41,7 @@ pub(super) fn is_bound_to(socket: &Socket, id: SocketId) -> bool {
 /// Takes ownership of a socket, and lists it for [`bind_beside`].
 pub(super) fn register(id: SocketId, socket: Socket) -> Arc<Socket> {
     let socket = Arc::new(socket);
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = ALL.lock();
     all.retain(|(_, socket)| socket.strong_count() > 0);
     all.push((id, Arc::downgrade(&socket)));
     socket
@@ -50,7 +51,7 @@ pub(super) fn register(id: SocketId, socket: Socket) -> Arc<Socket> {
 /// from or to a wildcard, and another load balancer's, when one of the two has a floating IP. The
 /// kernel prefers the exact address. Sharing lasts only for the call, to keep other programs out.
 fn bind_beside(id: SocketId, floating: bool, existing: &Sockets) -> io::Result<Socket> {
-    let all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = ALL.lock();
     let overlaps = |other: &SocketId| {
         other.udp == id.udp && other.address.port() == id.address.port() && *other != id
     };

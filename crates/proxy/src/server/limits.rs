@@ -5,13 +5,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 
-use super::lock;
 use crate::config::{Blocked, Config, Protection, Source};
 use crate::unix_millis;
 
@@ -102,7 +102,7 @@ impl Strikes {
 impl Usage {
     fn is_idle(&self, now: u64) -> bool {
         let full_at = self.connections.0.load(Relaxed).max(self.requests.0.load(Relaxed));
-        full_at <= now * 1_000_000 && !lock(&self.strikes).are_current(now)
+        full_at <= now * 1_000_000 && !self.strikes.lock().are_current(now)
     }
 }
 
@@ -161,7 +161,7 @@ impl Limiter {
         self.limits.set(config.protection);
         self.deny.replace(config.deny.clone());
         self.allow.replace([&config.allow[..], &config.xff_trusted_cidrs].concat());
-        let mut bans = lock(&self.sources.bans);
+        let mut bans = self.sources.bans.lock();
         for ban in inherited {
             bans.entry(ban.source.0).or_insert_with(|| ban.clone());
         }
@@ -177,7 +177,7 @@ impl Limiter {
     pub fn is_blocked(&self, client: IpAddr) -> bool {
         let applies = |blocked: &Blocked| blocked.applies_at(unix_millis());
         self.deny.borrow().iter().any(|denied| denied.source.contains(client) && applies(denied))
-            || lock(&self.sources.bans).get(&networks(client)[0]).is_some_and(applies)
+            || self.sources.bans.lock().get(&networks(client)[0]).is_some_and(applies)
     }
 
     /// Applies a changed allow list to an open connection.
@@ -256,7 +256,7 @@ impl Limiter {
             Violation::Http2Flood => (10, 0),
             _ => (1, 0),
         };
-        let mut strikes = lock(&usage.strikes);
+        let mut strikes = usage.strikes.lock();
         let is_repeat = strikes.count > 0 && now.saturating_sub(strikes.last_at) < interval;
         if permit.exempt.get() || limits.ban_after == 0 || is_repeat || usage.banned.load(Relaxed) {
             return;
@@ -266,7 +266,7 @@ impl Limiter {
         }
         strikes.count = strikes.count.saturating_add(weight);
         strikes.last_at = now;
-        let mut bans = lock(&self.sources.bans);
+        let mut bans = self.sources.bans.lock();
         if strikes.count >= limits.ban_after && bans.len() < BANS_MAX {
             let [network, _] = networks(client);
             let until = Some(unix_millis().saturating_add_unsigned(limits.ban_for * 1000));
@@ -278,7 +278,7 @@ impl Limiter {
     }
 
     fn usage(&self, network: IpNet) -> Arc<Usage> {
-        let mut tracked = lock(&self.sources.tracked);
+        let mut tracked = self.sources.tracked.lock();
         if tracked.len() >= self.sources.purge_at.load(Relaxed).max(TRACKED_MAX) {
             tracked.retain(|_, usage| Arc::strong_count(usage) > 1);
             self.sources.purge_at.store(tracked.len() + TRACKED_MAX, Relaxed);
@@ -288,18 +288,18 @@ impl Limiter {
 
     /// Forgets idle sources and expired bans.
     pub fn sweep(&self, now: u64) {
-        let mut tracked = lock(&self.sources.tracked);
+        let mut tracked = self.sources.tracked.lock();
         tracked.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.is_idle(now));
         let wanted = tracked.len() * 2;
         tracked.shrink_to(wanted);
         self.sources.purge_at.fetch_min(tracked.len() + TRACKED_MAX, Relaxed);
         let time = unix_millis();
-        lock(&self.sources.bans).retain(|_, ban| ban.applies_at(time));
+        self.sources.bans.lock().retain(|_, ban| ban.applies_at(time));
     }
 
     /// Oldest first.
     pub fn bans(&self) -> Vec<Blocked> {
-        let mut bans: Vec<_> = lock(&self.sources.bans).values().cloned().collect();
+        let mut bans: Vec<_> = self.sources.bans.lock().values().cloned().collect();
         bans.sort_by_key(|ban| (ban.until, ban.source.0));
         bans
     }
@@ -365,7 +365,7 @@ mod tests {
             let client = IpAddr::V4(Ipv4Addr::from(number << 8));
             let permit = limiter.admit(client, true, 0).unwrap();
             limiter.strike(client, &permit, Violation::Malformed, 0);
-            assert!(lock(&limiter.sources.tracked).len() <= TRACKED_MAX + 2);
+            assert!(limiter.sources.tracked.lock().len() <= TRACKED_MAX + 2);
         }
         assert_eq!(limiter.bans().len(), BANS_MAX);
     }

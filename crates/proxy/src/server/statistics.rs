@@ -1,13 +1,14 @@
 //! Counters and the access log.
 
+use parking_lot::Mutex;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::limits::{Bucket, Violation};
-use super::lock;
 use crate::status::{Counters, DURATION_BUCKETS, LogEntry, LogQuery};
 
 /// The number of access log entries that are kept.
@@ -89,7 +90,7 @@ impl AccessLog {
         if record.violation.is_some() && !self.logged_rejections.take(LOGGED_REJECTION_RATE, now) {
             return;
         }
-        let (log, logged) = &mut *lock(&self.entries);
+        let (log, logged) = &mut *self.entries.lock();
         if log.len() == LOG_ENTRIES {
             log.pop_front();
         }
@@ -99,7 +100,7 @@ impl AccessLog {
 
     pub fn read(&self, query: LogQuery) -> Vec<LogEntry> {
         let now = crate::unix_millis();
-        let (log, logged) = &*lock(&self.entries);
+        let (log, logged) = &*self.entries.lock();
         // A higher number is from an earlier process.
         let after = if query.after > *logged { 0 } else { query.after };
         let numbered = (after + 1..=*logged).rev().zip(log.iter().rev());

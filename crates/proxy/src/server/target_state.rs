@@ -1,11 +1,12 @@
 //! What all threads know about a target: its health and its load. Times are by
 //! [`super::Server::now`].
 
+use parking_lot::Mutex;
+
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex};
 
-use super::lock;
 use crate::status::Health;
 
 #[derive(Default)]
@@ -44,11 +45,11 @@ impl TargetState {
     }
 
     pub fn checks(&self) -> Checks {
-        lock(&self.checks).clone()
+        self.checks.lock().clone()
     }
 
     pub fn record_check(&self, result: Result<(), String>, health: Health, now: u64) {
-        let mut checks = lock(&self.checks);
+        let mut checks = self.checks.lock();
         if checks.health != health {
             self.healthy_since.store(now, Relaxed);
             self.connection_epoch.fetch_add(1, Relaxed);
@@ -58,7 +59,7 @@ impl TargetState {
     }
 
     pub fn forget_health(&self) {
-        *lock(&self.checks) = Checks::default();
+        *self.checks.lock() = Checks::default();
         self.passes_checks.store(false, Relaxed);
         self.failures.store(0, Relaxed);
         self.ejected_until.store(0, Relaxed);
