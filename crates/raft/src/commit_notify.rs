@@ -3,11 +3,12 @@
 //! notification is delayed briefly to piggyback on them, unless a writer on another member is
 //! waiting for this commit.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::message::{AppendResponse, Request, decode, encode};
 use crate::network::LastContact;
@@ -112,6 +113,6 @@ impl CommitNotifier {
     }
 
     fn lock(&self) -> MutexGuard<'_, Deferred> {
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deferred.lock()
     }
 }

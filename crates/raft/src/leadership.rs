@@ -1,9 +1,9 @@
 //! What this member knows of the cluster's leadership, apart from the Raft core, which may be
 //! waiting for the disk.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// A longer time without a leader is a loss of quorum. An election, and a second one after a split
@@ -81,6 +81,6 @@ impl Leadership {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

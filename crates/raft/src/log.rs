@@ -26,10 +26,11 @@ mod writer;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 pub use durable::Durable;
@@ -79,7 +80,7 @@ impl Log {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        index::lock(&self.index)
+        self.index.lock()
     }
 
     async fn run_command(

@@ -2,14 +2,15 @@
 //! the changes to watches.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use novacron_store::hub::AppliedTxn;
 use novacron_store::{Hub, State, version};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::Options;
@@ -45,12 +46,12 @@ pub struct Shared {
 
 impl Shared {
     pub fn state(&self) -> Arc<State> {
-        lock(&self.state).clone()
+        self.state.lock().clone()
     }
 
     /// The last applied entry; it may lag behind the state.
     pub fn applied(&self) -> Option<LogId> {
-        *lock(&self.applied)
+        *self.applied.lock()
     }
 
     /// Prevents new snapshots and waits for one that is being written.
@@ -192,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let outcomes;
         let mut published;
         if entries.iter().map(entry_size_hint).sum::<usize>() <= IN_PLACE_BYTES_MAX {
-            published = lock(&shared.state);
+            published = shared.state.lock();
             let apply = || self.apply_entries(Arc::make_mut(&mut published), entries, &mut touched);
             // After a panic, readers would see half of a transaction.
             outcomes =
@@ -200,10 +201,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         } else {
             let mut state = State::clone(&shared.state());
             outcomes = self.apply_entries(&mut state, entries, &mut touched)?;
-            published = lock(&shared.state);
+            published = shared.state.lock();
             *published = Arc::new(state);
         }
-        *lock(&shared.applied) = self.applied;
+        *shared.applied.lock() = self.applied;
         drop(published);
         shared.hub.publish(touched);
         self.request_snapshot_if_due();
@@ -255,9 +256,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let revision = state.revision();
-        *lock(&self.shared.state) = Arc::new(state);
-        *lock(&self.shared.applied) = meta.last_log_id;
-        *lock(&self.shared.snapshot) = Some(meta.clone());
+        *self.shared.state.lock() = Arc::new(state);
+        *self.shared.applied.lock() = meta.last_log_id;
+        *self.shared.snapshot.lock() = Some(meta.clone());
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.shared.hub.reset(revision);
         self.purge_limit.send_replace(self.applied);
@@ -265,7 +266,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        let meta = lock(&self.shared.snapshot).clone();
+        let meta = self.shared.snapshot.lock().clone();
         Ok(meta.map(|meta| {
             let snapshot = Box::new(StoredSnapshot::current(self.shared.disk.clone()));
             Snapshot { meta, snapshot }
@@ -290,7 +291,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 return Err(StorageIOError::write_snapshot(None, &error).into());
             }
             // Meanwhile the leader may have sent a newer one.
-            let existing = lock(&self.shared.snapshot).clone();
+            let existing = self.shared.snapshot.lock().clone();
             if let Some(existing) =
                 existing.filter(|existing| existing.last_log_id > self.meta.last_log_id)
             {
@@ -329,7 +330,7 @@ impl Builder {
         };
         let bytes = tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other)??;
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
-        *lock(&self.shared.snapshot) = Some(self.meta.clone());
+        *self.shared.snapshot.lock() = Some(self.meta.clone());
         Ok(())
     }
 }
@@ -345,8 +346,4 @@ fn check_version(state: &State) -> std::io::Result<()> {
         "cluster version {active} is active, but this binary supports only {known}; install the \
          release that the other nodes run"
     )))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::{
@@ -14,6 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, Snapshot};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -39,13 +40,13 @@ pub struct LastContact(Mutex<BTreeMap<u64, Instant>>);
 
 impl LastContact {
     pub fn record(&self, number: u64) {
-        let mut last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_contact = self.0.lock();
         last_contact.insert(number, Instant::now());
     }
 
     /// Whether a member has responded within this time.
     pub fn within(&self, number: u64, time: Duration) -> bool {
-        let last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_contact = self.0.lock();
         last_contact.get(&number).is_some_and(|contact| contact.elapsed() <= time)
     }
 }

@@ -5,10 +5,12 @@
 //! crash could undo something already visible: applying the entry, telling another member that it
 //! is committed, and acknowledging it to another leader.
 
-use std::io;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
 
-use super::index::{self, Index};
+use std::io;
+use std::sync::Arc;
+
+use super::index::{Index};
 use crate::types::{LogId, Vote};
 
 /// A handle to the log's durability state; clones share it.
@@ -29,27 +31,27 @@ impl Durable {
 
     /// Records that other members are being notified that this index is committed.
     pub fn announce_commit(&self, index: u64) {
-        let mut log = index::lock(&self.0);
+        let mut log = self.0.lock();
         log.announced_commit = log.announced_commit.max(index);
     }
 
     /// The highest commit index that this member has sent to others.
     pub fn announced_commit(&self) -> u64 {
-        index::lock(&self.0).announced_commit
+        self.0.lock().announced_commit
     }
 
     pub fn last_log_id(&self) -> Option<LogId> {
-        index::lock(&self.0).last()
+        self.0.lock().last()
     }
 
     /// The newest vote that is on the disk.
     pub fn vote(&self) -> Option<Vote> {
-        index::lock(&self.0).vote
+        self.0.lock().vote
     }
 
     /// The vote under which this member believes it is the leader.
     pub fn leading(&self) -> Option<Vote> {
-        let log = index::lock(&self.0);
+        let log = self.0.lock();
         log.leading().filter(|_| log.failure().is_none())
     }
 
@@ -60,16 +62,16 @@ impl Durable {
 
     /// Sets whether there are other voters; a single voter has no peer to write in parallel with.
     pub fn has_others(&self, others: bool) {
-        index::lock(&self.0).has_others = others;
+        self.0.lock().has_others = others;
     }
 
     async fn wait<T>(&self, check: impl Fn(&Index) -> Option<T>) -> T {
-        let progress = index::lock(&self.0).progress();
+        let progress = self.0.lock().progress();
         loop {
             let mut progress = std::pin::pin!(progress.notified());
             // Register before checking, so that no notification is missed.
             progress.as_mut().enable();
-            if let Some(result) = check(&index::lock(&self.0)) {
+            if let Some(result) = check(&self.0.lock()) {
                 return result;
             }
             progress.await;

@@ -1,7 +1,7 @@
 //! The log's in-memory index: the location of each entry, and a cache of the last few entries.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::EntryPayload;
 use tokio::sync::Notify;
@@ -59,10 +59,6 @@ fn txn_count(entry: &Entry) -> usize {
         EntryPayload::Normal(batch) => batch.txns.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
-}
-
-pub fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
-    index.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Index {

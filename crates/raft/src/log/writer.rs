@@ -5,16 +5,17 @@
 //! then blocks on the disk, which saves each commit two thread switches.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use super::frame::{Frame, Kind};
-use super::index::{self, Index};
+use super::index::{Index};
 use super::meta::Meta;
 use super::recover::{Recovered, read_entries};
 use super::segment::{Segment, Start};
@@ -150,14 +151,14 @@ impl WriterState {
 
     /// Refuses work after a failure, and remembers the first one.
     fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
-        if let Some(why) = index::lock(&self.index).failure() {
+        if let Some(why) = self.index.lock().failure() {
             return Err(io::Error::other(why.to_owned()));
         }
         work(self).inspect_err(|error| {
             let file = self.disk.path(&segment_name(self.active.number));
             let why = format!("the store cannot write its log {file}: {error}");
             (self.failed)(&why);
-            index::lock(&self.index).fail(&why);
+            self.index.lock().fail(&why);
         })
     }
 
@@ -169,7 +170,7 @@ impl WriterState {
         let locations = self.active.write(frames, &mut self.buffer)?;
         let entries = frames.iter().filter(|frame| frame.kind == Kind::Entry);
         let first = entries.map(|frame| frame.index).next();
-        index::lock(&self.index).mark_durable(first, locations);
+        self.index.lock().mark_durable(first, locations);
         // One large batch must not keep its buffer allocated forever.
         self.buffer.shrink_to(1 << 20);
         Ok(())
@@ -204,8 +205,7 @@ impl WriterState {
     }
 
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        let before =
-            from.checked_sub(1).and_then(|before| index::lock(&self.index).location(before));
+        let before = from.checked_sub(1).and_then(|before| self.index.lock().location(before));
         let last = match before {
             None => None,
             Some(location) => {
@@ -213,13 +213,13 @@ impl WriterState {
             }
         };
         self.append(&[Frame { kind: Kind::Truncate, index: from, payload: b"{}".to_vec() }])?;
-        index::lock(&self.index).truncate(from, last);
+        self.index.lock().truncate(from, last);
         Ok(())
     }
 
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let oldest = {
-            let mut index = index::lock(&self.index);
+            let mut index = self.index.lock();
             index.purge(upto);
             index.oldest_segment().unwrap_or(self.active.number)
         };

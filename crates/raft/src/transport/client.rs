@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use novacron_base::Backoff;
 use novacron_pki::member_name;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -109,7 +110,7 @@ impl PeerConnections {
     }
 
     fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
-        let mut connecting = self.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connecting = self.connecting.lock();
         connecting.entry(to.number).or_default().clone()
     }
 
@@ -352,14 +353,14 @@ async fn upgraded(response: Response<Incoming>) -> Result<TokioIo<Upgraded>, Box
 }
 
 fn find<T: Clone>(known: &Mutex<BTreeMap<u64, CachedConnection<T>>>, to: &Peer) -> Option<T> {
-    let known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = known.lock();
     let cached = known.get(&to.number).filter(|cached| cached.address == to.address);
     cached.map(|cached| cached.connection.clone())
 }
 
 fn cache<T>(known: &Mutex<BTreeMap<u64, CachedConnection<T>>>, to: &Peer, connection: T) {
     let cached = CachedConnection { address: to.address.clone(), connection };
-    known.lock().unwrap_or_else(PoisonError::into_inner).insert(to.number, cached);
+    known.lock().insert(to.number, cached);
 }
 
 fn not_sent(to: &Peer, error: &dyn std::fmt::Display) -> CallError {

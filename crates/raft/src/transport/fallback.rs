@@ -1,9 +1,10 @@
 //! Chooses between a member's two addresses, so that Raft and leases survive the loss of one network.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::peers::Peer;
@@ -67,7 +68,7 @@ impl Fallback {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Path>> {
-        self.paths.lock().unwrap_or_else(PoisonError::into_inner)
+        self.paths.lock()
     }
 }
 

@@ -4,9 +4,9 @@
 //! announcement is harmless, because TLS verifies the member at the other end.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::peers::Peer;
@@ -19,13 +19,13 @@ pub(super) struct Redirects(Mutex<BTreeMap<u64, (String, Instant)>>);
 
 impl Redirects {
     pub fn set(&self, peer: Peer) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.insert(peer.number, (peer.address, Instant::now()));
     }
 
     /// The address at which to connect to a member.
     pub fn address(&self, peer: &Peer) -> String {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let recent = known.get(&peer.number).filter(|(_, since)| since.elapsed() < LIFETIME);
         recent.map_or(&peer.address, |(address, _)| address).clone()
     }

@@ -10,11 +10,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -43,7 +44,7 @@ struct Outbox {
 
 impl Outbox {
     fn put(&self, call: u32, message: &[u8]) {
-        let mut frames = lock(&self.frames);
+        let mut frames = self.frames.lock();
         // Longer messages were rejected earlier.
         let length = u32::try_from(message.len() + 4).unwrap_or(u32::MAX);
         frames.reserve(HEAD + message.len());
@@ -93,7 +94,7 @@ impl RpcConnection {
         };
         tokio::spawn(async move {
             let on_response = |call, response| {
-                if let Some(waiter) = lock(&pending).calls.remove(&call) {
+                if let Some(waiter) = pending.lock().calls.remove(&call) {
                     // The caller may have been cancelled.
                     let _ = waiter.send(response);
                 }
@@ -104,7 +105,7 @@ impl RpcConnection {
                 tracing::debug!(%error, "connection to another member closed");
             }
             closed.cancel();
-            lock(&pending).calls.clear();
+            pending.lock().calls.clear();
         });
         connection
     }
@@ -112,7 +113,7 @@ impl RpcConnection {
     pub async fn call(&self, message: &[u8]) -> Result<Bytes, Failure> {
         let (response, receiver) = oneshot::channel();
         {
-            let mut pending = lock(&self.pending);
+            let mut pending = self.pending.lock();
             if self.closed.is_cancelled() || message.len() > BYTES_MAX {
                 return Err(Failure::NotSent);
             }
@@ -161,7 +162,7 @@ async fn run_connection(
 async fn write_frames(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io::Result<()> {
     loop {
         outbox.more.notified().await;
-        let frames = std::mem::take(&mut *lock(&outbox.frames));
+        let frames = std::mem::take(&mut *outbox.frames.lock());
         write.write_all(&frames).await?;
         write.flush().await?;
     }
@@ -216,8 +217,4 @@ fn next_frame(input: &mut BytesMut) -> io::Result<Option<(u32, Bytes)>> {
     let mut frame = input.split_to(4 + length);
     frame.advance(HEAD);
     Ok(Some((call, frame.freeze())))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
