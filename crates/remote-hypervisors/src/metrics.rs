@@ -2,7 +2,6 @@
 //! nodes use.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +11,7 @@ use novacron_model::compute::vm::VmState;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::{Bytes, Result, Vm};
 use novacron_store::object;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::session::{Contact, Session};
@@ -60,7 +60,7 @@ impl Reading {
 
 impl RemoteMetrics {
     fn readings(&self) -> MutexGuard<'_, BTreeMap<String, BTreeMap<String, Reading>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn clear(&self, hypervisor: &str) {

@@ -1,7 +1,7 @@
 //! One node's connection to one hypervisor, and the state that its loops share.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use novacron_control::commit_error;
@@ -10,6 +10,7 @@ use novacron_control::compute::hypervisor::{GATEWAY, section_key};
 use novacron_driver::remote::RemoteHypervisor;
 use novacron_model::{Error, Hypervisor, Object, Result, Time};
 use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -92,7 +93,7 @@ impl Session {
     }
 
     pub fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     pub fn enqueue(&self, keys: impl IntoIterator<Item = Key>) {
