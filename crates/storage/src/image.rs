@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes as Chunk;
 use futures::stream::BoxStream;
@@ -57,6 +57,7 @@ use novacron_model::storage::image::{ImageFormat, Uploaded};
 use novacron_model::task::{Live, step as steps};
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use self::lock::{ImageLock, ImageLocks};
@@ -254,9 +255,9 @@ impl Importer {
     ) -> Result<Sink> {
         let (all, busy) = (Arc::clone(&self.kept), Arc::clone(busy));
         upload::check(staging, part)?;
-        let kept = lock(&self.kept).remove(&image);
+        let kept = self.kept.lock().remove(&image);
         upload::open(staging, part, kept, self.limits.size, move |written| {
-            lock(&all).insert(image, written);
+            all.lock().insert(image, written);
             drop(busy);
         })
     }
@@ -282,12 +283,12 @@ impl Importer {
 
     /// Drops the in-memory state of an upload. Call it when the image's files are removed.
     pub fn forget_upload(&self, image: Uuid) {
-        lock(&self.kept).remove(&image);
+        self.kept.lock().remove(&image);
     }
 
     /// Discards an upload. Files that cannot be removed now are cleaned up when the pool is opened.
     fn forget(&self, image: Uuid, staging: &Path) {
-        lock(&self.kept).remove(&image);
+        self.kept.lock().remove(&image);
         if let Err(error) = std::fs::remove_dir_all(staging) {
             tracing::warn!(%image, %error, "cannot remove an upload's directory yet");
         }
@@ -387,10 +388,6 @@ async fn sum_of(files: &ImageFiles) -> Result<String> {
     let source = files.iso.as_ref().or(disk).ok_or_else(lost)?;
     // Hash only the original size: a raw disk was padded to a whole sector.
     checksum::begin(source, files.size)?.end().await
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A directory that is removed on drop unless it is kept.

@@ -26,11 +26,12 @@ mod volumes;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_model::storage::pool::SanPath;
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -259,14 +260,14 @@ impl SanPool {
             checked_at_sectors: None,
             grow_at: now,
         };
-        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut volumes = self.volumes.lock();
         volumes.entry(uid).or_insert_with(|| Arc::new(new().into())).clone()
     }
 
     fn forget_unmapped_volumes(&self) -> Result<()> {
         let mapped: Vec<Uuid> =
             Mapping::list(&self.prefix)?.iter().map(|found| found.volume).collect();
-        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut volumes = self.volumes.lock();
         volumes.retain(|uid, state| Arc::strong_count(state) > 1 || mapped.contains(uid));
         Ok(())
     }

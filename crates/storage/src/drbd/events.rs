@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::process::die_with_parent;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -37,14 +38,10 @@ impl Events {
     }
 
     pub fn watch(&self, resource: &str) -> watch::Receiver<()> {
-        let mut watchers = lock(&self.watchers);
+        let mut watchers = self.watchers.lock();
         watchers.retain(|_, sender| !sender.is_closed());
         watchers.entry(resource.to_owned()).or_default().subscribe()
     }
-}
-
-fn lock(watchers: &Watchers) -> MutexGuard<'_, HashMap<String, watch::Sender<()>>> {
-    watchers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The output begins with the state of every resource, so a restart misses nothing.
@@ -57,7 +54,7 @@ async fn follow(watchers: &Watchers) -> std::io::Result<()> {
     let mut lines = BufReader::new(stdout).lines();
     while let Some(line) = lines.next_line().await? {
         let name = line.split_whitespace().find_map(|word| word.strip_prefix("name:"));
-        if let Some(sender) = lock(watchers).get(name.unwrap_or_default()) {
+        if let Some(sender) = watchers.lock().get(name.unwrap_or_default()) {
             sender.send_replace(());
         }
     }

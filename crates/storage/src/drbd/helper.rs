@@ -4,10 +4,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use novacron_base::file::AtomicFile;
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 
 use super::copy_dir::COPIES;
 use crate::io_error;
@@ -32,7 +32,7 @@ fn set(helper: &str) -> Result<()> {
 }
 
 pub(super) fn install(root: &Path) -> Result<()> {
-    let _guard = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = CHANGE.lock();
     let path = root.join(HELPER);
     let name = path.to_str().filter(|name| name.len() <= PATH_MAX).ok_or_else(|| {
         Error::unsupported(format!("the path {} is too long for DRBD", path.display()))
@@ -60,7 +60,7 @@ pub(super) fn is_replaced(root: &Path) -> bool {
 }
 
 pub(super) fn uninstall_if_unused(root: &Path) -> Result<()> {
-    let _guard = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = CHANGE.lock();
     let copies = root.join(COPIES);
     let is_used = fs::read_dir(&copies).map_err(io_error::at(&copies, "read"))?.next().is_some();
     if is_used || Path::new(&current()?) != root.join(HELPER) {

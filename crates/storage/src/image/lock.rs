@@ -1,10 +1,11 @@
 //! Per-image locks that allow one operation on an image at a time.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::{Error, Result};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -27,7 +28,7 @@ pub struct ImageLock {
 
 impl ImageLocks {
     pub fn lock_image(self: &Arc<Self>, image: Uuid) -> Result<ImageLock> {
-        if !self.images.lock().unwrap_or_else(PoisonError::into_inner).insert(image) {
+        if !self.images.lock().insert(image) {
             return Err(Error::conflict("the image is being imported already"));
         }
         Ok(ImageLock { image, all: Arc::clone(self) })
@@ -52,7 +53,7 @@ impl ImageLocks {
 
 impl Drop for ImageLock {
     fn drop(&mut self) {
-        self.all.images.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.image);
+        self.all.images.lock().remove(&self.image);
         self.all.freed.notify_waiters();
     }
 }

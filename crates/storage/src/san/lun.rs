@@ -7,11 +7,11 @@ pub(super) mod partitions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use novacron_model::storage::pool::SanPath;
 use novacron_model::{Bytes, Error, Result};
+use parking_lot::Mutex;
 use tokio::process::Command;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
@@ -124,11 +124,11 @@ impl Lun {
     }
 
     fn connection(&self) -> Connection {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.connection.lock().clone()
     }
 
     pub fn set_connection(&self, connection: Connection) {
-        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+        *self.connection.lock() = connection;
     }
 
     /// Whether the device stays the same when its portals change.
