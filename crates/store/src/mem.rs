@@ -1,9 +1,10 @@
 //! A non-persistent, in-memory store for tests and simulations.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use crate::hub::Hub;
 use crate::snapshot::Snapshot;
@@ -30,7 +31,7 @@ impl MemStore {
     }
 
     fn apply(&self, txn: &Txn) -> Result<Revision, CommitError> {
-        let mut slot = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.state.lock();
         let mut next = State::clone(&slot);
         let touched = next.apply(txn)?;
         let revision = next.revision();
@@ -47,7 +48,7 @@ impl MemStore {
 
 impl Store for MemStore {
     fn snapshot(&self) -> Snapshot {
-        Snapshot::new(self.state.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Snapshot::new(self.state.lock().clone())
     }
 
     fn watch(&self, selection: Selection, from: Revision) -> Watch {

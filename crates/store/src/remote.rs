@@ -5,11 +5,12 @@
 //! node fails, another replica resumes from the local revision and also sends the deletions that
 //! happened in between.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 
 use crate::hub::Hub;
 use crate::snapshot::Snapshot;
@@ -74,7 +75,7 @@ impl RemoteStore {
 
     /// Applies a patch. Returns `false` if it comes from a replica that is behind this view.
     fn apply_patch(&self, patch: Patch) -> bool {
-        let mut slot = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.state.lock();
         if patch.revision <= slot.revision() {
             return patch.revision == slot.revision() && patch.is_empty();
         }
@@ -88,7 +89,7 @@ impl RemoteStore {
 
 impl Store for RemoteStore {
     fn snapshot(&self) -> Snapshot {
-        Snapshot::new(self.state.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Snapshot::new(self.state.lock().clone())
     }
 
     fn watch(&self, selection: Selection, from: Revision) -> Watch {
