@@ -3,11 +3,13 @@
 //! Each of them ends the process: an allocator must not unwind, a thread that hangs cannot be
 //! stopped, and a parser may swallow the panic of a task that it has spawned.
 
+use parking_lot::{Mutex, MutexGuard};
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::io::Write;
+use std::sync::Once;
 use std::sync::atomic::{AtomicIsize, Ordering};
-use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,7 +49,7 @@ pub(crate) fn watch<T>(
     // All watched threads share the budget, so the tests of one process take turns.
     static RUN_LOCK: Mutex<()> = Mutex::new(());
     INSTALL.call_once(install);
-    let _running = RUN_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _running = RUN_LOCK.lock();
     let case = Case { name, input: input.to_vec(), deadline: Instant::now() + time_max };
     *current_case() = Some(case);
     BUDGET.store(memory_max.cast_signed(), Ordering::Relaxed);
@@ -60,7 +62,7 @@ pub(crate) fn watch<T>(
 }
 
 fn current_case() -> MutexGuard<'static, Option<Case>> {
-    CASE.lock().unwrap_or_else(PoisonError::into_inner)
+    CASE.lock()
 }
 
 fn install() {
