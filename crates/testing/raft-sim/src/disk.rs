@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_raft::disk::{Disk, DiskFile};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::Rng;
@@ -139,7 +140,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn file(&self, number: usize) -> Arc<dyn DiskFile> {

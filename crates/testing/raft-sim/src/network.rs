@@ -2,10 +2,11 @@
 //! applies the faults to requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use novacron_raft::RaftStore;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::{Rng, SimTransport};
@@ -112,7 +113,7 @@ impl SimNetwork {
     }
 
     fn lock(&self) -> MutexGuard<'_, NetworkState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Partitions a member from all others, in both directions.
