@@ -6,7 +6,7 @@ mod connection;
 mod copy;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use novacron_agent::storage::pool::ReplicaStore;
 use novacron_driver_sim::SimWorld;
 use novacron_model::{Bytes, Name, Result};
 use novacron_storage::replica::{Action, LocalCopy};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -54,7 +55,7 @@ impl std::fmt::Debug for SimDrbd {
 
 impl SimDrbd {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The copies on one machine.

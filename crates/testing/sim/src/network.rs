@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use novacron_agent::{AgentHandle, ByteStream, Duplex, Opening, PeerClient, Pools};
 use novacron_model::storage::pool::PoolSpec;
 use novacron_model::{Error, Name, Result};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{self, AsyncWrite, DuplexStream, WriteHalf};
 use tokio::time::{Sleep, sleep};
 use uuid::Uuid;
@@ -34,7 +35,7 @@ struct Machines {
 
 impl SimPeerNetwork {
     fn lock(&self) -> MutexGuard<'_, Machines> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Makes the node reachable by others.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use novacron_model::task::{Live, step as steps};
 use novacron_model::{Bytes, Code, Error, Name, Result};
 use novacron_storage::image::machine_in;
 use novacron_storage::{BackingImage, DiskInfo, ReceiveMode};
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::drbd::{SimDrbd, SimReplicas};
@@ -165,7 +166,7 @@ impl SimPools {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn arrive(&self, image: &ImageRequest, kind: ImageKind, size: Bytes) {

@@ -2,7 +2,7 @@
 //! expires.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use novacron_driver_sim::SimWorld;
 use novacron_host::watchdog::{ExpiryAction, FencingWatchdog, GuestProcess};
 use novacron_model::cluster::lease::Lease;
 use novacron_model::{Error, Result};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -80,7 +81,7 @@ async fn watch(watchdog: Weak<Shared>) {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn now(&self) -> Duration {
