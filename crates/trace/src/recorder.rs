@@ -1,9 +1,10 @@
 //! The finished spans of this process: the recent ones for the API, and a queue for an exporter.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use novacron_model::monitoring::trace::TraceSpan;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Context;
 
@@ -24,7 +25,7 @@ static RECORDER: Mutex<Recorder> =
     Mutex::new(Recorder { recent: VecDeque::new(), unexported: None });
 
 fn lock() -> MutexGuard<'static, Recorder> {
-    RECORDER.lock().unwrap_or_else(PoisonError::into_inner)
+    RECORDER.lock()
 }
 
 /// Sets the node name in spans. Only the first call has an effect.
