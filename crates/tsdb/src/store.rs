@@ -11,13 +11,14 @@ mod retention;
 mod wal;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::selection::Filter;
 use crate::{Error, Labels, Result, Selected, Selection};
 use block::{Block, BlockWriter};
 use head::Head;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use wal::Wal;
 
 pub(crate) const MINUTE: i64 = 60_000;
@@ -114,7 +115,7 @@ impl Store {
     ///
     /// After an error the samples can still be queried, and are written with the next block.
     pub fn append(&self, time: i64, values: Vec<(Labels, f64)>) -> Result<()> {
-        let mut wal = self.wal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wal = self.wal.lock();
         let period = self.read().head.period();
         let mut result = Ok(());
         if let Some((first, last)) = period {
@@ -143,7 +144,7 @@ impl Store {
 
     /// Writes the head to a block and empties the log.
     pub fn flush(&self) -> Result<()> {
-        self.write_head(&mut self.wal.lock().unwrap_or_else(PoisonError::into_inner))
+        self.write_head(&mut self.wal.lock())
     }
 
     fn write_head(&self, wal: &mut Wal) -> Result<()> {
@@ -233,11 +234,11 @@ impl Store {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 }
 

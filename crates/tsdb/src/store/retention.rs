@@ -1,7 +1,7 @@
 //! Decides which blocks are downsampled or deleted, by age and by the disk limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::block::{Block, BlockWriter};
 use super::downsample::downsample;
@@ -30,7 +30,7 @@ enum Action {
 impl Store {
     /// Downsamples and deletes old blocks until the store is within its limits.
     pub fn maintain(&self, now: i64) -> Result<()> {
-        let _guard = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.maintenance.lock();
         let mut result = Ok(());
         loop {
             // After a failure the limits are still enforced, by deleting.
