@@ -1,11 +1,11 @@
 //! Kills the daemons in turn, and knows whether that excuses a failed operation.
 
-use std::sync::{Mutex, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use novacron_lab::Lab;
+use parking_lot::Mutex;
 
 use super::cluster::{NODES, SPARED};
 
@@ -30,8 +30,7 @@ impl Outages {
                 break;
             }
             sleep(due_at.saturating_duration_since(Instant::now()));
-            *self.last_kill_at.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(Instant::now());
+            *self.last_kill_at.lock() = Some(Instant::now());
             lab.kill(node)?;
             sleep(downtime);
             lab.start(node)?;
@@ -43,7 +42,7 @@ impl Outages {
 
     /// Whether an outage overlaps the time from `started_at` until now.
     pub fn overlap(&self, started_at: Instant) -> bool {
-        let last_kill_at = self.last_kill_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_kill_at = self.last_kill_at.lock();
         last_kill_at.is_some_and(|killed_at| started_at < killed_at + RECOVERY)
     }
 }
