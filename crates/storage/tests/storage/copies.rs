@@ -144,20 +144,23 @@ async fn cancelled_copy_leaves_no_files() {
     assert!(polls > 2, "{polls}");
 }
 
-#[test]
-fn reflink_copy_uses_no_space() {
+/// Runs the test `name` again on a file system that supports reflinks.
+fn rerun_on_xfs(name: &str) {
     assert!(rustix::process::geteuid().is_root(), "this test mounts XFS: run it as root");
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");
     fs::File::create(&disk).unwrap().set_len(512 << 20).unwrap();
     run("mkfs.xfs", &["-q", "-m", "reflink=1", disk.to_str().unwrap()]);
-    subprocess::on_file_system("copies::inner_shared_blocks", &disk);
+    subprocess::rerun_on_file_system(name, &disk);
 }
 
 #[tokio::test]
-#[ignore = "run by reflink_copy_uses_no_space, on xfs"]
-async fn inner_shared_blocks() {
-    let Some(mount) = subprocess::inner_dir() else { return };
+async fn reflink_copy_uses_no_space() {
+    let Some(mount) = subprocess::child_dir() else {
+        rerun_on_xfs("copies::reflink_copy_uses_no_space");
+        return;
+    };
+
     // Use a missing `qemu-img`, so that only a reflink can succeed.
     let path = mount.join("pool");
     let pool = DirPool::open(&path, QemuImg::new("/none")).await.unwrap();

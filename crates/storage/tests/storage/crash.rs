@@ -20,6 +20,11 @@ use crate::tool::{names, noise, qemu_img};
 
 #[tokio::test]
 async fn published_files_are_complete_after_kill() {
+    if let Some(test_dir) = subprocess::child_dir() {
+        keep_pool_busy(&test_dir).await;
+        return;
+    }
+
     let test_dir = tempfile::tempdir().unwrap();
     let path = test_dir.path().join("pool");
     let (mut images, mut volumes) = (0, 0);
@@ -31,14 +36,14 @@ async fn published_files_are_complete_after_kill() {
     assert!(images > 0 && volumes > 0, "{images} images and {volumes} volumes");
 }
 
-/// Kills the inner test some time after its first volume.
+/// Kills the child process some time after its first volume.
 fn work_until_killed(test_dir: &Path, after: Duration) {
-    let mut child = subprocess::command("crash::inner_busy_pool", test_dir)
+    let mut child = subprocess::command("crash::published_files_are_complete_after_kill", test_dir)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("busy")), "the inner test has ended");
+    assert!(lines.any(|line| line.unwrap().contains("busy")), "the child process has ended");
     std::thread::sleep(after);
     child.kill().unwrap();
     child.wait().unwrap();
@@ -74,13 +79,11 @@ async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
     (images.len(), volumes.len())
 }
 
-#[tokio::test]
-#[ignore = "run by published_files_are_complete_after_kill, and killed"]
-async fn inner_busy_pool() {
-    let Some(test_dir) = subprocess::inner_dir() else { return };
+/// Creates volumes and imports images until this process is killed.
+async fn keep_pool_busy(test_dir: &Path) {
     let pool = Arc::new(DirPool::open(test_dir.join("pool"), QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
-    let (kept, _) = qcow2(&test_dir, &[]);
+    let (kept, _) = qcow2(test_dir, &[]);
     let mut base: Option<BackingImage> = None;
     for round in 0_u32.. {
         for format in [Qcow2, Raw] {
@@ -104,11 +107,17 @@ async fn inner_busy_pool() {
     }
 }
 
-#[test]
-fn qemu_img_exits_with_daemon() {
+#[tokio::test]
+async fn qemu_img_exits_with_daemon() {
+    if let Some(test_dir) = subprocess::child_dir() {
+        run_endless_tool(&test_dir).await;
+        return;
+    }
+
     let test_dir = tempfile::tempdir().unwrap();
     let tool = test_dir.path().join("tool");
-    let mut child = subprocess::command("crash::inner_long_tool", test_dir.path()).spawn().unwrap();
+    let mut child =
+        subprocess::command("crash::qemu_img_exits_with_daemon", test_dir.path()).spawn().unwrap();
     poll("the tool", || runs(&tool).then_some(()));
     child.kill().unwrap();
     child.wait().unwrap();
@@ -136,10 +145,8 @@ fn poll<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     panic!("timed out waiting for {what}");
 }
 
-#[tokio::test]
-#[ignore = "run by qemu_img_exits_with_daemon, and killed"]
-async fn inner_long_tool() {
-    let Some(test_dir) = subprocess::inner_dir() else { return };
+/// Waits for a fake `qemu-img` that never exits.
+async fn run_endless_tool(test_dir: &Path) {
     let script = test_dir.join("tool");
     fs::write(&script, "#!/bin/sh\nwhile :; do sleep 1; done\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();

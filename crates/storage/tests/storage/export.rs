@@ -155,15 +155,13 @@ async fn cancelled_export_leaves_no_files() {
     assert!(names(&incoming).is_empty());
 }
 
-#[test]
-fn export_reports_full_disk() {
-    subprocess::on_small_disk("export::inner_small_disk", 12);
-}
-
 #[tokio::test]
-#[ignore = "run by export_reports_full_disk, on a small disk"]
-async fn inner_small_disk() {
-    let Some(dir) = subprocess::inner_dir() else { return };
+async fn export_reports_full_disk() {
+    let Some(dir) = subprocess::child_dir() else {
+        subprocess::rerun_on_small_disk("export::export_reports_full_disk", 12);
+        return;
+    };
+
     let path = dir.join("pool");
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     let (_, wanted) = volume(&pool, Qcow2).await;

@@ -15,15 +15,13 @@ use crate::image::{quiet, upload};
 use crate::subprocess;
 use crate::tool::{names, noise, qemu_img, run};
 
-#[test]
-fn full_pool_returns_storage_full() {
-    subprocess::on_small_disk("full::inner_full_pool", 8);
-}
-
 #[tokio::test]
-#[ignore = "run by full_pool_returns_storage_full, on a small disk"]
-async fn inner_full_pool() {
-    let Some(test_dir) = subprocess::inner_dir() else { return };
+async fn full_pool_returns_storage_full() {
+    let Some(test_dir) = subprocess::child_dir() else {
+        subprocess::rerun_on_small_disk("full::full_pool_returns_storage_full", 8);
+        return;
+    };
+
     let (path, elsewhere) = (test_dir.join("pool"), tempfile::tempdir().unwrap());
     let pool = Arc::new(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
@@ -107,15 +105,13 @@ async fn inner_full_pool() {
     pool.ensure_volume(&another).await.unwrap();
 }
 
-#[test]
-fn a_pool_opens_on_a_full_disk() {
-    subprocess::on_small_disk("full::inner_new_pool", 1);
-}
-
 #[tokio::test]
-#[ignore = "run by a_pool_opens_on_a_full_disk, on a small disk"]
-async fn inner_new_pool() {
-    let Some(test_dir) = subprocess::inner_dir() else { return };
+async fn a_pool_opens_on_a_full_disk() {
+    let Some(test_dir) = subprocess::child_dir() else {
+        subprocess::rerun_on_small_disk("full::a_pool_opens_on_a_full_disk", 1);
+        return;
+    };
+
     let path = test_dir.join("pool");
     drop(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let _ = fs::write(path.join("ballast"), noise(2 << 20));

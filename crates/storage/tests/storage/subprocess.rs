@@ -1,32 +1,31 @@
-//! Runs one of this binary's own tests in another process: on a small disk, or to be killed.
+//! Lets a test run itself again in a child process: on a small disk, or to be killed.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The variable that holds the inner test's working directory.
+/// The variable that holds the child's working directory.
 const TEST_DIR: &str = "NOVACRON_TEST_PLACE";
 
-/// The working directory of an inner test; `None` if the test was started manually.
-pub fn inner_dir() -> Option<std::path::PathBuf> {
+/// The working directory of the child process; `None` in the parent.
+pub fn child_dir() -> Option<std::path::PathBuf> {
     std::env::var_os(TEST_DIR).map(Into::into)
 }
 
-/// A command that runs the ignored test `name` in `test_dir`.
+/// A command that runs the test `name` in `test_dir`.
 pub fn command(name: &str, test_dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", name, "--ignored", "--nocapture", "--test-threads=1"]);
+    command.args(["--exact", name, "--nocapture", "--test-threads=1"]);
     command.env(TEST_DIR, test_dir).stdin(Stdio::null());
     command
 }
 
-/// Runs the ignored test `name` on a private tmpfs of `mib` MiB. Without root, uses a user
-/// namespace.
-pub fn on_small_disk(name: &str, mib: u32) {
+/// Runs the test `name` on a private tmpfs of `mib` MiB. Without root, uses a user namespace.
+pub fn rerun_on_small_disk(name: &str, mib: u32) {
     mounted(name, &format!("-t tmpfs -o size={mib}m tmpfs"));
 }
 
-/// Runs the ignored test `name` on the file system in this file. Needs root.
-pub fn on_file_system(name: &str, disk: &Path) {
+/// Runs the test `name` on the file system in this file. Needs root.
+pub fn rerun_on_file_system(name: &str, disk: &Path) {
     mounted(name, &format!("-o loop '{}'", disk.display()));
 }
 
