@@ -82,7 +82,11 @@ async fn a_pool_can_be_moved() {
     let moved = fixture.dir.path().join("elsewhere");
     fs::rename(&fixture.path, &moved).unwrap();
     let path = moved.join("volumes").join(name);
-    run("qemu-io", &["-f", "qcow2", "-r", "-c", "read 0 3M", path.to_str().unwrap()]);
+
+    // The volume still finds its backing image.
+    let expected = fixture.dir.path().join("expected");
+    fs::write(&expected, noise(3 << 20)).unwrap();
+    qemu_img(&["compare", "-F", "raw", path.to_str().unwrap(), expected.to_str().unwrap()]);
 }
 
 #[tokio::test]
