@@ -13,6 +13,7 @@ use crate::ledger::{Ledger, set_writer};
 
 const WRITERS: usize = 6;
 const ROUNDS: u64 = 12;
+/// The variable that names the store's directory. It is set only in the child process.
 const DIRECTORY: &str = "NOVACRON_TEST_STORE";
 
 fn options() -> Options {
@@ -27,6 +28,11 @@ fn options() -> Options {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_in_a_loop_loses_nothing_that_was_acknowledged() {
+    if let Some(dir) = std::env::var_os(DIRECTORY) {
+        write_until_killed(Path::new(&dir)).await;
+        return;
+    }
+
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut ledger = Ledger::new(WRITERS);
     let mut rng = Rng::new(7);
@@ -42,8 +48,9 @@ async fn kill_9_in_a_loop_loses_nothing_that_was_acknowledged() {
 /// Runs a child, kills it after it has acknowledged `lines` commits; returns how many it had.
 fn run_and_kill(dir: &Path, ledger: &mut Ledger, lines: u64) -> u64 {
     let this = std::env::current_exe().expect("knows itself");
+    let test = "kill::kill_9_in_a_loop_loses_nothing_that_was_acknowledged";
     let mut child = Command::new(this)
-        .args(["--exact", "kill::a_child_that_writes", "--ignored", "--nocapture"])
+        .args(["--exact", test, "--nocapture"])
         .env(DIRECTORY, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -70,12 +77,9 @@ fn run_and_kill(dir: &Path, ledger: &mut Ledger, lines: u64) -> u64 {
     acknowledged
 }
 
-/// Not a test by itself: the process that is killed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "the child of the test above"]
-async fn a_child_that_writes() {
-    let Some(dir) = std::env::var_os(DIRECTORY) else { return };
-    let store = RaftStore::open(Path::new(&dir), options()).await.expect("opens");
+/// Commits from several writers, and prints each request and acknowledgement for the parent.
+async fn write_until_killed(dir: &Path) {
+    let store = RaftStore::open(dir, options()).await.expect("opens");
     let writers = (0..WRITERS).map(|writer| {
         let store = store.clone();
         tokio::spawn(async move {
