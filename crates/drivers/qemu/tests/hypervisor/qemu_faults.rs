@@ -78,6 +78,7 @@ async fn guest_process_is_isolated_from_daemon() {
 
 #[tokio::test]
 async fn guests_run_as_distinct_unprivileged_users() {
+    assert!(getuid().is_root(), "this test switches users: run it as root");
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let mut users = Vec::new();
@@ -93,7 +94,7 @@ async fn guests_run_as_distinct_unprivileged_users() {
         users.push(ids("Uid:").to_owned());
         contract::cleanup(&*driver, &handle).await;
     }
-    assert_eq!(users[0] != users[1], rustix::process::geteuid().is_root());
+    assert_ne!(users[0], users[1]);
 }
 
 #[tokio::test]
@@ -134,20 +135,22 @@ async fn in_own_cgroups(handle: &Handle) {
 }
 
 #[tokio::test]
-async fn guest_gets_own_cgroup_if_available() {
+async fn guest_gets_own_cgroup() {
     let qemu = Qemu::new();
     let driver = qemu.hypervisor().await;
+    // The driver has created these, if it may.
+    let groups = novacron_cgroups();
+    assert!(
+        !groups.is_empty(),
+        "this test creates cgroups: run it as root, with a writable /sys/fs/cgroup"
+    );
+
     let machine = qemu.machine();
     let handle = contract::start(&driver, &machine).await;
-    if novacron_cgroups().is_empty() {
-        assert!(driver.remarks().iter().any(|remark| remark.contains("cgroup")));
-        contract::cleanup(&driver, &handle).await;
-        return;
-    }
     in_own_cgroups(&handle).await;
     drop(driver);
+
     // Simulate a daemon that died before it had moved the guest in every hierarchy.
-    let groups = novacron_cgroups();
     for left in 1..=groups.len() {
         for group in groups.iter().rev().take(left) {
             fs::write(group.join("cgroup.procs"), handle.pid.to_string()).unwrap();
