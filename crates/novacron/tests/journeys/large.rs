@@ -20,7 +20,7 @@ fn volume_file(daemon: &Daemon, volume: &str) -> String {
 }
 
 /// Fails if the command does, as `read -P` does for other content.
-fn qemu_io(daemon: &Daemon, volume: &str, command: &str) {
+pub fn qemu_io(daemon: &Daemon, volume: &str, command: &str) {
     run_on_host("qemu-io", &["-f", "qcow2", "-c", command, &volume_file(daemon, volume)]);
 }
 

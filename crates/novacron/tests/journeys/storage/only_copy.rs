@@ -217,4 +217,7 @@ fn a_snapshot_that_waits_for_a_clone_is_taken_when_the_clone_ends() {
     std::fs::remove_file(&gate).unwrap();
 
     run(&daemon, &format!("task wait {} --timeout 30s", task.trim()));
+    daemon.until(&["snapshot", "list", "web"], "a ready snapshot", |snapshots| {
+        snapshots[0]["status"]["state"] == "ready"
+    });
 }

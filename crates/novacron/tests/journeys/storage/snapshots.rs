@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use novacron_model::{Seconds, Time};
 
+use crate::large::qemu_io;
 use crate::support::daemon::{Daemon, eventually, state_of};
 
 const WRITE: &str = "dd of=/dev/vda conv=fsync 2>/dev/null";
@@ -47,9 +48,22 @@ fn a_stopped_vm_with_a_backing_image_is_snapshotted_and_restored() {
     std::fs::write(&image, vec![7; 1 << 20]).unwrap();
     daemon.run(&["image", "import", image.to_str().unwrap(), "--name", "small"]);
     daemon.run(&["vm", "create", "web", "--image", "small"]);
+
+    // In the snapshot, the first half is the volume's own data and the second is the image's.
+    qemu_io(&daemon, "web-root", "write -P 1 0 512k");
     daemon.run(&["snapshot", "create", "web", "before"]);
+    let assert_snapshot_content = || {
+        qemu_io(&daemon, "web-root", "read -P 1 0 512k");
+        qemu_io(&daemon, "web-root", "read -P 7 512k 512k");
+    };
+
+    qemu_io(&daemon, "web-root", "write -P 2 0 1M");
     daemon.run(&["snapshot", "restore", "web", "before", "--yes"]);
+    assert_snapshot_content();
+
     daemon.run(&["snapshot", "delete", "web", "before", "--yes"]);
+    assert!(daemon.json(&["snapshot", "list", "web"]).as_array().unwrap().is_empty());
+    assert_snapshot_content();
 }
 
 #[test]
