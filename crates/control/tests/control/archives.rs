@@ -242,8 +242,10 @@ fn a_vm_is_renamed_after_its_archived_volume_was_detached() {
     world.vm_action("web", |request, web| vm::detach(request, web, &body)).unwrap();
     world.run_event_driven();
 
+    let uid = world.get::<novacron_model::Vm>("web").meta.uid;
     let kind = KindId::Vm;
     world.submit(|request| rename(request, kind, "web", &Name::new("shop")?)).unwrap();
+    assert_eq!(world.get::<novacron_model::Vm>("shop").meta.uid, uid);
 }
 
 #[test]
