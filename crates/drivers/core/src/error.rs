@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use novacron_model::{Code, Error, Result};
+use novacron_model::{Code, Error, Reason, Result};
 use uuid::Uuid;
 
 use crate::{Drive, Handle, Machine};
@@ -11,6 +11,7 @@ use crate::{Drive, Handle, Machine};
 pub fn disk_locked() -> Error {
     Error::conflict("a disk of the VM is in use by another process")
         .hint("stop the other process that has the disk open")
+        .with_reason(Reason::DiskLocked)
 }
 
 /// Checks that a live guest may be adopted for `machine`. Both drivers return this error.
@@ -27,7 +28,9 @@ pub fn same_epoch(live: &Handle, machine: &Machine) -> Result<()> {
 
 /// The error for an operation that needs a live guest.
 pub fn not_running(uid: Uuid) -> Error {
-    Error::conflict(format!("guest {uid} is not running")).hint("start the VM first")
+    Error::conflict(format!("guest {uid} is not running"))
+        .hint("start the VM first")
+        .with_reason(Reason::GuestNotRunning)
 }
 
 /// The error for an operation that needs the guest's process to have exited.
