@@ -7,6 +7,7 @@
 
 mod files;
 mod lvm;
+pub(crate) mod lvm_errors;
 mod rbd;
 pub(crate) mod tool;
 

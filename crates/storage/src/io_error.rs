@@ -14,14 +14,15 @@ pub fn at(path: &Path, operation: &'static str) -> impl FnOnce(IoError) -> Error
 /// Converts an I/O error on `path`. `operation` is a verb, such as `read` or `write`.
 pub fn from_io(path: &Path, operation: &str, error: &IoError) -> Error {
     let shown = path.display();
-    match error.kind() {
+    let converted = match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => full(path),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             Error::unavailable(format!("cannot {operation} {shown}: {error}"))
                 .hint("the user that runs novacron needs to own the pool's directory")
         }
         _ => Error::internal(format!("cannot {operation} {shown}: {error}")),
-    }
+    };
+    converted.with_io_source(error)
 }
 
 /// The error for a pool whose disk is full.
@@ -32,7 +33,7 @@ pub fn full(path: &Path) -> Error {
 
 /// The error for an unreadable image whose path would mean nothing to the user.
 pub fn unreadable(error: &IoError) -> Error {
-    Error::internal(format!("the image cannot be read: {error}"))
+    Error::internal(format!("the image cannot be read: {error}")).with_io_source(error)
 }
 
 /// Whether a program's output reports a full disk.

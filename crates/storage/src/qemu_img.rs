@@ -309,7 +309,7 @@ impl QemuImg {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with_parent(&mut command);
         let _logged = LoggedRun::start(command.as_std(), Limit::After(limits.time));
-        let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
+        let mut child = command.spawn().map_err(|error| self.spawn_error(error))?;
         limits.apply_to(&child)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut ignore_progress = |_| ();
@@ -330,10 +330,11 @@ impl QemuImg {
         }
     }
 
-    fn spawn_error(&self, error: &dyn std::error::Error) -> Error {
+    fn spawn_error(&self, error: impl std::error::Error + Send + Sync + 'static) -> Error {
         let program = self.program.display();
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
             .hint("on Debian: sudo apt install qemu-utils")
+            .with_source(error)
     }
 }
 
@@ -367,6 +368,11 @@ struct ProcessOutput {
 impl ProcessOutput {
     fn succeeded(&self, operation: &str) -> Result<()> {
         if self.status.success() { Ok(()) } else { Err(self.failure(operation)) }
+    }
+
+    /// Whether the disk lacks the internal snapshot that the command names.
+    fn is_missing_snapshot(&self) -> bool {
+        self.stderr.contains("Can't find snapshot")
     }
 
     /// The first non-empty line of stderr, without the program name.

@@ -17,7 +17,7 @@ use tokio::process::Command;
 use tokio::sync::OnceCell;
 use uuid::Uuid;
 
-use super::{Backend, tool};
+use super::{Backend, lvm_errors, tool};
 use crate::{Usage, io_error};
 
 /// Longer than the 60 s for which a full thin pool queues I/O.
@@ -236,7 +236,7 @@ impl LvmThin {
     async fn find(&self, name: &str) -> Result<Option<LogicalVolume>> {
         let volume = self.qualified(name);
         let output = lvs(&[&REPORT[..], &["-o", FIELDS, &volume]].concat()).await?;
-        if output.code != Some(0) && output.stderr.contains("Failed to find logical volume") {
+        if lvm_errors::is_missing_volume(&output) {
             return Ok(None);
         }
         Ok(output.json::<Report>()?.report.into_iter().flat_map(|section| section.lv).next())

@@ -73,7 +73,7 @@ impl Rbd {
         let spec = self.spec(image);
         let args = [command, &[spec.as_str(), "--format", "json"]].concat();
         let output = self.run("rbd", &args, TIMEOUT).await?;
-        if output.code == NOT_FOUND && output.stderr.contains("error opening image") {
+        if is_missing_image(&output) {
             return Ok(None);
         }
         output.json().map(Some)
@@ -256,5 +256,29 @@ impl Sharing for Rbd {
             return Err(Error::unavailable(format!("no Ceph client watches image \"{name}\"")));
         }
         self.write_metadata(name, CLIENTS, &format!("{name} {}", addresses.join(" "))).await
+    }
+}
+
+/// Whether `rbd` failed because the image does not exist. A missing pool has the same exit code.
+fn is_missing_image(output: &ToolOutput) -> bool {
+    output.code == NOT_FOUND && output.stderr.contains("error opening image")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_pool_is_not_a_missing_image() {
+        let output = |stderr: &str| ToolOutput {
+            operation: "rbd info".to_owned(),
+            code: NOT_FOUND,
+            stdout: String::new(),
+            stderr: stderr.to_owned(),
+        };
+        let no_image = output("rbd: error opening image data: (2) No such file or directory");
+        let no_pool = output("rbd: error opening pool 'vms': (2) No such file or directory");
+        assert!(is_missing_image(&no_image));
+        assert!(!is_missing_image(&no_pool));
     }
 }

@@ -8,12 +8,13 @@ use novacron_model::{Code, Error, Result};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
+use super::lvm_errors;
 use crate::io_error;
 
 /// The result of a tool that has exited.
 pub(crate) struct ToolOutput {
     /// The program and its subcommand.
-    operation: String,
+    pub operation: String,
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -60,6 +61,7 @@ pub(crate) async fn run_holding(
 
 fn cannot_run(operation: &str, package: &str, error: &std::io::Error) -> Error {
     Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
+        .with_io_source(error)
 }
 
 async fn capture(
@@ -91,7 +93,7 @@ impl ToolOutput {
         if self.code == Some(0) {
             return Ok(self.stdout);
         }
-        let is_full = io_error::is_no_space(&self.stderr) || self.stderr.contains("free space");
+        let is_full = io_error::is_no_space(&self.stderr) || lvm_errors::is_out_of_space(&self);
         let code = if is_full { Code::StorageFull } else { Code::Unavailable };
         Err(Error::new(code, format!("`{}` failed: {}", self.operation, self.reason())))
     }
@@ -108,7 +110,7 @@ impl ToolOutput {
     }
 
     /// The last error lines. Ceph's log lines, which start with the date, may contain a key.
-    fn reason(&self) -> String {
+    pub(super) fn reason(&self) -> String {
         let is_dated =
             |line: &str| line.split_once('-').is_some_and(|(year, _)| year.parse::<u16>().is_ok());
         let is_message =

@@ -84,7 +84,7 @@ impl QemuImg {
             Limit::Never("a kill leaves the bitmaps of the disk inconsistent"),
         )
         .await;
-        let output = output.map_err(|error| self.spawn_error(&error))?;
+        let output = output.map_err(|error| self.spawn_error(error))?;
         if output.status.success() {
             Ok(output.stdout)
         } else if io_error::is_no_space(&output.stderr) {

@@ -43,7 +43,7 @@ impl QemuImg {
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));
         }
-        if from.snapshot.is_some() && result.stderr.contains("Can't find snapshot") {
+        if from.snapshot.is_some() && result.is_missing_snapshot() {
             return Err(Error::conflict("the snapshot is not in this disk")
                 .hint("`novacron snapshot list` lists the snapshots"));
         }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use novacron_model::{Bytes, Code, Error, Result};
+use novacron_model::{Bytes, Code, Error, Reason, Result};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -16,11 +16,17 @@ use super::{Assignment, Coordinator, SanPool};
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-const STILL_OPEN: &str = "still has the volume open; if that node has failed, fence it";
-
 /// Whether this error of [`SanPool::device`] ends when another node releases the volume.
 pub fn is_held_by_other_node(error: &Error) -> bool {
-    error.message.ends_with(STILL_OPEN)
+    error.reason == Some(Reason::DiskLocked)
+}
+
+/// The error for a volume that another node has not released.
+fn held_by(other: &Holder) -> Error {
+    let node = &other.node;
+    let message =
+        format!("node \"{node}\" still has the volume open; if that node has failed, fence it");
+    Error::conflict(message).with_reason(Reason::DiskLocked)
 }
 
 pub(super) fn missing(volume: Uuid) -> Error {
@@ -54,7 +60,7 @@ fn plan_hold(
                 Assignment::Owner if is_open && holders.contains(own) => {
                     add.push(format!("{EVICTED}{other}"));
                 }
-                _ => return Err(Error::conflict(format!("node \"{}\" {STILL_OPEN}", other.node))),
+                _ => return Err(held_by(other)),
             }
         }
         remove.push(format!("{HOLDER}{other}"));

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::Coordinator;
 use super::layout::{COLUMNS, Layout, LogicalVolume};
 use super::lun::partitions;
-use crate::block::{tool, volume_prefix};
+use crate::block::{lvm_errors, tool, volume_prefix};
 use crate::dir::blocking;
 use crate::io_error;
 
@@ -263,8 +263,13 @@ impl VolumeGroup {
     }
 
     async fn write(&self, args: &[&str], lock: &File) -> Result<()> {
+        self.run_locked(args, lock).await?.text().map(drop)
+    }
+
+    /// Like [`Self::write`], but leaves the exit code for the caller to check.
+    async fn run_locked(&self, args: &[&str], lock: &File) -> Result<tool::ToolOutput> {
         let operation = args.first().unwrap_or(&"lvm");
-        tool::run_holding(self.lvm(args), lock, operation, "lvm2").await?.text().map(drop)
+        tool::run_holding(self.lvm(args), lock, operation, "lvm2").await
     }
 
     async fn apply(&self, change: &Change, lock: &File) -> Result<()> {
@@ -291,12 +296,12 @@ impl VolumeGroup {
             Change::Reduce { name, size } => {
                 // LVM 2.03.17 added the option, and refuses an inactive volume without it.
                 let args = ["lvreduce", "--force", "--size", &bytes(size), &path(name)];
-                match self.write(&[&args[..], &["--fs", "ignore"]].concat(), lock).await {
-                    Err(error) if error.message.contains("unrecognized option") => {
-                        self.write(&args, lock).await
-                    }
-                    result => result,
+                let with_option = [&args[..], &["--fs", "ignore"]].concat();
+                let output = self.run_locked(&with_option, lock).await?;
+                if lvm_errors::is_unknown_option(&output) {
+                    return self.write(&args, lock).await;
                 }
+                output.text().map(drop)
             }
             Change::Remove { name } => self.write(&["lvremove", "--yes", &path(name)], lock).await,
             Change::Enlarge { usable } => {
