@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use novacron_driver::Handle;
 use novacron_host::watchdog::{ExpiryAction, FencingWatchdog};
 use novacron_model::cluster::lease::{Grant, Lease, RENEWAL, UNSTATED_LENGTH};
-use novacron_model::{Error, Result, Seconds};
+use novacron_model::{Error, Reason, Result, Seconds};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -259,5 +259,5 @@ impl LeaseWriter<'_> {
 
 /// The error of an effect whose lease has ended since it was decided.
 pub(crate) fn lease_lost() -> Error {
-    Error::unavailable("the node has lost contact with the cluster")
+    Error::unavailable("the node has lost contact with the cluster").with_reason(Reason::LeaseLost)
 }

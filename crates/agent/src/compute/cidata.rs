@@ -69,5 +69,5 @@ fn remove_file(path: &Path) -> Result<()> {
 }
 
 fn io_error(path: &Path, error: &std::io::Error) -> Error {
-    Error::internal(format!("{}: {error}", path.display()))
+    Error::internal(format!("{}: {error}", path.display())).with_io_source(error)
 }

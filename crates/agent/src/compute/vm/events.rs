@@ -2,6 +2,7 @@
 
 use novacron_model::compute::vm::{Exit, ExitCause, RefusedChange, Runtime};
 use novacron_model::monitoring::event::Level;
+use novacron_model::status_reason;
 
 /// An event that has not been stored yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
         new.state == novacron_model::compute::vm::VmState::Paused && new.reason.is_some();
     if paused_by_itself && old.state != new.state {
         let reason = new.reason.as_deref().unwrap_or_default();
-        let reason = reason.trim_start_matches("paused: ");
+        let reason = status_reason::io_pause_cause(reason).unwrap_or(reason);
         let text = format!("VM \"{name}\" was paused: {reason}");
         new_events.push(RuntimeEvent { level: Level::Error, kind: "vm.halted", text });
     }

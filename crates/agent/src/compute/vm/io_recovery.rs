@@ -16,8 +16,11 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Unless a volume has grown since the last attempt, the error may have another cause.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-pub const REASON: &str =
-    "paused: a volume needs space or a working path; the guest resumes when it has them";
+/// The reason of a paused VM that the agent will resume by itself.
+pub fn pause_reason() -> String {
+    let cause = "a volume needs space or a working path; the guest resumes when it has them";
+    novacron_model::status_reason::io_pause(cause)
+}
 
 /// The state of all the VM's volumes together.
 pub(super) async fn observe(

@@ -1,12 +1,11 @@
 //! Updates an actor's state after an effect was attempted. Pure.
 
-use novacron_model::Error;
 use novacron_model::compute::vm::{Failure, Runtime};
 use novacron_model::task::Action;
+use novacron_model::{Error, Reason};
 
 use super::view::{ActorState, Effect, Unpluggable, View};
 use super::{hotplug_plan, io_recovery, running, stopped};
-use crate::cluster::lease::lease_lost;
 
 /// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
 /// observes again before its next decision.
@@ -27,7 +26,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             local_state.woken = Some(view.stop_request());
         }
         // The hypervisor was not asked, so the guest resumes under the next lease.
-        Effect::Resume if error == Some(&lease_lost()) => {}
+        Effect::Resume if error.is_some_and(|error| error.reason == Some(Reason::LeaseLost)) => {}
         Effect::Pause | Effect::Resume => {
             local_state.tried = Some(view.vm.meta.generation);
             local_state.io_retry = io_recovery::attempt(view);

@@ -132,7 +132,7 @@ fn record_stable_state(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     let failure = failure.map(|failure| failure.error.message.clone());
     record_nics(runtime, view);
     let unplugged = unplugged(&runtime.nics);
-    let awaited = (view.io_recovery != IoRecovery::Manual).then(|| io_recovery::REASON.to_owned());
+    let awaited = (view.io_recovery != IoRecovery::Manual).then(io_recovery::pause_reason);
     let reason = awaited.or(guest.observed.reason.clone()).or(failure).or(unplugged);
     enter(runtime, state, reason, view.now);
     // A guest that an older version started has the hardware of its spec.

@@ -6,7 +6,7 @@ use novacron_model::compute::vm::{
     Exit, ExitCause, Ha, Hardware, RestartPolicy, Run, Runtime, VmState,
 };
 use novacron_model::task::Action;
-use novacron_model::{Code, Error};
+use novacron_model::{Code, Error, Reason};
 
 use super::decide::{end_run, enter};
 use super::policy::{self, Consequence};
@@ -249,8 +249,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 /// it may also delay the call that opens a disk.
 fn awaits_lock(view: &View<'_>, error: &Error) -> bool {
     let has_moved = view.vm.status.placement.as_ref().is_some_and(|placement| placement.epoch > 1);
-    let is_locked = error.message == novacron_driver::disk_locked().message
-        || novacron_storage::san::is_held_by_other_node(error);
+    let is_locked = error.reason == Some(Reason::DiskLocked);
     is_locked && has_moved
         || view.vm.spec.ha == Ha::Restart && (is_locked || error.code == Code::Timeout)
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use novacron_model::network::uplink::{UplinkLink, UplinkNode, UplinkPhase};
-use novacron_model::{Member, Name, Object, Uplink};
-use novacron_network::uplinks::{DesiredUplink, HostUplinks, LACP_UNANSWERED};
+use novacron_model::{Member, Name, Object, Uplink, status_reason};
+use novacron_network::uplinks::{DesiredUplink, HostUplinks};
 use novacron_store::object;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -59,7 +59,7 @@ pub(super) async fn apply(
 /// Why guests may not reach the LAN through links in this state.
 fn outage(link: UplinkLink, problem: Option<&str>) -> Option<&str> {
     let problem = problem.unwrap_or("it has no NIC");
-    (!link.carries_traffic() || problem.contains(LACP_UNANSWERED)).then_some(problem)
+    (!link.carries_traffic() || status_reason::is_lacp_unanswered(problem)).then_some(problem)
 }
 
 async fn wait_for_lan(driver: &HostUplinks, name: &str) -> Result<(), String> {
