@@ -36,7 +36,6 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub use self::access::is_held_by_other_node;
 pub use self::group::Initialization;
 use self::group::VolumeGroup;
 pub use self::layout::Holder;

@@ -16,11 +16,6 @@ use super::{Assignment, Coordinator, SanPool};
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether this error of [`SanPool::device`] ends when another node releases the volume.
-pub fn is_held_by_other_node(error: &Error) -> bool {
-    error.reason == Some(Reason::DiskLocked)
-}
-
 /// The error for a volume that another node has not released.
 fn held_by(other: &Holder) -> Error {
     let node = &other.node;
