@@ -322,7 +322,8 @@ fn read(message: &LinkMessage) -> Link {
 }
 
 fn create_error(name: &str, error: &io::Error) -> Error {
-    let failed = Error::unavailable(format!("cannot create tap {name}: {error}"));
+    let failed =
+        Error::unavailable(format!("cannot create tap {name}: {error}")).with_io_source(error);
     match error.raw_os_error() {
         Some(libc::EBUSY) => failed.hint(format!(
             "a link with this name already exists; `ip link delete {name}` removes it"

@@ -518,7 +518,7 @@ pub(crate) fn update_file(path: &Path, content: &[String]) -> Result<bool> {
 }
 
 pub(crate) fn io_failed(path: &Path, error: &std::io::Error) -> Error {
-    Error::unavailable(format!("cannot write {}: {error}", path.display()))
+    Error::unavailable(format!("cannot write {}: {error}", path.display())).with_io_source(error)
 }
 
 /// One rule or command per line of the text.

@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use novacron_model::{Error, Result};
+use novacron_model::{Error, Reason, Result};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
@@ -49,7 +49,7 @@ fn bring_up(namespace: &Namespace) -> Result<()> {
     let deadline = Instant::now() + ADDRESS_TIMEOUT;
     loop {
         match namespace.run("ip", &["link", "set", NAME, "allmulticast", "on", "up"], "") {
-            Err(error) if error.message.contains("in use") && Instant::now() < deadline => {
+            Err(error) if error.reason == Some(Reason::InUse) && Instant::now() < deadline => {
                 std::thread::sleep(POLL_INTERVAL);
             }
             result => return result.map(drop),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use novacron_base::tool;
-use novacron_model::{Error, Result};
+use novacron_model::{Error, Reason, Result};
 use uuid::Uuid;
 
 /// The bridge in a network's namespace that taps are attached to.
@@ -79,16 +79,16 @@ impl Namespace {
 
     /// Runs a program with this input, and returns its output.
     pub fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<String> {
-        let failed = |reason: String| Error::unavailable(format!("{program} failed: {reason}"));
         let mut command = self.command(program);
         command.args(arguments);
         let output = tool::run_blocking(command, input.as_bytes(), tool::QUICK);
-        let output = output.map_err(|error| failed(error.to_string()))?;
+        let output = output
+            .map_err(|error| program_error(program, &error.to_string()).with_source(error))?;
         if output.status.success() {
             return Ok(output.stdout_text());
         }
         let lines = output.stderr.lines().map(str::trim).filter(|line| !line.is_empty());
-        Err(failed(lines.take(2).collect::<Vec<_>>().join("; ")))
+        Err(program_error(program, &lines.take(2).collect::<Vec<_>>().join("; ")))
     }
 
     /// Runs commands of `ip` or `bridge` in one process. `options` come before them.
@@ -132,4 +132,22 @@ fn join(fd: RawFd) -> io::Result<()> {
     // SAFETY: the arguments are plain integers; a wrong descriptor makes the call fail.
     let done = unsafe { libc::setns(fd, libc::CLONE_NEWNET) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// The error for a program that failed. `ip` reports the kernel's errno only as text.
+fn program_error(program: &str, cause: &str) -> Error {
+    let error = Error::unavailable(format!("{program} failed: {cause}"));
+    if cause.contains("in use") { error.with_reason(Reason::InUse) } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_in_use_is_recognized() {
+        let reason = |cause: &str| program_error("ip", cause).reason;
+        assert_eq!(reason("RTNETLINK answers: Address already in use"), Some(Reason::InUse));
+        assert_eq!(reason("RTNETLINK answers: Operation not permitted"), None);
+    }
 }

@@ -30,7 +30,6 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::health::LACP_UNANSWERED;
 use self::inventory::Inventory;
 use self::layout::Layout;
 use crate::linux::io_failed;

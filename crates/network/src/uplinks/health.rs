@@ -2,14 +2,13 @@
 
 use novacron_model::Error;
 use novacron_model::network::uplink::{BondMode, UplinkLink, UplinkMode};
+use novacron_model::status_reason::LACP_UNANSWERED;
 
 use super::inventory::{HostLink, Inventory};
 use super::layout::{Layout, LinkNames};
 
 /// The partner's address in a bond whose switch sends no LACP frames.
 const NO_PARTNER: &str = "00:00:00:00:00:00";
-
-pub const LACP_UNANSWERED: &str = "the switch does not answer LACP";
 
 /// The state of the links, and what is wrong with them. `failure` is that of their last repair.
 pub(super) fn assess(
