@@ -54,7 +54,7 @@ pub(crate) use node_cache::NodeCache;
 pub(crate) use place::{Assignment, place, placement_rows, sync_index_rows};
 
 use place::mark_pending;
-use rejection::Rejection;
+use rejection::{NoFit, Rejection};
 use request::PlacementRequest;
 
 /// Retry interval for pending VMs, in case no change triggers a retry. Retries fall on whole
@@ -179,21 +179,21 @@ pub(crate) fn choose(
     vm: &Object<Vm>,
     constraints: &PlacementConstraints,
     to: Option<&Name>,
-) -> std::result::Result<Assignment, String> {
+) -> std::result::Result<Assignment, NoFit> {
     let mut cache = NodeCache::of(state);
     let request = PlacementRequest::of(&cache, vm, constraints);
     let Some(to) = to else {
         let best = cache.best(&request).and_then(|candidate| candidate.assignment(&request));
-        return best.ok_or_else(|| cache.no_fit_reason(&request));
+        return best.ok_or_else(|| NoFit::new(cache.no_fit_reason(&request)));
     };
     if let Some((_, reason)) =
         cache.rejections(&request).find(|(candidate, _)| candidate.name == *to)
     {
-        return Err(reason.to_string());
+        return Err(reason.into());
     }
     let named = cache.candidate_nodes().iter().find(|candidate| candidate.name == *to);
     let assignment = named.and_then(|candidate| candidate.assignment(&request));
-    assignment.ok_or_else(|| "it cannot be read".to_owned())
+    assignment.ok_or_else(|| NoFit::new("it cannot be read".to_owned()))
 }
 
 /// Why the VM cannot be scheduled yet, if it waits for an image or a volume.

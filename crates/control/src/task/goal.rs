@@ -24,6 +24,7 @@ use novacron_model::storage::volume::VolumeState;
 use novacron_model::task::Action;
 use novacron_model::{
     Code, Error, Image, Kind, KindId, Object, Result, Snapshot, Task, Time, Vm, Volume,
+    status_reason,
 };
 use novacron_store::{Snapshot as StoreSnapshot, object};
 
@@ -337,7 +338,7 @@ fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict 
 /// guest run, and the pause can last until a user acts, so no task waits for the running state.
 fn io_error<'a>(vm: &Object<Vm>, runtime: &'a Runtime) -> Option<&'a str> {
     let is_unrequested = vm.spec.run == Run::Running && runtime.state == VmState::Paused;
-    runtime.reason.as_deref()?.strip_prefix("paused: ").filter(|_| is_unrequested)
+    status_reason::io_pause_cause(runtime.reason.as_deref()?).filter(|_| is_unrequested)
 }
 
 fn resume_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {

@@ -54,6 +54,29 @@ pub(crate) enum Rejection<'a> {
     Devices(&'a str, u32),
 }
 
+/// Why the scheduler has no node for a VM.
+pub(crate) struct NoFit {
+    pub message: String,
+    /// The requested node was rejected because of a pool, so it may fit with another one.
+    pub is_due_to_pool: bool,
+}
+
+impl NoFit {
+    pub(super) fn new(message: String) -> Self {
+        Self { message, is_due_to_pool: false }
+    }
+}
+
+impl From<Rejection<'_>> for NoFit {
+    fn from(rejection: Rejection<'_>) -> Self {
+        let is_due_to_pool = matches!(
+            rejection,
+            Rejection::Pool(_) | Rejection::PoolFull(_) | Rejection::SectorSize(_)
+        );
+        Self { message: rejection.to_string(), is_due_to_pool }
+    }
+}
+
 impl fmt::Display for Rejection<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

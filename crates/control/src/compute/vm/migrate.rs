@@ -238,8 +238,8 @@ fn choose_target(
     body: &MigrateRequest,
 ) -> Result<Assignment> {
     let Some(name) = &body.to else {
-        let reason = |reason| refused(vm, &format!("cannot migrate: {reason}"));
-        return scheduler::choose(state, vm, constraints, None).map_err(reason);
+        return scheduler::choose(state, vm, constraints, None)
+            .map_err(|no_fit| refused(vm, &format!("cannot migrate: {}", no_fit.message)));
     };
     let Some(target) = object::get::<Node>(state, None, name.as_str())? else {
         return Err(Error::not_found(Node::KIND, name.as_str()).at("to"));
@@ -248,9 +248,9 @@ fn choose_target(
         let reason = format!("cannot migrate to a host of hypervisor \"{}\"", remote.hypervisor);
         return Err(refused(vm, &reason).at("to"));
     }
-    scheduler::choose(state, vm, constraints, Some(name)).map_err(|reason| {
-        let error = refused(vm, &format!("cannot migrate to node \"{name}\": {reason}"));
-        if constraints.local.is_empty() || !reason.contains(" pool \"") {
+    scheduler::choose(state, vm, constraints, Some(name)).map_err(|no_fit| {
+        let error = refused(vm, &format!("cannot migrate to node \"{name}\": {}", no_fit.message));
+        if constraints.local.is_empty() || !no_fit.is_due_to_pool {
             return error.at("to");
         }
         let field = if body.pool.is_some() { "pool" } else { "to" };
@@ -440,7 +440,7 @@ pub(super) fn place_on_other_node(
     constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, false, None)?);
     let assignment = match scheduler::choose(state, vm, &constraints, None) {
         Ok(assignment) => assignment,
-        Err(reason) => return Ok(Err(reason)),
+        Err(no_fit) => return Ok(Err(no_fit.message)),
     };
     let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
     txn.merge(no_conflict);

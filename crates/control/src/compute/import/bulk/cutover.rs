@@ -7,7 +7,7 @@ use novacron_model::compute::bulk_import::status::{
 };
 use novacron_model::compute::hypervisor::inventory::PowerState;
 use novacron_model::compute::vm::{Runtime, VmState};
-use novacron_model::{Error, Level, Result, Seconds};
+use novacron_model::{Error, Level, Reason, Result, Seconds};
 
 use super::reconciler::{VmReconciler, current_runtime};
 use super::steps::CANCELLED;
@@ -76,7 +76,7 @@ impl VmReconciler<'_, '_> {
             return Ok(());
         }
         if self.is_cancelled(Action::Cutover) || self.entry.request(Action::Rollback).is_some() {
-            return Err(Error::conflict(CANCELLED));
+            return Err(Error::conflict(CANCELLED).with_reason(Reason::Cancelled));
         }
         self.copy()?;
         let step = self.entry.step;
@@ -205,7 +205,7 @@ impl VmReconciler<'_, '_> {
         if self.entry.step != Step::ShutDown {
             self.entry.synced_at = None;
         }
-        if reason != CANCELLED {
+        if error.reason != Some(Reason::Cancelled) {
             self.entry.error = Some(reason.clone());
             self.note(Level::Error, "failed", &format!("its cutover failed: {reason}"))?;
         }
