@@ -100,9 +100,14 @@ impl Accelerator {
     }
 }
 
+/// Checks that this process can open `/dev/kvm`.
+pub fn check_kvm_access() -> std::io::Result<()> {
+    fs::OpenOptions::new().read(true).write(true).open("/dev/kvm").map(drop)
+}
+
 /// Returns this host's accelerator and a sentence that explains the choice.
 pub fn accelerator() -> (Accelerator, String) {
-    let device = fs::OpenOptions::new().read(true).write(true).open("/dev/kvm").map(drop);
+    let device = check_kvm_access();
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     choose(device.map_err(|error| error.to_string()), &cpuinfo)
 }
