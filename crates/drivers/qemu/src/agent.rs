@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::QemuHypervisor;
 use super::guest::Guest;
-use super::qga::{Qga, QgaError};
+use super::qga::{Qga, QgaError, error_text};
 use super::run_dir::AGENT;
 use novacron_driver::{
     Agent, Exec, ExecOutput, Handle, StreamingExec, agent_unresponsive, no_such_file,
@@ -158,7 +158,7 @@ impl Guest {
         };
         match self.agent("guest-file-open", json!({"path": text, "mode": mode})).await {
             Ok(file) => file.as_u64().ok_or_else(agent_unresponsive),
-            Err(QgaError::Refused(text)) if mode == "r" && is_not_found(&text) => {
+            Err(QgaError::Refused(text)) if mode == "r" && error_text::is_not_found(&text) => {
                 Err(no_such_file(path))
             }
             Err(QgaError::Refused(text)) => Err(refusal(
@@ -261,7 +261,7 @@ impl Guest {
 /// The error for a program or file that the agent refuses. It runs as root, so a lack of permission
 /// usually comes from SELinux.
 fn refusal(field: &str, message: String) -> Error {
-    let is_denied = message.contains("Permission denied");
+    let is_denied = error_text::is_permission_denied(&message);
     let error = Error::invalid(field, message);
     if !is_denied {
         return error;
@@ -323,13 +323,6 @@ fn addresses(interfaces: &Value) -> Vec<String> {
         })
         .map(|address| address.to_string())
         .collect()
-}
-
-/// Whether a Linux or Windows error message means that the file does not exist.
-fn is_not_found(refusal: &str) -> bool {
-    ["No such file", "cannot find the file", "cannot find the path"]
-        .iter()
-        .any(|phrase| refusal.contains(phrase))
 }
 
 #[cfg(test)]

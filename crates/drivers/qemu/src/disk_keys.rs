@@ -5,6 +5,7 @@ use novacron_model::Result;
 use novacron_model::storage::encryption::VolumeKey;
 use serde_json::{Value, json};
 
+use crate::failure::Refusal;
 use crate::guest::Guest;
 
 pub(crate) fn secret_id(node: &str) -> String {
@@ -43,7 +44,7 @@ impl Guest {
 
     async fn forget_key(&self, node: &str) -> Result<()> {
         match self.call("object-del", json!({"id": secret_id(node)})).await {
-            Err(error) if error.message.contains("not found") => Ok(()),
+            Err(error) if Refusal::NotFound.matches(&error) => Ok(()),
             done => done.map(drop),
         }
     }

@@ -69,7 +69,7 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
         checks::qemu_img(qemu_img.as_deref()),
         checks::firmware(uefi()),
         tpm(config, matches!(test_vm, Some(Ok(_)))).await,
-        checks::acceleration(hardware::accelerator(), root),
+        checks::acceleration(hardware::accelerator(), &hardware::check_kvm_access(), root),
         checks::memory(Hardware::probe().memory),
     ];
     findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));

@@ -1,6 +1,59 @@
-//! Pure functions that turn QEMU's last output into an error that a user can act on.
+//! Recognizes QEMU's error texts: why it refused a QMP command, and what its last output says about
+//! a failed start or an exit. Pure.
 
-use novacron_model::{Code, Error};
+use novacron_model::{Code, Error, Reason};
+use novacron_storage::io_error;
+
+use super::qmp::QmpError;
+
+/// Why QEMU refused a command. Most refusals have the class `GenericError`, so only their text
+/// tells them apart. One text can match several variants, so a caller asks for the one that it
+/// expects from its command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The object, network backend or fdset does not exist.
+    NotFound,
+    /// A device or another node still uses the block node.
+    InUse,
+    /// The PCI slot already has a device.
+    SlotOccupied,
+    /// The PCI or USB port already has a device, or does not exist.
+    PortUnusable,
+    /// The guest has already been asked to release the device.
+    UnplugPending,
+    /// The device or its bus does not support hot-plug.
+    NotHotpluggable,
+    /// No NBD server is running.
+    NoNbdServer,
+    /// The file system under a disk is full.
+    NoSpace,
+}
+
+impl Refusal {
+    /// Whether the error of a QMP call is this refusal.
+    pub fn matches(self, error: &Error) -> bool {
+        let Some(QmpError::Refused { class, text, .. }) = error.source_as::<QmpError>() else {
+            return false;
+        };
+        match self {
+            Self::NotFound => class == "DeviceNotFound" || text.contains("not found"),
+            Self::InUse => text.contains("in use"),
+            Self::SlotOccupied => text.contains("occupied"),
+            Self::PortUnusable => {
+                ["occupied", "(in use?)", "Bus 'spare"].iter().any(|phrase| text.contains(phrase))
+            }
+            Self::UnplugPending => text.contains("in the process of unplug"),
+            Self::NotHotpluggable => text.contains("not support hotplug"),
+            Self::NoNbdServer => text.contains("not running"),
+            Self::NoSpace => io_error::is_no_space(text),
+        }
+    }
+}
+
+/// Whether `nbd-server-stop` failed only because the server has stopped, alone or with QEMU.
+pub(super) fn is_nbd_server_gone(error: &Error) -> bool {
+    Refusal::NoNbdServer.matches(error) || error.reason == Some(Reason::GuestNotRunning)
+}
 
 /// Builds the error for a failed start from QEMU's output.
 pub(super) fn start_error(name: &str, exit_status: Option<&str>, output: &str) -> Error {
@@ -86,6 +139,7 @@ mod tests {
             Is another process using the image [/pool/a.qcow2]?\n";
         let error = start_error("web", None, output);
         assert_eq!(error.message, "a disk of the VM is in use by another process");
+        assert_eq!(error.reason, Some(Reason::DiskLocked));
     }
 
     #[test]
@@ -105,5 +159,46 @@ mod tests {
         );
         let reason = exit_reason(None, "x\nqemu-system-x86_64: abort\n");
         assert_eq!(reason, "QEMU exited with an unknown status: abort");
+    }
+
+    fn refused(class: &str, text: &str) -> Error {
+        let source = QmpError::Refused {
+            command: "test".to_owned(),
+            class: class.to_owned(),
+            text: text.to_owned(),
+        };
+        Error::unavailable(source.to_string()).with_source(source)
+    }
+
+    #[test]
+    fn refusals_are_recognized_by_their_text() {
+        let occupied = "PCI: slot 0 function 0 already occupied by virtio-blk-pci, new func \
+                        virtio-blk-pci cannot be exposed to guest.";
+        let cases = [
+            (Refusal::NotFound, "object 'key-disk0' not found"),
+            (Refusal::NotFound, "File descriptor named 'fdset-id:7' not found"),
+            (Refusal::InUse, "Node disk0 is in use"),
+            (Refusal::SlotOccupied, occupied),
+            (Refusal::PortUnusable, occupied),
+            (Refusal::PortUnusable, "usb port 1 (bus usb.0) not found (in use?)"),
+            (Refusal::PortUnusable, "Bus 'spare4' not found"),
+            (Refusal::UnplugPending, "Device disk1 is already in the process of unplug"),
+            (Refusal::NotHotpluggable, "Bus 'pcie.0' does not support hotplugging"),
+            (Refusal::NoSpace, "Could not resize file: No space left on device"),
+        ];
+        for (kind, text) in cases {
+            assert!(kind.matches(&refused("GenericError", text)), "{text}");
+            assert!(!kind.matches(&refused("GenericError", "Bus 'usb.0' is full")), "{kind:?}");
+            assert!(!kind.matches(&Error::unavailable(text)), "not from QEMU: {text}");
+        }
+        assert!(Refusal::NotFound.matches(&refused("DeviceNotFound", "Device 'net1' not found")));
+        assert!(!Refusal::SlotOccupied.matches(&refused("GenericError", "Bus 'spare4' not found")));
+    }
+
+    #[test]
+    fn the_nbd_server_ends_with_qemu_but_not_with_the_control_channel() {
+        assert!(is_nbd_server_gone(&refused("GenericError", "NBD server not running")));
+        assert!(is_nbd_server_gone(&novacron_driver::not_running(uuid::Uuid::nil())));
+        assert!(!is_nbd_server_gone(&Error::unavailable("closed").with_source(QmpError::Closed)));
     }
 }

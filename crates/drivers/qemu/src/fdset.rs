@@ -13,6 +13,7 @@ use novacron_model::Result;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::failure::Refusal;
 use super::guest::Guest;
 use super::run_dir::io_failed;
 
@@ -66,7 +67,7 @@ impl Guest {
     /// Removes an fdset left behind by a daemon that died during [`Self::add_block`].
     pub(super) async fn remove_fdset(&self, path: &Path) -> Result<()> {
         match self.call("remove-fd", json!({"fdset-id": set(path)})).await {
-            Err(error) if error.message.contains("not found") => Ok(()),
+            Err(error) if Refusal::NotFound.matches(&error) => Ok(()),
             done => done.map(drop),
         }
     }
@@ -81,6 +82,6 @@ impl Guest {
         let file: File = file.map_err(|error| io_failed("open", path, &error))?.into_std().await;
         let qmp = self.qmp().await?;
         let added = qmp.call_with_fd("add-fd", json!({"fdset-id": set(path)}), file.as_fd()).await;
-        added.map(drop).map_err(|error| self.qmp_error(&error))
+        added.map(drop).map_err(|error| self.qmp_error(error))
     }
 }

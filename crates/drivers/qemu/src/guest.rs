@@ -108,9 +108,9 @@ impl Guest {
         let stream = stream.map_err(|error| {
             Error::unavailable(format!("cannot connect to QEMU's control channel: {error}"))
         })?;
-        let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(&error))?;
+        let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(error))?;
         let response = qmp.call("query-uuid", Value::Null).await;
-        let response = response.map_err(|error| self.qmp_error(&error))?;
+        let response = response.map_err(|error| self.qmp_error(error))?;
         let expected = self.run.read_uuid()?.unwrap_or(self.handle.uid);
         if response["UUID"] != expected.to_string() {
             return Err(Error::internal(format!(
@@ -175,7 +175,7 @@ impl Guest {
         extra_time: Duration,
     ) -> Result<Value> {
         let qmp = self.qmp().await?;
-        qmp.call_slow(command, arguments, extra_time).await.map_err(|error| self.qmp_error(&error))
+        qmp.call_slow(command, arguments, extra_time).await.map_err(|error| self.qmp_error(error))
     }
 
     pub async fn qmp(&self) -> Result<Arc<Qmp>> {
@@ -203,14 +203,13 @@ impl Guest {
         }
     }
 
-    pub fn qmp_error(&self, error: &QmpError) -> Error {
-        let uid = self.handle.uid;
-        match error {
-            QmpError::Timeout { .. } => Error::new(Code::Timeout, format!("guest {uid}: {error}")),
-            QmpError::Refused { .. } | QmpError::Closed => {
-                Error::unavailable(format!("guest {uid}: {error}"))
-            }
-        }
+    /// Converts a QMP error, and keeps it as the source for [`crate::failure::Refusal`].
+    pub fn qmp_error(&self, error: QmpError) -> Error {
+        let code = match error {
+            QmpError::Timeout { .. } => Code::Timeout,
+            QmpError::Refused { .. } | QmpError::Closed => Code::Unavailable,
+        };
+        Error::new(code, format!("guest {}: {error}", self.handle.uid)).with_source(error)
     }
 
     /// Passes one end of a new socket pair to QEMU. Returns the other end and the passed end's
@@ -227,7 +226,7 @@ impl Guest {
         let name = format!("{what}-{}", NEXT_SOCKET.fetch_add(1, Ordering::Relaxed));
         let qmp = self.qmp().await?;
         let passed = qmp.call_with_fd("getfd", json!({"fdname": name}), socket).await;
-        passed.map_err(|error| self.qmp_error(&error))?;
+        passed.map_err(|error| self.qmp_error(error))?;
         Ok(name)
     }
 

@@ -21,6 +21,7 @@ use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::failure::Refusal;
 use super::guest::Guest;
 use super::run_dir::Marker;
 use super::{QemuHypervisor, command, disk_source, fdset};
@@ -202,7 +203,7 @@ impl Guest {
         for port in 0..command::SPARE_PORTS {
             device["bus"] = json!(command::spare_port(port));
             match self.call("device_add", device.clone()).await {
-                Err(error) if error.message.contains("occupied") => {}
+                Err(error) if Refusal::SlotOccupied.matches(&error) => {}
                 done => return done.map(drop),
             }
         }
@@ -230,7 +231,7 @@ impl Guest {
             match self.delete_block(&node).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
                 Err(error)
-                    if error.message.contains("in use") && started.elapsed() <= RELEASE_TIMEOUT =>
+                    if Refusal::InUse.matches(&error) && started.elapsed() <= RELEASE_TIMEOUT =>
                 {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -248,8 +249,8 @@ impl Guest {
         let id = device.strip_suffix("/virtio-backend").unwrap_or(device);
         match self.call("device_del", json!({"id": id})).await {
             Ok(_) => Ok(()),
-            Err(error) if error.message.contains("in the process of unplug") => Ok(()),
-            Err(error) if error.message.contains("not support hotplug") => {
+            Err(error) if Refusal::UnplugPending.matches(&error) => Ok(()),
+            Err(error) if Refusal::NotHotpluggable.matches(&error) => {
                 Err(Error::unsupported("the disk's slot does not support hot-unplug"))
             }
             Err(error) => Err(error),

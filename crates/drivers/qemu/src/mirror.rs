@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use super::failure::is_nbd_server_gone;
 use super::guest::Guest;
 use super::migration::{CANCEL_TIMEOUT, POLL_INTERVAL};
 use super::run_dir::DISKS;
@@ -171,7 +172,7 @@ impl Guest {
         }
         match self.call("nbd-server-stop", Value::Null).await {
             // An earlier daemon may have died just after stopping the server.
-            Err(error) if !error.message.contains("not running") => Err(error),
+            Err(error) if !is_nbd_server_gone(&error) => Err(error),
             _ => self.run.remove_socket(DISKS),
         }
     }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use crate::command::host_devices::{ClaimedDevice, ID_PREFIX, device_id};
+use crate::failure::Refusal;
 use crate::guest::Guest;
 use crate::{QemuConfig, QemuHypervisor, Shared};
 
@@ -155,15 +156,10 @@ impl Guest {
         let ports = if is_usb { USB_DEVICES_MAX } else { DEVICES_MAX };
         for port in 0..ports as usize {
             match self.call("device_add", claimed.options(port)).await {
-                Err(error) if is_port_unusable(&error.message) => {}
+                Err(error) if Refusal::PortUnusable.matches(&error) => {}
                 done => return done.map(drop),
             }
         }
         Err(Error::unsupported("the guest has no free port for another host device"))
     }
-}
-
-/// Whether QEMU's error says that a port is occupied or does not exist.
-fn is_port_unusable(message: &str) -> bool {
-    ["occupied", "(in use?)", "Bus 'spare"].iter().any(|text| message.contains(text))
 }

@@ -4,6 +4,8 @@
 //!
 //! The guest is untrusted: line lengths are bounded and every wait has a timeout.
 
+pub(super) mod error_text;
+
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -139,7 +141,7 @@ fn read_response(command: &str, line: &[u8]) -> Result<Value, QgaError> {
     }
     let error = fields.remove("error").unwrap_or_default();
     // Older agents report a disabled command as a generic error.
-    let is_disabled = error["desc"].as_str().is_some_and(|text| text.contains("has been disabled"));
+    let is_disabled = error["desc"].as_str().is_some_and(error_text::is_disabled);
     if error["class"] == "CommandNotFound" || is_disabled {
         return Err(QgaError::Unknown(command.to_owned()));
     }

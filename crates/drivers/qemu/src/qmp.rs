@@ -21,7 +21,7 @@ use tokio::sync::{broadcast, oneshot};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use wire::Message;
+use wire::{ErrorResponse, Message};
 pub(super) use wire::{Event, take_line};
 
 /// QEMU responds within milliseconds; the long timeout is for overloaded hosts.
@@ -36,10 +36,10 @@ pub(super) enum QmpError {
     #[error("QEMU did not respond to {command} within {} s", time_limit.as_secs())]
     Timeout { command: String, time_limit: Duration },
     #[error("QEMU refused {command}: {text}")]
-    Refused { command: String, text: String },
+    Refused { command: String, class: String, text: String },
 }
 
-type QmpResult = Result<Value, String>;
+type QmpResult = Result<Value, ErrorResponse>;
 type Pending = Mutex<BTreeMap<u64, oneshot::Sender<QmpResult>>>;
 
 pub(super) struct Qmp {
@@ -159,7 +159,9 @@ impl Qmp {
             Err(_) => Err(QmpError::Timeout { command: command.to_owned(), time_limit }),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(value))) => Ok(value),
-            Ok(Ok(Err(text))) => Err(QmpError::Refused { command: command.to_owned(), text }),
+            Ok(Ok(Err(ErrorResponse { class, text }))) => {
+                Err(QmpError::Refused { command: command.to_owned(), class, text })
+            }
         })
     }
 

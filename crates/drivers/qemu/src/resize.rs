@@ -6,6 +6,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use serde_json::json;
 
+use super::failure::Refusal;
 use super::guest::Guest;
 use super::{QemuHypervisor, disk_source};
 use novacron_driver::{Handle, OnlineResize};
@@ -22,7 +23,7 @@ impl OnlineResize for QemuHypervisor {
         guest.remove_inconsistent_bitmaps().await?;
         let resized = guest.call("block_resize", json!({"node-name": node, "size": size.0})).await;
         resized.map_err(|error| match disk.path() {
-            Some(path) if io_error::is_no_space(&error.message) => io_error::full(path),
+            Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
             _ => error,
         })?;
         Ok(guest.disk_at(disk).await?.map(|(_, now)| now))

@@ -326,7 +326,7 @@ pub(super) fn io_failed(what: &str, path: &Path, error: &io::Error) -> Error {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::StorageFull,
         _ => Code::Unavailable,
     };
-    Error::new(code, format!("cannot {what} {}: {error}", path.display()))
+    Error::new(code, format!("cannot {what} {}: {error}", path.display())).with_io_source(error)
 }
 
 fn short_path(dir: &OwnedFd, name: &str) -> PathBuf {

@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::QemuHypervisor;
 use super::disk_source::node_backed_by;
+use super::failure::Refusal;
 use super::guest::Guest;
 use novacron_driver::{
     Drive, Handle, MemorySnapshots, Snapshots, snapshot_missing, snapshot_of_raw,
@@ -148,7 +149,7 @@ impl Guest {
         let taken = self.call_slow("transaction", json!({"actions": actions}), time).await;
         taken.map(drop).map_err(|error| {
             match drives.first().and_then(|drive| drive.source.path()) {
-                Some(path) if io_error::is_no_space(&error.message) => io_error::full(path),
+                Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
                 _ => error,
             }
         })

@@ -242,4 +242,5 @@ pub(super) async fn version(binary: &Path) -> Result<String> {
 fn no_qemu(binary: &Path, error: &std::io::Error) -> Error {
     Error::unsupported(format!("{} cannot be run: {error}", binary.display()))
         .hint("install QEMU (sudo apt install qemu-system-x86 qemu-utils)")
+        .with_io_source(error)
 }

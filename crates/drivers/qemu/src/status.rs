@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use novacron_driver::Phase;
+use novacron_model::status_reason;
 
 /// Maps a run state to a phase and an optional explanation. Unlisted states (saving, loading) pause
 /// the guest briefly and do not count as a crash.
@@ -26,9 +27,9 @@ pub(super) fn io_error(blocks: &Value) -> String {
     let devices = blocks.as_array().map_or(&[][..], Vec::as_slice);
     let full = devices.iter().any(|device| device["io-status"] == "nospace");
     if full {
-        "paused: the disk under a volume is full; free space, then resume".to_owned()
+        status_reason::io_pause("the disk under a volume is full; free space, then resume")
     } else {
-        "paused: a volume could not be written; check its disk, then resume".to_owned()
+        status_reason::io_pause("a volume could not be written; check its disk, then resume")
     }
 }
 

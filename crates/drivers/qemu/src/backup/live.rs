@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::fill::{FILL_PREFIX, POLL_INTERVAL};
+use crate::failure::is_nbd_server_gone;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 
@@ -192,7 +193,7 @@ impl Guest {
     pub(super) async fn stop_backup_server(&self) -> Result<()> {
         if self.run.has(SOCKET) {
             match self.call("nbd-server-stop", Value::Null).await {
-                Err(error) if !error.message.contains("not running") => return Err(error),
+                Err(error) if !is_nbd_server_gone(&error) => return Err(error),
                 _ => self.run.remove_socket(SOCKET)?,
             }
         }

@@ -1,6 +1,6 @@
 //! Pure functions that turn probe results into findings.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -85,11 +85,17 @@ pub fn test_vm(booted: Result<String, Error>) -> Finding {
     }
 }
 
-pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) -> Finding {
+pub fn acceleration(
+    (accelerator, reason): (Accelerator, String),
+    kvm_access: &io::Result<()>,
+    root: bool,
+) -> Finding {
     let check = "acceleration";
+    let is_denied =
+        kvm_access.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EACCES));
     match accelerator {
         Accelerator::Kvm => ok(check, reason),
-        Accelerator::Tcg if reason.contains("ermission denied") && !root => {
+        Accelerator::Tcg if is_denied && !root => {
             warn(check, reason, "sudo usermod -aG kvm \"$USER\"    # then log in again")
         }
         Accelerator::Tcg => {
@@ -262,10 +268,14 @@ mod tests {
     #[test]
     fn kvm_permission_error_suggests_kvm_group() {
         let closed = "cannot open /dev/kvm (Permission denied (os error 13))";
-        let finding = |root| acceleration((Accelerator::Tcg, closed.into()), root);
+        let denied = Err(io::Error::from_raw_os_error(libc::EACCES));
+        let finding = |root| acceleration((Accelerator::Tcg, closed.into()), &denied, root);
         assert!(finding(false).todo.unwrap().contains("usermod"));
         assert!(!finding(true).todo.unwrap().contains("usermod"));
-        assert_eq!(acceleration((Accelerator::Kvm, "x".into()), true).verdict, Verdict::Ok);
+        assert_eq!(
+            acceleration((Accelerator::Kvm, "x".into()), &Ok(()), true).verdict,
+            Verdict::Ok
+        );
     }
 
     #[test]

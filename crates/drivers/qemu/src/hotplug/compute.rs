@@ -6,6 +6,7 @@ use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use crate::command::slots::{dimm_ids, dimm_options};
+use crate::failure::Refusal;
 use crate::guest::{Guest, allocation_time};
 
 /// A hot-plugged memory module.
@@ -91,7 +92,7 @@ impl Guest {
             self.unplug(device, "the memory", is_gone).await?;
         }
         match self.call("object-del", json!({"id": memory})).await {
-            Err(error) if !error.message.contains("not found") => Err(error),
+            Err(error) if !Refusal::NotFound.matches(&error) => Err(error),
             _ => Ok(()),
         }
     }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::Shared;
 use crate::command::slots::{nic_id, nic_options};
 use crate::command::tuning::tap_backend;
+use crate::failure::Refusal;
 use crate::guest::Guest;
 
 impl Guest {
@@ -74,7 +75,7 @@ impl Guest {
             self.unplug(device, &format!("NIC {index}"), is_gone).await?;
         }
         match self.call("netdev_del", json!({"id": format!("net{index}")})).await {
-            Err(error) if !error.message.contains("not found") => Err(error),
+            Err(error) if !Refusal::NotFound.matches(&error) => Err(error),
             _ => Ok(()),
         }
     }

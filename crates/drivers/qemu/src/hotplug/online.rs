@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::compute::{Dimm, cpu_id};
 use crate::guest::Guest;
 use crate::qga::QgaError;
+use crate::qga::error_text::is_not_found_on_linux;
 
 /// How long the guest's kernel may take to notice a new device.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +88,7 @@ impl Guest {
         for block in start / block_size..end / block_size {
             while let Err(error) = self.online_movable(block).await {
                 let is_absent =
-                    matches!(error, QgaError::Refused(why) if why.contains("No such file"));
+                    matches!(error, QgaError::Refused(why) if is_not_found_on_linux(&why));
                 if !is_absent || Instant::now() > deadline {
                     return false;
                 }

@@ -68,7 +68,7 @@ async fn responses_are_matched_by_id() {
 }
 
 #[tokio::test]
-async fn error_keeps_qemu_message() {
+async fn error_keeps_qemu_class_and_message() {
     let (qmp, _events) = connect(|_, id| {
         format!("{{\"error\": {{\"class\": \"New\", \"desc\": \"no disk\"}}, \"id\": {id}}}\n")
             .into_bytes()
@@ -76,6 +76,7 @@ async fn error_keeps_qemu_message() {
     .await;
     let error = qmp.call("eject", Value::Null).await.unwrap_err();
     assert_eq!(error.to_string(), "QEMU refused eject: no disk");
+    assert!(matches!(error, QmpError::Refused { class, .. } if class == "New"));
 }
 
 #[tokio::test]

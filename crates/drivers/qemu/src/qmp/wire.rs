@@ -10,15 +10,19 @@ pub(in super::super) struct Event {
     pub data: Value,
 }
 
+/// The `error` member of a response.
+#[derive(Debug, PartialEq)]
+pub(super) struct ErrorResponse {
+    /// Empty if the response has none.
+    pub class: String,
+    pub text: String,
+}
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Message {
     Greeting,
     Event(Event),
-    Response {
-        id: u64,
-        /// The value, or QEMU's description of its error.
-        response: Result<Value, String>,
-    },
+    Response { id: u64, response: Result<Value, ErrorResponse> },
     Invalid,
 }
 
@@ -47,8 +51,9 @@ pub(super) fn read(line: &[u8]) -> Message {
     }
     match fields.remove("error") {
         Some(error) => {
+            let class = error["class"].as_str().unwrap_or_default().to_owned();
             let text = error["desc"].as_str().unwrap_or("no reason given").to_owned();
-            Message::Response { id, response: Err(text) }
+            Message::Response { id, response: Err(ErrorResponse { class, text }) }
         }
         None => Message::Invalid,
     }
