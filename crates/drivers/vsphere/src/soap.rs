@@ -8,7 +8,7 @@ use std::time::Duration;
 use novacron_base::Backoff;
 use novacron_driver::remote::Endpoint;
 use novacron_http::{Addresses, BodyError, Policy, Proxy, Redirects, Timeouts, Trust, root_cause};
-use novacron_model::{Code, Error, Result};
+use novacron_model::{Code, Error, Reason, Result};
 use reqwest::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
 use reqwest::{Response, Url};
 use rustls::ClientConfig;
@@ -135,7 +135,7 @@ impl Client {
         ];
         let (login, cookie) =
             self.post(&session, "Login", &arguments.concat()).await.map_err(|error| {
-                if error.code != Code::Denied && !error.message.contains("InvalidLogin") {
+                if error.code != Code::Denied && error.reason != Some(Reason::InvalidLogin) {
                     return Error { code: Code::Unavailable, ..error };
                 }
                 let message = format!("the login as \"{}\" failed: {error}", self.endpoint.user);
@@ -343,7 +343,10 @@ fn fault(class: &str, message: &str) -> Error {
     let message: String = message.chars().filter(|c| !c.is_control()).take(500).collect();
     let (class, message) = (novacron_model::text::excerpt(class), message.trim_end_matches('.'));
     let separator = if message.is_empty() { "" } else { ": " };
-    Error::new(code, format!("vSphere reports {class}{separator}{message}"))
+    let error = Error::new(code, format!("vSphere reports {class}{separator}{message}"));
+
+    let is_invalid_login = class.contains("InvalidLogin") || message.contains("InvalidLogin");
+    if is_invalid_login { error.with_reason(Reason::InvalidLogin) } else { error }
 }
 
 fn session_cookie(response: &Response) -> Option<String> {
