@@ -110,7 +110,7 @@ impl ContainerDir {
 /// Converts the error of an operation on `path`.
 pub fn io_error(path: &Path) -> impl Fn(io::Error) -> Error + use<> {
     let path = path.display().to_string();
-    move |error| Error::unavailable(format!("cannot access {path}: {error}"))
+    move |error| Error::unavailable(format!("cannot access {path}: {error}")).with_source(error)
 }
 
 /// Runs file or process operations on a thread that may block.

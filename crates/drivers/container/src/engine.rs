@@ -38,7 +38,7 @@ pub fn sysctls(launch: &Launch) -> serde_json::Value {
     })
 }
 
-/// Replaces runc's error for a program that does not exist.
+/// Replaces runc's error for a program that does not exist. Both engines pass it on only as text.
 pub fn explain_start(error: Error, field: &str, program: &str) -> Error {
     if !error.message.contains("exec: \"") {
         return error;
@@ -184,4 +184,18 @@ pub enum ExecState {
     /// Holds the PID on the host, which is zero until the program has started.
     Running(u32),
     Exited(i32),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_program_is_blamed_on_the_request() {
+        let field = |text: &str| explain_start(Error::unavailable(text), "argv", "top").field;
+        let missing = "OCI runtime exec failed: exec failed: unable to start container process: \
+                       exec: \"top\": executable file not found in $PATH: unknown";
+        assert_eq!(field(missing).as_deref(), Some("argv"));
+        assert_eq!(field("exec failed: cannot exec in a stopped container"), None);
+    }
 }
