@@ -214,5 +214,5 @@ impl Hypervisor for XenHypervisor {
 fn io_error(action: &str, path: &Path, error: &std::io::Error) -> Error {
     let is_full = error.kind() == std::io::ErrorKind::StorageFull;
     let code = if is_full { Code::StorageFull } else { Code::Unavailable };
-    Error::new(code, format!("cannot {action} {}: {error}", path.display()))
+    Error::new(code, format!("cannot {action} {}: {error}", path.display())).with_io_source(error)
 }
