@@ -11,7 +11,7 @@ use novacron_model::compute::vm::Cpu;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::{Bytes as Size, Time};
-use novacron_model::{Error, Result};
+use novacron_model::{Error, Result, status_reason};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -195,7 +195,8 @@ impl SimWorld {
 
     /// A disk of the guest cannot be written.
     pub fn fill_disk(&self, uid: Uuid) {
-        self.inject_fault(uid, "BLOCK_IO_ERROR", Phase::PausedOnIoError, "paused: a disk is full");
+        let reason = status_reason::io_pause("a disk is full");
+        self.inject_fault(uid, "BLOCK_IO_ERROR", Phase::PausedOnIoError, &reason);
     }
 
     /// The guest powers itself off.
