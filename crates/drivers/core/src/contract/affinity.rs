@@ -9,7 +9,7 @@ use crate::{CpuAffinity, GuestCell, Machine};
 
 pub async fn vcpu_threads_are_pinned(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
-    let Some(affinity) = driver.affinity() else { return };
+    let affinity = driver.affinity().expect("the affinity capability");
     let last = u32::from(std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1));
     let [first, last] = [0, last].map(CpuSet::one);
     let crossed = CpuAffinity { vcpus: vec![last.clone(), first.clone()], emulator: first.clone() };
@@ -32,9 +32,7 @@ pub async fn vcpu_threads_are_pinned(fixture: &dyn Fixture) {
 
 pub async fn guest_boots_with_each_numa_policy(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
-    if driver.affinity().is_none() {
-        return;
-    }
+    assert!(driver.affinity().is_some(), "the driver lacks the affinity capability");
     let cell = |policy| GuestCell { cpus: 1, memory: Bytes::mib(32), from: vec![0], policy };
     let whole = |policy| vec![GuestCell { cpus: 2, memory: Bytes::mib(64), ..cell(policy) }];
     let layouts = [

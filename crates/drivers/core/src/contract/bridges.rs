@@ -31,7 +31,7 @@ async fn nic_links(bridges: &dyn Bridges, handle: &Handle, machine: &Machine) ->
 pub async fn missing_bridge_error_names_the_bridge(fixture: &dyn Fixture) {
     fixture.set_bridge(BRIDGE, false).await;
     let driver = fixture.driver().await;
-    let Some(bridges) = driver.bridges() else { return };
+    let bridges = driver.bridges().expect("the bridges capability");
     let error = bridges.check(BRIDGE).await.expect_err("there is no such bridge");
     assert_eq!(error.code, Code::Conflict, "{error}");
     assert_eq!(error.message, format!("bridge \"{BRIDGE}\" does not exist"));
@@ -51,7 +51,7 @@ pub async fn missing_bridge_error_names_the_bridge(fixture: &dyn Fixture) {
 pub async fn nic_reattaches_to_recreated_bridge(fixture: &dyn Fixture) {
     fixture.set_bridge(BRIDGE, true).await;
     let driver = fixture.driver().await;
-    let Some(bridges) = driver.bridges() else { return };
+    let bridges = driver.bridges().expect("the bridges capability");
     let machine = machine(fixture);
     let handle = start(&*driver, &machine).await;
     assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
@@ -80,9 +80,7 @@ pub async fn nic_reattaches_to_recreated_bridge(fixture: &dyn Fixture) {
 pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
     fixture.set_bridge(BRIDGE, true).await;
     let driver = fixture.driver().await;
-    if driver.bridges().is_none() {
-        return;
-    }
+    assert!(driver.bridges().is_some(), "the driver lacks the bridges capability");
     let machine = machine(fixture);
     let handle = start(&*driver, &machine).await;
     drop(driver);
