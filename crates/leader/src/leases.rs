@@ -15,7 +15,7 @@ use novacron_store::{CommitError, Revision, Store, Txn};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 /// How often the leader checks for nodes that have stopped renewing.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -265,7 +265,7 @@ async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
     for (change, outcome) in changes.iter().zip(join_all(commits).await) {
         match outcome {
             Some(Ok(_)) => {
-                info!(node = change.node, state = ?change.state, "a node's health has changed");
+                debug!(node = change.node, state = ?change.state, "a node's health has changed");
                 if let Some(table) = leases.lock().as_mut() {
                     table.mark_committed(change);
                 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  lead ─▶ for each term ─┬─▶ control_loop: commits the planners' plans
+//!                         ├─▶ commit_log: logs the events, tasks and steps that are committed
 //!                         ├─▶ leases: grants node leases and records node health
 //!                         ├─▶ meters: records the resource usage of projects
 //!                         └─▶ membership: reconciles Raft members and voters
@@ -18,6 +19,7 @@
 
 mod alerts;
 mod autoscaler;
+mod commit_log;
 pub mod control_loop;
 mod directory_sync;
 mod history_mirror;
@@ -33,6 +35,7 @@ mod tiering;
 
 pub use alerts::run_alerting;
 pub use autoscaler::Autoscaler;
+pub use commit_log::CommitLogger;
 pub use directory_sync::DirectorySync;
 pub use history_mirror::HistoryMirror;
 pub use leadership::{LeaderFlag, leader_flag};
