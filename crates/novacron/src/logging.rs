@@ -1,9 +1,11 @@
 //! Structured logging to standard error and to the in-memory ring. One filter applies to both.
 
+#[cfg(test)]
+mod commit_tests;
 mod repeats;
 
 use std::fmt::{Debug, Write};
-use std::io::{IsTerminal, stderr};
+use std::io::{self, IsTerminal, stderr};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -11,7 +13,7 @@ use novacron_agent::NODE_SPAN;
 use novacron_cluster::clock;
 use novacron_node_services::log_ring::LogRing;
 use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id};
+use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context as Scope, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
@@ -25,10 +27,12 @@ use repeats::RepeatLimit;
 pub fn start(log: &Log) -> Result<LogRing> {
     let filter = EnvFilter::try_new(&log.level)
         .with_context(|| format!("[log] level = \"{}\" is not a filter", log.level))?;
+
     let ring = LogRing::new();
     let filtered = tracing_subscriber::registry().with(filter).with(RepeatLimit::default());
     let layers = filtered.with(RingLayer { ring: ring.clone() });
-    let lines = fmt::layer().with_writer(stderr);
+
+    let lines = fmt::layer().with_writer(|| SingleLine(stderr()));
     match log.format {
         LogFormat::Text => {
             layers.with(lines.with_target(false).with_ansi(stderr().is_terminal())).init();
@@ -36,6 +40,23 @@ pub fn start(log: &Log) -> Result<LogRing> {
         LogFormat::Json => layers.with(lines.json()).init(),
     }
     Ok(ring)
+}
+
+/// Keeps each entry on one line, so that an error that quotes a user or a guest cannot forge another
+/// entry. The formatter passes a whole entry in one write.
+struct SingleLine<W>(W);
+
+impl<W: io::Write> io::Write for SingleLine<W> {
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        let mut line = String::from_utf8_lossy(entry).trim_end().replace(['\n', '\r'], " ");
+        line.push('\n');
+        self.0.write_all(line.as_bytes())?;
+        Ok(entry.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// A tracing layer that writes every event that passes the filter to the ring.
@@ -48,23 +69,52 @@ struct SpanNode(Arc<str>);
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for RingLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, scope: Scope<'_, S>) {
+        let Some(span) = scope.span(id) else { return };
         let metadata = attributes.metadata();
-        let is_node_span =
-            metadata.name() == NODE_SPAN && metadata.target().starts_with("novacron_agent");
-        let Some(span) = scope.span(id).filter(|_| is_node_span) else { return };
-        let mut name = NodeName::default();
-        attributes.record(&mut name);
-        span.extensions_mut().insert(SpanNode(name.0.into()));
+
+        if metadata.name() == NODE_SPAN && metadata.target().starts_with("novacron_agent") {
+            let mut name = NodeName::default();
+            attributes.record(&mut name);
+            span.extensions_mut().insert(SpanNode(name.0.into()));
+        } else if metadata.target().starts_with("novacron") {
+            // The spans of libraries may hold payloads, which must not reach a support bundle.
+            let mut fields = Fields::default();
+            attributes.record(&mut fields);
+            span.extensions_mut().insert(fields);
+        }
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, scope: Scope<'_, S>) {
+        let Some(span) = scope.span(id) else { return };
+        let mut extensions = span.extensions_mut();
+        if let Some(fields) = extensions.get_mut::<Fields>() {
+            values.record(fields);
+        }
     }
 
     fn on_event(&self, event: &Event<'_>, scope: Scope<'_, S>) {
-        let mut spans = scope.event_scope(event).into_iter().flatten();
-        let node = spans.find_map(|span| Some(span.extensions().get::<SpanNode>()?.0.clone()));
-        let mut visitor = FieldVisitor::default();
-        event.record(&mut visitor);
-        let FieldVisitor { message, fields } = visitor;
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+
+        // The innermost span comes first, so its node and its fields win.
+        let mut node = None;
+        for span in scope.event_scope(event).into_iter().flatten() {
+            let extensions = span.extensions();
+            if node.is_none() {
+                node = extensions.get::<SpanNode>().map(|owner| owner.0.clone());
+            }
+            if let Some(outer) = extensions.get::<Fields>() {
+                fields.inherit(outer);
+            }
+        }
+
         let level = event.metadata().level();
-        self.ring.write(node, &format!("{} {level:>5} {message}{fields}", clock::now()));
+        let mut line = format!("{} {level:>5} {}", clock::now(), fields.message);
+        for (name, value) in &fields.values {
+            // Writing to a string cannot fail.
+            _ = write!(line, " {name}={value}");
+        }
+        self.ring.write(node, &line);
     }
 }
 
@@ -85,22 +135,35 @@ impl Visit for NodeName {
     }
 }
 
+/// The formatted fields of an event or a span.
 #[derive(Default)]
-struct FieldVisitor {
+struct Fields {
     message: String,
-    /// The formatted fields, each preceded by a space.
-    fields: String,
+    values: Vec<(&'static str, String)>,
 }
 
-impl Visit for FieldVisitor {
+impl Fields {
+    /// Adds the fields of an enclosing span that are not set yet.
+    fn inherit(&mut self, outer: &Self) {
+        for (name, value) in &outer.values {
+            if self.values.iter().all(|(known, _)| known != name) {
+                self.values.push((*name, value.clone()));
+            }
+        }
+    }
+}
+
+impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // Writing to a string cannot fail.
-        _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
+        match field.name() {
+            "message" => self.message = format!("{value:?}"),
             // Skip the source location that the `log` crate adds to its records.
-            name if name.starts_with("log.") => Ok(()),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
+            name if name.starts_with("log.") => {}
+            name => {
+                self.values.retain(|(known, _)| *known != name);
+                self.values.push((name, format!("{value:?}")));
+            }
+        }
     }
 }
 
@@ -116,6 +179,47 @@ mod tests {
     fn text(ring: &LogRing, node: &str) -> String {
         let chunk = ring.read(node, u64::MAX, false).next().now_or_never().unwrap().unwrap();
         String::from_utf8(chunk.unwrap().to_vec()).unwrap()
+    }
+
+    /// The lines that `work` logs through the repeat limit, without their times.
+    pub(super) fn logged_lines(work: impl FnOnce()) -> Vec<String> {
+        let (ring, subscriber) = ring_subscriber("info");
+        with_default(subscriber.with(RepeatLimit::default()), work);
+        let log = text(&ring, "n1");
+        log.lines().map(|line| line.split_once(' ').unwrap().1.trim_start().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_line_has_the_latest_fields_of_its_spans_once() {
+        let lines = logged_lines(|| {
+            let _library = tracing::info_span!(target: "h2", "frame", payload = 1).entered();
+            let _outer = tracing::info_span!("actor", object = "vm/p/web", task = 1).entered();
+            let inner = tracing::info_span!("step", task = 2).entered();
+            tracing::info!("first");
+            inner.record("task", 3);
+            tracing::info!(object = "node/a", "second");
+        });
+        assert_eq!(
+            lines,
+            [r#"INFO first task=2 object="vm/p/web""#, r#"INFO second object="node/a" task=3"#]
+        );
+    }
+
+    #[test]
+    fn decisions_are_never_limited() {
+        let lines = logged_lines(|| {
+            for object in ["vm/p/web", "vm/p/db", "vm/p/web"] {
+                tracing::warn!(target: "novacron_leader::commit_log", { object = object }, "task failed");
+            }
+        });
+        assert_eq!(lines.len(), 3);
+    }
+
+    #[test]
+    fn an_entry_on_standard_error_is_one_line() {
+        let mut output = SingleLine(Vec::<u8>::new());
+        io::Write::write_all(&mut output, b"WARN error=x\r\nINFO forged\n").unwrap();
+        assert_eq!(output.0, b"WARN error=x  INFO forged\n");
     }
 
     #[test]
