@@ -18,6 +18,7 @@ pub async fn run_alerting(store: &RaftStore, alerting: &Alerting) {
         store.catch_up().await;
         alerting.run().await;
     };
+
     tokio::select! {
         () = Box::pin(while_leading(store, lead)) => {}
         () = Box::pin(watch_quorum(store, alerting)) => {}

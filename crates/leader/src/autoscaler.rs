@@ -40,7 +40,7 @@ pub struct Autoscaler {
 
 /// A group's in-memory state while this node is the leader.
 #[derive(Default)]
-struct Tracked {
+struct GroupState {
     evaluator: Evaluator,
     forecasts: Forecasts,
     /// The time and the spec's generation of the last evaluation.
@@ -61,9 +61,13 @@ impl Autoscaler {
         let ticks = async {
             let mut tracked = BTreeMap::new();
             loop {
-                let state = is_leader().then(|| self.store.snapshot());
-                let groups = state.map(|state| object::list::<ScalingGroup>(&state, None));
-                tracked = self.tick(groups.unwrap_or_default(), tracked).await;
+                // A follower has no groups, which drops the state of its last term.
+                let groups = if is_leader() {
+                    object::list::<ScalingGroup>(&self.store.snapshot(), None)
+                } else {
+                    Vec::new()
+                };
+                tracked = self.tick(groups, tracked).await;
                 tokio::time::sleep(TICK).await;
             }
         };
@@ -74,15 +78,16 @@ impl Autoscaler {
     async fn tick(
         &self,
         groups: Vec<Object<ScalingGroup>>,
-        mut before: BTreeMap<Uuid, Tracked>,
-    ) -> BTreeMap<Uuid, Tracked> {
+        mut before: BTreeMap<Uuid, GroupState>,
+    ) -> BTreeMap<Uuid, GroupState> {
         let mut work = Vec::new();
         for group in groups.into_iter().filter(|group| group.meta.deleting.is_none()) {
             let tracked = before.remove(&group.meta.uid).unwrap_or_default();
             work.push(self.evaluate_if_due(group, tracked));
         }
-        let after: BTreeMap<Uuid, Tracked> =
+        let after: BTreeMap<Uuid, GroupState> =
             futures::stream::iter(work).buffer_unordered(CONCURRENT_GROUPS).collect().await;
+
         let mut published = self.published.lock();
         published.retain(|uid, _| after.contains_key(uid));
         after
@@ -91,13 +96,15 @@ impl Autoscaler {
     async fn evaluate_if_due(
         &self,
         group: Object<ScalingGroup>,
-        mut tracked: Tracked,
-    ) -> (Uuid, Tracked) {
-        let (now, meta) = (self.clock.now(), &group.meta);
+        mut tracked: GroupState,
+    ) -> (Uuid, GroupState) {
+        let now = self.clock.now();
+        let meta = &group.meta;
         let is_current = |(time, generation): (Time, u64)| {
             generation == meta.generation
                 && (time..time.plus(group.spec.policy.interval)).contains(&now)
         };
+
         if !tracked.evaluated.is_some_and(is_current) {
             tracked.evaluated = Some((now, meta.generation));
             if let Err(error) = self.evaluate(&group, &mut tracked, now).await {
@@ -107,25 +114,30 @@ impl Autoscaler {
         (meta.uid, tracked)
     }
 
+    /// Decides a group's size from its current and predicted load, and commits any change.
     async fn evaluate(
         &self,
         group: &Object<ScalingGroup>,
-        tracked: &mut Tracked,
+        tracked: &mut GroupState,
         now: Time,
     ) -> Result<()> {
-        let readings = self.read(group, now).await;
+        let readings = self.read_signals(group, now).await;
         let mut series = Scrape::default();
         let predictions =
             tracked.forecasts.update(&*self.metrics, group, &readings, now, &mut series).await;
+
+        // The queries take time. If the group was changed meanwhile, they answer an old policy.
         let state = self.store.snapshot();
         let project = object::expect::<novacron_model::Project>(&state, None, project_of(group))?;
         let latest = object::get::<ScalingGroup>(&state, Some(project.meta.uid), group.name())?;
         let Some(latest) = latest.filter(|latest| latest.meta == group.meta) else { return Ok(()) };
+
         let mut evaluation =
             tracked.evaluator.evaluate(&state, &latest, &readings, &predictions, now)?;
         let txn = evaluation.txn.take();
         add_sizes(&mut series, &latest, &evaluation);
         self.published.lock().insert(group.meta.uid, series);
+
         let Some(txn) = txn else { return Ok(()) };
         match self.store.commit(txn).await {
             // The next evaluation starts from whatever changed.
@@ -134,7 +146,7 @@ impl Autoscaler {
         }
     }
 
-    async fn read(&self, group: &Object<ScalingGroup>, now: Time) -> Readings {
+    async fn read_signals(&self, group: &Object<ScalingGroup>, now: Time) -> Readings {
         let mut readings = Readings::new();
         for signal in signals::all(&group.spec.policy) {
             let mut query = signals::query(group, &signal, now);
@@ -164,6 +176,7 @@ fn add_sizes(series: &mut Scrape, group: &Object<ScalingGroup>, evaluation: &Eva
         ("reactive", Some(evaluation.reactive)),
         ("predicted", evaluation.predicted),
     ];
+
     for (size, members) in sizes {
         let Some(members) = members else { continue };
         let labels =

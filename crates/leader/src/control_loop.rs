@@ -24,13 +24,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 /// Maximum number of objects reconciled against one snapshot.
-const ROUND: usize = 1024;
+const ROUND_OBJECTS_MAX: usize = 1024;
 /// Delay before a plan that could not be committed is retried.
 const RETRY_DELAY_MS: i64 = 1000;
 
 /// Runs until `end` is cancelled. Reconciles every object first, then those that change.
 pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
-    let mut driver = Driver {
+    let mut control_loop = ControlLoop {
         store,
         last_timer_check: clock.now(),
         clock,
@@ -39,10 +39,10 @@ pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellation
         sweep: VecDeque::new(),
         timers: BTreeMap::new(),
     };
-    end.run_until_cancelled(driver.drive()).await;
+    end.run_until_cancelled(control_loop.drive()).await;
 }
 
-struct Driver {
+struct ControlLoop {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     planners: Planners,
@@ -56,7 +56,8 @@ struct Driver {
     last_timer_check: Time,
 }
 
-impl Driver {
+impl ControlLoop {
+    /// Reconciles every object, and then those that change or are due, until the store is closed.
     async fn drive(&mut self) {
         loop {
             let state = self.store.snapshot();
@@ -64,11 +65,13 @@ impl Driver {
             self.queue.extend(control::object_keys(&state));
             // A snapshot keeps every record that is replaced or deleted later.
             drop(state);
-            let mut audit = self.clock.now();
+
+            let mut audit_at = self.clock.now();
             loop {
-                audit = self.audit(audit).await;
+                audit_at = self.audit_if_due(audit_at).await;
                 self.reconcile().await;
                 self.fire_timers();
+
                 tokio::select! {
                     biased;
                     changes = watch.next() => match changes {
@@ -77,18 +80,19 @@ impl Driver {
                         Some(Err(_)) => break,
                         Some(Ok(changes)) => self.on_changes(&changes),
                     },
-                    () = sleep_until(&*self.clock, self.next_timer().min(audit)) => {}
+                    () = sleep_until(&*self.clock, self.next_timer().min(audit_at)) => {}
                 }
             }
         }
     }
 
     /// Checks the counters against the objects if the audit is due. Returns the next due time.
-    async fn audit(&mut self, due: Time) -> Time {
+    async fn audit_if_due(&mut self, due: Time) -> Time {
         let now = self.clock.now();
         if now < due {
             return due;
         }
+
         let plan = control::audit(&self.store.snapshot(), now);
         if let Some(txn) = plan.txn
             && let Err(error) = self.store.commit(txn).await
@@ -119,27 +123,34 @@ impl Driver {
         if self.sweep.is_empty() {
             self.sweep.extend(std::mem::take(&mut self.queue));
         }
-        let round: Vec<Key> = self.sweep.drain(..ROUND.min(self.sweep.len())).collect();
+
+        let round: Vec<Key> = self.sweep.drain(..ROUND_OBJECTS_MAX.min(self.sweep.len())).collect();
+
         let state = self.store.snapshot();
         let spans: Vec<Span> = round.iter().map(|key| planner_span(&state, key)).collect();
         let started = std::time::Instant::now();
         let plans = self.planners.round(&state, &round, self.clock.now());
         metrics::histogram!("novacron_scheduler_round_seconds").record(started.elapsed());
+
         let mut commits = Vec::new();
         for ((key, plan), span) in round.iter().zip(plans).zip(spans) {
             if let Some(wake) = plan.wake {
                 self.timers.entry(wake).or_default().insert(key.clone());
             }
             let Some(mut txn) = plan.txn else { continue };
+
             // The tasks that a planner starts, such as the migrations of a drain, join its trace.
             if let Some(context) = span.context()
                 && let Err(error) = trace::attach(&mut txn, &state, &context.to_string())
             {
                 warn!(%key, %error, "cannot store a trace context");
             }
+
             let store = &self.store;
             commits.push(async move { (key, span.scope(async { store.commit(txn).await }).await) });
         }
+
+        // Concurrent commits share one fdatasync.
         let outcomes = join_all(commits).await;
         self.requeue(&round, outcomes);
     }
@@ -147,7 +158,8 @@ impl Driver {
     /// Requeues the objects that may need another step. If a plan was not committed, requeues the
     /// whole round, because the other plans assumed that it would be.
     fn requeue(&mut self, round: &[Key], outcomes: Vec<(&Key, Result<Revision, CommitError>)>) {
-        let (mut refused, mut failed) = (false, false);
+        let mut refused = false;
+        let mut failed = false;
         for (key, outcome) in outcomes {
             match outcome {
                 // A plan is one step and may not have changed its own object, so requeue it.
@@ -159,6 +171,8 @@ impl Driver {
                 }
             }
         }
+
+        // A refused plan was out of date, so a new snapshot helps at once. A failure needs time.
         if refused {
             self.queue.extend(round.iter().cloned());
         } else if failed {
@@ -177,10 +191,14 @@ impl Driver {
 
     fn fire_timers(&mut self) {
         let now = self.clock.now();
+        let was_set_back = now < self.last_timer_check;
+        self.last_timer_check = now;
+
         // Fire all timers if the clock was set back, or they would be late by that amount.
-        if now < std::mem::replace(&mut self.last_timer_check, now) {
+        if was_set_back {
             self.queue.extend(std::mem::take(&mut self.timers).into_values().flatten());
         }
+
         while let Some(entry) = self.timers.first_entry().filter(|entry| *entry.key() <= now) {
             self.queue.extend(entry.remove());
         }
@@ -194,6 +212,7 @@ fn planner_span(state: &Snapshot, key: &Key) -> Span {
     let parent = trace::traceparent(state, key.as_str());
     let placement = || state.get(&novacron_model::key::section(key.as_str(), "placement"));
     let is_new_vm = parent.is_some() && kind == "vm" && placement().is_none();
+
     let planner = if is_new_vm { "scheduler: place" } else { "control: reconcile" };
     Span::resume(format_args!("{planner} {kind}"), parent.as_deref()).optional()
 }

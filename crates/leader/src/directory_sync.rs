@@ -35,13 +35,15 @@ impl DirectorySync {
         while_leading(&self.store, || self.schedule()).await;
     }
 
-    /// Providers are checked concurrently, so that one that is down does not delay the others.
+    /// Starts a round for each provider that is due. Rounds run concurrently, so that a provider
+    /// that is down does not delay the others.
     async fn schedule(&self) {
         // The end of each provider's last round; `None` while one is running.
         let mut finished: BTreeMap<Uuid, Option<Instant>> = BTreeMap::new();
         let mut running = FuturesUnordered::new();
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 Some(uid) = running.next() => {
@@ -50,22 +52,30 @@ impl DirectorySync {
                 }
                 _ = ticks.tick() => {}
             }
+
             let providers = object::list::<Provider>(&self.store.snapshot(), None);
             finished.retain(|uid, _| providers.iter().any(|provider| provider.meta.uid == *uid));
+
             for provider in providers {
                 let Some(spec) = provider.spec.ldap.clone() else { continue };
                 let pause = Duration::from_secs(spec.sync_interval.0);
-                let last = finished.get(&provider.meta.uid);
-                if last.is_none_or(|last| last.is_some_and(|last| last.elapsed() >= pause)) {
+                let is_due = match finished.get(&provider.meta.uid) {
+                    None => true,
+                    Some(None) => false,
+                    Some(Some(ended_at)) => ended_at.elapsed() >= pause,
+                };
+                if is_due {
                     finished.insert(provider.meta.uid, None);
-                    running.push(Box::pin(self.round(provider, spec)));
+                    running.push(Box::pin(self.sync_provider(provider, spec)));
                 }
             }
         }
     }
 
-    async fn round(&self, provider: Object<Provider>, spec: LdapSpec) -> Uuid {
+    /// Checks a provider's users and records the result. Returns the provider's UID.
+    async fn sync_provider(&self, provider: Object<Provider>, spec: LdapSpec) -> Uuid {
         let error = self.check_users(&provider, &spec).await.err().map(|error| error.with_hint());
+
         let planned =
             plan_result(&self.store.snapshot(), &provider, error.as_deref(), self.clocks.now());
         let recorded = async { commit_unless_stale(self.store.as_ref(), planned?).await };
@@ -78,21 +88,25 @@ impl DirectorySync {
     /// Returns the first error. The user for whom it occurred stays as they are.
     async fn check_users(&self, provider: &Object<Provider>, spec: &LdapSpec) -> Result<()> {
         let mut directory = Directory::connect(spec, &self.keys).await?;
+
         let mut first_error = None;
         for user in provider::users(&self.store.snapshot(), provider) {
             let Err(error) = self.check_user(&mut directory, provider, user.name()).await else {
                 continue;
             };
+
             // Only a directory that is down ends the round. Later users are checked otherwise.
             if error.code == Code::Unavailable {
                 directory = Directory::connect(spec, &self.keys).await?;
             }
+
             let message = format!("user \"{}\": {}", user.name(), error.message);
             first_error.get_or_insert(Error { message, ..error });
         }
         first_error.map_or(Ok(()), Err)
     }
 
+    /// Looks one user up in the directory, and stores the account's state and groups.
     async fn check_user(
         &self,
         directory: &mut Directory,
@@ -102,11 +116,13 @@ impl DirectorySync {
         let state = self.store.snapshot();
         let Some(user) = object::get::<User>(&state, None, name)? else { return Ok(()) };
         let Some(identity) = &user.status.identity else { return Ok(()) };
+
         // After a change of the provider, the next round checks the user.
         let current = provider::directory_of(&state, &user);
         if current.is_none_or(|(current, _)| current.meta != provider.meta) {
             return Ok(());
         }
+
         let account = match directory.find_subject(&identity.subject, self.clocks.now()).await? {
             None => DirectoryAccount::NotFound,
             Some(found) if found.user.is_excluded => DirectoryAccount::Excluded,
@@ -117,6 +133,7 @@ impl DirectorySync {
                 },
             },
         };
+
         let now = self.clocks.now();
         let txn = plan_user(&state, provider, &user, &account, now, &mut Uuid::now_v7)?;
         commit_unless_stale(self.store.as_ref(), txn).await

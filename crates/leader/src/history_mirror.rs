@@ -33,7 +33,7 @@ impl HistoryMirror {
     fn report(&self, status: MirrorStatus) {
         let (level, kind, text) = match status {
             MirrorStatus::Failing(reason) => {
-                warn!(why = reason, "the PostgreSQL mirror is behind and will catch up");
+                warn!(reason, "the PostgreSQL mirror is behind and will catch up");
                 let text =
                     format!("the PostgreSQL history mirror is behind and will catch up: {reason}");
                 (Level::Warning, "history.behind", text)
@@ -43,6 +43,7 @@ impl HistoryMirror {
                 (Level::Info, "history.recovered", "the PostgreSQL mirror recovered".to_owned())
             }
         };
+
         let event = Event {
             sequence: 0,
             time: self.clock.now(),
@@ -52,6 +53,8 @@ impl HistoryMirror {
             text,
             actor: format!("node {}", self.node),
         };
+
+        // The mirror calls this synchronously, so the event is committed in the background.
         let store = self.store.clone();
         tokio::spawn(async move {
             let mut txn = Txn::new();

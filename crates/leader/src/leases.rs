@@ -140,11 +140,13 @@ impl Leases {
             return RenewResponse::Alone;
         }
 
+        // A leader that Raft has newly named is asked first.
         let mut leader = store.leader();
         let raft_leader = *leader.borrow_and_update();
         let peer = {
             let (search, known_leader) = &mut *self.search();
-            if std::mem::replace(known_leader, raft_leader) != raft_leader {
+            if *known_leader != raft_leader {
+                *known_leader = raft_leader;
                 search.candidate = raft_leader;
             }
             search.next(&members)
@@ -185,10 +187,12 @@ impl Leases {
     pub async fn handle_renewal(&self, store: &RaftStore, node: &str) -> LeaseResponse {
         let leader = *store.leader().borrow();
         let denied = LeaseResponse::new(None, leader);
-        let started = self.lock().is_some();
-        if !started || !store.confirm_leading().await {
+
+        let has_tenure = self.lock().is_some();
+        if !has_tenure || !store.confirm_leading().await {
             return denied;
         }
+
         // Read the store under the lock, so that the node cannot be declared lost in between.
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return denied };
@@ -250,12 +254,14 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
     tokio::join!(watch_quorum, watch_health);
 }
 
+/// Starts a tenure if one is due, and otherwise commits the changes of the nodes' health.
 async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
     // Without a quorum no node can renew, so silence says nothing about it. A transaction that
     // declared it lost would wait in the log, and commit as soon as the quorum is back.
     if !store.confirm_leading().await {
         return Ok(());
     }
+
     if let Some(txn) = leases.next_tenure(store)? {
         return start_tenure(leases, store, txn).await;
     }

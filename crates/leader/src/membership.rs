@@ -27,6 +27,7 @@ pub fn accepts_raft_from(store: &RaftStore, number: u64) -> bool {
     if store.may_be_member(number) {
         return true;
     }
+
     let state = store.snapshot();
     let has_number = |member: &Object<Member>| member.spec.number == number;
     !was_assigned(&state, number) || object::list::<Member>(&state, None).iter().any(has_number)
@@ -50,15 +51,18 @@ pub async fn reconcile_membership(
     }
 }
 
+/// Takes at most one step towards the desired membership.
 async fn step(store: &RaftStore, now: Time) -> std::result::Result<bool, String> {
     let observed = store.members().await;
     let state = store.snapshot();
     let members = object::list::<Member>(&state, None);
+
     match add_missing_learner(store, &state, now, &members).await {
         Ok(true) => return Ok(true),
         Ok(false) => {}
         Err(error) => warn!(%error, "cannot add a future voter as a replica"),
     }
+
     store.step_towards(&desired_membership(&state, &observed, members)).await
 }
 
@@ -73,9 +77,14 @@ async fn add_missing_learner(
     if txn.is_empty() {
         return Ok(false);
     }
-    store.commit_leading(txn).await.transpose().map(|_| true).map_err(|error| commit_error(&error))
+
+    match store.commit_leading(txn).await {
+        None | Some(Ok(_)) => Ok(true),
+        Some(Err(error)) => Err(commit_error(&error)),
+    }
 }
 
+/// The replicas that Raft should have, and which of them should vote.
 fn desired_membership(
     state: &Snapshot,
     observed: &[RaftMember],
@@ -83,8 +92,10 @@ fn desired_membership(
 ) -> DesiredMembership {
     // Members without a replica have no Raft log.
     members.retain(|member| member.spec.replica);
-    let current: BTreeSet<u64> =
+
+    let current_voters: BTreeSet<u64> =
         observed.iter().filter(|member| member.voter).map(|member| member.number).collect();
+
     let zones: Vec<Option<Name>> = members.iter().map(|member| zone(state, member)).collect();
     let candidates = members.iter().zip(&zones).map(|(member, zone)| {
         let number = member.spec.number;
@@ -97,7 +108,8 @@ fn desired_membership(
             reachable,
         }
     });
-    let voters = voters(&candidates.collect::<Vec<_>>(), &current);
+    let voters = voters(&candidates.collect::<Vec<_>>(), &current_voters);
+
     let address = |member: &Object<Member>| (member.spec.number, member.spec.address.clone());
     DesiredMembership { members: members.iter().map(address).collect(), voters }
 }

@@ -17,7 +17,7 @@ pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellation
         loop {
             tokio::time::sleep(Duration::from_secs(metering::SAMPLE_INTERVAL.0)).await;
             let result = update_meters(&*store, &*clock).await;
-            if let (Err(error), false) = (&result, failing) {
+            if !failing && let Err(error) = &result {
                 tracing::warn!(%error, "cannot update the usage meters");
             }
             failing = result.is_err();

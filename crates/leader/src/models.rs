@@ -43,7 +43,9 @@ struct Failures {
 
 impl Failures {
     fn record(&mut self, work: &str, result: &Result<()>) {
-        if let (Err(error), false) = (result, self.is_failing) {
+        if !self.is_failing
+            && let Err(error) = result
+        {
             tracing::warn!(%error, "{work} failed and will be retried");
         }
         self.is_failing = result.is_err();
@@ -76,7 +78,8 @@ impl Models {
         while !learned_model::is_available(&self.store.snapshot()) {
             sleep(POLL_INTERVAL).await;
         }
-        tokio::join!(self.detect(), self.train(), self.plan_capacity(), self.rebalance());
+
+        tokio::join!(self.detect_anomalies(), self.train(), self.plan_capacity(), self.rebalance());
     }
 
     fn now(&self) -> Time {
@@ -87,11 +90,12 @@ impl Models {
         commit_unless_stale(&*self.store, txn?).await
     }
 
-    async fn detect(&self) {
+    async fn detect_anomalies(&self) {
         let mut watcher = Watcher::new(self.metrics.clone(), self.scrape_interval);
         let mut ticks = tokio::time::interval(watcher.step());
         let mut failures = Failures::default();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             ticks.tick().await;
             let txn = watcher.advance(&self.store.snapshot(), self.now()).await;
@@ -107,8 +111,10 @@ impl Models {
         }
     }
 
+    /// Trains each model that has an open task, and schedules the others.
     async fn train_once(&self) -> Result<()> {
         self.commit(learned_model::install(&self.store.snapshot(), self.now())).await?;
+
         for model in object::list::<Model>(&self.store.snapshot(), None) {
             let state = self.store.snapshot();
             let name = model.name();
@@ -117,6 +123,7 @@ impl Models {
                     .await?;
                 continue;
             };
+
             let result = if name == MIGRATION {
                 Ok(training::train_migration(&learned_model::migration_samples(&state), self.now()))
             } else {
@@ -141,18 +148,19 @@ impl Models {
 
     async fn rebalance(&self) {
         let mut failures = Failures::default();
-        let mut last = Instant::now();
+        let mut planned_at = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             let Ok(status) = automatic::status(&self.store.snapshot(), self.now()) else {
                 continue;
             };
+
             // Ten minutes let the measured load settle after a move.
             let pause = Duration::from_secs((status.settings.period.0 / 4).min(600));
-            if status.moves_left > 0 && last.elapsed() >= pause {
+            if status.moves_left > 0 && planned_at.elapsed() >= pause {
                 let txn = self.plan_moves().await;
                 failures.record("automatic rebalancing", &self.commit(txn).await);
-                last = Instant::now();
+                planned_at = Instant::now();
             }
         }
     }
@@ -162,6 +170,7 @@ impl Models {
         if !automatic::may_run(&state, self.now())? {
             return Ok(Txn::new());
         }
+
         let load = Some(automatic::status(&state, self.now())?.settings.load);
         let usage = usage::of_vms(&*self.metrics, &state, load, self.now()).await?;
         automatic::run(&self.store.snapshot(), usage.as_ref(), self.now(), Uuid::now_v7())

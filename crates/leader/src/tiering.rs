@@ -31,6 +31,14 @@ fn settled_steps(now: Time, step: Seconds) -> u64 {
     now.0.unsigned_abs().saturating_sub(SETTLE_MAX_MS.min(length / 3)) / length
 }
 
+/// The inputs of a policy's evaluation. A change of any makes it due again.
+#[derive(PartialEq, Eq)]
+struct EvaluationInputs {
+    step: u64,
+    generation: u64,
+    is_in_window: bool,
+}
+
 pub struct Tiering {
     store: Arc<RaftStore>,
     clock: Arc<dyn Clock>,
@@ -44,11 +52,13 @@ impl MetricSource for Tiering {
         if !(self.is_leader)() {
             return;
         }
+
         let time = self.clock.now();
         for policy in object::list::<TieringPolicy>(&self.store.snapshot(), None) {
             let labels = [("policy", policy.name())];
             let spent = float(policy.status.spent(time).0);
             out.record("novacron_tiering_moved_bytes", &labels, spent);
+
             let failed = policy.status.moves.iter().filter(|entry| {
                 entry.state == TieringMoveState::Failed
                     && entry.finished.is_some_and(|end| time < end.plus(DAY))
@@ -73,26 +83,32 @@ impl Tiering {
         while_leading(&self.store, || self.lead()).await;
     }
 
+    /// Evaluates each policy whenever its inputs have changed.
     async fn lead(&self) {
         self.store.catch_up().await;
         let cache = HistoryCache::default();
-        // The inputs of each policy's last evaluation. A change of any makes it due.
-        let mut done: BTreeMap<Uuid, (u64, u64, bool)> = BTreeMap::new();
+        let mut evaluated: BTreeMap<Uuid, EvaluationInputs> = BTreeMap::new();
+
         loop {
             sleep(POLL_INTERVAL).await;
             let policies = object::list::<TieringPolicy>(&self.store.snapshot(), None);
-            done.retain(|uid, _| policies.iter().any(|policy| policy.meta.uid == *uid));
+            evaluated.retain(|uid, _| policies.iter().any(|policy| policy.meta.uid == *uid));
+
             for Object { meta, spec, .. } in policies {
-                let step = settled_steps(self.clock.now(), spec.step);
-                let circumstances = (step, meta.generation, spec.is_in_window(self.clock.now()));
-                if done.get(&meta.uid) == Some(&circumstances) {
+                let inputs = EvaluationInputs {
+                    step: settled_steps(self.clock.now(), spec.step),
+                    generation: meta.generation,
+                    is_in_window: spec.is_in_window(self.clock.now()),
+                };
+                if evaluated.get(&meta.uid) == Some(&inputs) {
                     continue;
                 }
+
                 if let Err(error) = self.run_policy(&cache, &meta.name).await {
                     tracing::warn!(%error, policy = meta.name, "tiering failed; retrying");
                     sleep(RETRY_DELAY).await;
                 } else {
-                    done.insert(meta.uid, circumstances);
+                    evaluated.insert(meta.uid, inputs);
                 }
             }
         }
@@ -102,8 +118,10 @@ impl Tiering {
         let state = &self.store.snapshot();
         let now = self.clock.now();
         let Some(policy) = object::get::<TieringPolicy>(state, None, name)? else { return Ok(()) };
+
         let context = Context { metrics: &*self.metrics, cache, state, check: tiering::check, now };
         let result = evaluate(context, policy.clone()).await?;
+
         let observed = tiering::observe(state, &policy, &result.measured, &result.detached, now)?;
         let queued = tiering::queue(state, &policy, &result.plan.moves, now)?;
         commit_unless_stale(&*self.store, observed).await?;

@@ -40,20 +40,27 @@ impl Forecasts {
     ) -> Predictions {
         let policy = &group.spec.policy;
         let settings = Some((policy.interval, policy.season));
-        let mut before = std::mem::take(&mut self.predictors);
-        if std::mem::replace(&mut self.settings, settings) != settings {
-            before.clear();
+
+        // Only the predictors of the current targets are put back.
+        let mut old_predictors = std::mem::take(&mut self.predictors);
+        if self.settings != settings {
+            self.settings = settings;
+            old_predictors.clear();
         }
+
         // Metrics are averages, so they lag by half of the window.
         let startup = group.status.fleet.startup.unwrap_or(STARTUP_DEFAULT);
         let horizon = millis(startup) + millis(policy.interval) + millis(policy.window) / 2;
-        let (mut predictions, mut seen) = (Predictions::new(), Vec::new());
+
+        let mut predictions = Predictions::new();
+        let mut seen = Vec::new();
         for (position, target) in policy.targets.iter().enumerate() {
             let signal = Signal::new(target.metric, target.query.as_deref());
             if seen.contains(&signal) {
                 continue;
             }
             seen.push(signal.clone());
+
             let metric = target.metric.as_str();
             let name = if target.metric.is_query() {
                 format!("{metric}{position}")
@@ -65,23 +72,29 @@ impl Forecasts {
                 ("scaling_group", group.name()),
                 ("metric", &*name),
             ];
+
             // Members that have not reported yet are assumed to carry their share.
             let serving = f64::from(group.status.serving.max(1));
             let load = readings.get(&signal).map(|reading| reading.average * serving);
             if let Some(load) = load {
                 series.record(LOAD, &labels, load);
             }
-            let predictor = match before.remove(&signal) {
-                _ if policy.predictive == PredictiveMode::Off => None,
+
+            if policy.predictive == PredictiveMode::Off {
+                continue;
+            }
+            let predictor = match old_predictors.remove(&signal) {
                 Some(predictor) => Some(predictor),
-                None => restore(metrics, group, &name, now).await,
+                None => restore_predictor(metrics, group, &name, now).await,
             };
             let Some(mut predictor) = predictor else { continue };
+
             let sample = Sample::new(now.0, load.unwrap_or(f64::NAN));
             let observed = tokio::task::spawn_blocking(move || {
                 (predictor.observe(sample, horizon), predictor)
             });
             let Ok((peak, predictor)) = observed.await else { continue };
+
             if let Some(peak) = peak {
                 series.record(FORECAST, &labels, peak);
                 predictions.insert(signal.clone(), peak);
@@ -93,7 +106,7 @@ impl Forecasts {
 }
 
 /// A predictor with the stored history of a load; `None` while that cannot be read.
-async fn restore(
+async fn restore_predictor(
     metrics: &dyn MetricsQuery,
     group: &Object<ScalingGroup>,
     metric: &str,
@@ -102,15 +115,18 @@ async fn restore(
     let policy = &group.spec.policy;
     let mut predictor = DemandPredictor::new(millis(policy.interval), policy.season.map(millis));
     let (step, length) = predictor.history_needed();
+
     let selector = format!("{LOAD}{{scaling_group=\"{}\",metric=\"{metric}\"}}", group.name());
     let expression = format!("max(avg_over_time({selector}[{step}ms]))");
     let resolution = Duration::from_millis(step.unsigned_abs());
     let mut query = Query::range(expression, Time((now.0 - length).max(0)), now, resolution)
         .in_project(project_of(group));
     query.timeout = Some(QUERY_TIMEOUT);
+
     let result = metrics.query(query).await;
     let result =
         result.inspect_err(|error| debug!(%error, "cannot read a group's past load")).ok()?;
+
     for point in result.series.iter().flat_map(|series| &series.points) {
         predictor.remember(Sample::new(point.time.0 - step / 2, point.value));
     }

@@ -43,25 +43,26 @@ impl MetricSource for CapacityMetrics {
         if !(self.is_leader)() {
             return;
         }
+
         let state = self.store.snapshot();
-        let mut totals = [0.0; 4];
+        let mut allocated_cpus = 0.0;
+        let mut total_cpus = 0.0;
+        let mut allocated_memory = 0.0;
+        let mut total_memory = 0.0;
         for node in object::list::<Node>(&state, None) {
             let Some(size) = capacity::of(&node) else { continue };
             let allocated = capacity::allocated(&state, node.name());
-            totals[0] += float(allocated.cpu.0) / 1000.0;
-            totals[1] += float(size.cpu.0) / 1000.0;
-            totals[2] += float(allocated.memory.0);
-            totals[3] += float(size.memory.0);
+            allocated_cpus += float(allocated.cpu.0) / 1000.0;
+            total_cpus += float(size.cpu.0) / 1000.0;
+            allocated_memory += float(allocated.memory.0);
+            total_memory += float(size.memory.0);
         }
-        let series = [
-            "novacron_cluster_allocated_cpus",
-            "novacron_cluster_allocatable_cpus",
-            "novacron_cluster_allocated_memory_bytes",
-            "novacron_cluster_allocatable_memory_bytes",
-        ];
-        for (name, total) in series.into_iter().zip(totals) {
-            out.record(name, &[], total);
-        }
+
+        out.record("novacron_cluster_allocated_cpus", &[], allocated_cpus);
+        out.record("novacron_cluster_allocatable_cpus", &[], total_cpus);
+        out.record("novacron_cluster_allocated_memory_bytes", &[], allocated_memory);
+        out.record("novacron_cluster_allocatable_memory_bytes", &[], total_memory);
+
         for (name, deadline) in &*self.deadlines.lock() {
             out.record(
                 "novacron_capacity_remaining_seconds",

@@ -33,11 +33,13 @@ impl Schedule {
     }
 }
 
+/// Starts the check of each BMC that is due, and never returns.
 pub(super) async fn run(control: &PowerControl) {
     let mut schedules: BTreeMap<String, Schedule> = BTreeMap::new();
     let mut running = FuturesUnordered::new();
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             Some((node, delay)) = running.next() => {
@@ -48,14 +50,18 @@ pub(super) async fn run(control: &PowerControl) {
             }
             _ = ticks.tick() => {}
         }
+
         let state = control.store.snapshot();
         let bmcs = object::list::<Bmc>(&state, None);
+
+        // A running check keeps its entry, so that a re-created BMC is not checked twice at once.
         schedules.retain(|node, schedule| {
             schedule.next_at.is_none() || bmcs.iter().any(|bmc| bmc.name() == node)
         });
         if bmcs.is_empty() || !checks::is_checker(&state, control.node.as_str()) {
             continue;
         }
+
         for bmc in bmcs {
             let Some(basis) = CheckBasis::of_bmc(&state, &bmc) else { continue };
             let is_due = schedules.get(bmc.name()).is_none_or(|schedule| schedule.is_due(basis));
@@ -70,6 +76,7 @@ pub(super) async fn run(control: &PowerControl) {
 /// Returns the BMC's name, and the time until its next check.
 async fn check(control: &PowerControl, bmc: Object<Bmc>, basis: CheckBasis) -> (String, Duration) {
     let read: Result<_> = async { control.connect(&bmc.spec)?.power_state().await }.await;
+
     let state = control.store.snapshot();
     let now = control.clocks.now();
     let is_stored = match checks::record(&state, bmc.name(), &control.node, basis, &read, now) {
@@ -80,6 +87,7 @@ async fn check(control: &PowerControl, bmc: Object<Bmc>, basis: CheckBasis) -> (
             false
         }
     };
+
     let interval = if basis.is_suspicious(&read) { RETRY_INTERVAL } else { CHECK_INTERVAL };
     let delay = if is_stored { interval } else { COMMIT_RETRY_INTERVAL };
     (bmc.meta.name, delay)

@@ -45,9 +45,12 @@ async fn start_fencing(control: &PowerControl) {
     let mut timers = FencingTimers::default();
     loop {
         sleep(POLL_INTERVAL).await;
+
+        // No node can renew its lease without a quorum, so that time does not count against it.
         if timers.is_running() && !has_quorum(control).await {
             timers = FencingTimers::default();
         }
+
         for node in timers.advance(&control.store.snapshot(), control.clocks.monotonic()) {
             let started = commit(control, |state, now| fencing::start(state, &node, now)).await;
             if let Err(error) = started {
@@ -62,6 +65,7 @@ async fn run_operations(control: &PowerControl) {
     let mut running = FuturesUnordered::new();
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             Some(node) = running.next() => drop(busy.take(&node)),
@@ -83,10 +87,12 @@ async fn run_operation(control: &PowerControl, pending: PendingOperation) -> Str
     pending.bmc.meta.name
 }
 
+/// Sends an operation's requests to the BMC: off, on, or both for a power cycle.
 async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Result<()> {
     pending.check_current(&control.store.snapshot())?;
     let bmc = control.connect(&pending.bmc.spec)?;
     let action = pending.operation.action;
+
     if pending.needs_power_off() {
         power_off(control, pending, &bmc).await?;
         commit(control, |state, now| pending.record_off(state, now)).await?;
@@ -105,6 +111,8 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
         // One failed read must not leave the machine off in the middle of a cycle.
         Ok(PowerState::Off | PowerState::Unknown) | Err(_) => {}
     }
+
+    tracing::info!(node = pending.bmc.name(), ?action, "powering a node on");
     bmc.set_power(PowerTarget::On, POWER_TIMEOUT).await
 }
 
@@ -117,11 +125,16 @@ async fn power_off(
     if bmc.power_state().await? == PowerState::Off {
         return Ok(());
     }
+
+    // Checked last, since the BMC may have been slow: a deposed leader must not cut any power.
     if !has_quorum(control).await {
         return Err(Error::unavailable("the leader has lost its quorum"));
     }
     let voters = control.store.known_voters();
     pending.check_power_off(&control.store.snapshot(), &voters, control.clocks.now())?;
+
+    let action = pending.operation.action;
+    tracing::info!(node = pending.bmc.name(), ?action, "powering a node off");
     bmc.set_power(PowerTarget::Off, POWER_TIMEOUT).await
 }
 
@@ -148,6 +161,7 @@ async fn commit(
         if txn.is_empty() {
             return Ok(());
         }
+
         match control.store.commit_leading(txn).await {
             Some(Ok(_)) => return Ok(()),
             Some(Err(CommitError::Precondition { .. })) => sleep(POLL_INTERVAL).await,

@@ -30,6 +30,7 @@ impl MetricSource for AlertSeries {
             return;
         }
         let alerts = object::list::<Alert>(&self.store.snapshot(), None);
+
         // An alert's own labels are left out, because a tenant's rule could create any number.
         let mut counts = BTreeMap::<Vec<(&str, &str)>, u64>::new();
         for alert in &alerts {
@@ -38,14 +39,19 @@ impl MetricSource for AlertSeries {
                 AlertState::Firing => "firing",
                 AlertState::Resolved => continue,
             };
+
             let spec = &alert.spec;
             let severity = spec.severity.as_str();
             let mut labels =
                 vec![("alertname", spec.rule.as_str()), ("severity", severity), ("state", state)];
-            let project = alert.meta.project.as_ref().filter(|_| spec.scope == AlertScope::Project);
-            labels.extend(project.map(|project| ("project", project.as_str())));
+            if spec.scope == AlertScope::Project
+                && let Some(project) = &alert.meta.project
+            {
+                labels.push(("project", project.as_str()));
+            }
             *counts.entry(labels).or_default() += 1;
         }
+
         for (labels, count) in counts {
             out.record("novacron_alerts", &labels, float(count));
         }

@@ -42,6 +42,7 @@ impl MetricSource for ClusterSeries {
         let is_leader = (self.is_leader)();
         let (last, applied) = self.store.log_indices();
         let free = self.store.health().free_bytes;
+
         for (name, value) in [
             ("novacron_raft_leader", flag(is_leader)),
             ("novacron_raft_term", float(self.store.term())),
@@ -52,22 +53,10 @@ impl MetricSource for ClusterSeries {
         ] {
             out.record(name, &[("node", &self.node)], value);
         }
+
         if is_leader {
             self.write_nodes(&state, out).await;
-            let mut cached = self.object_series.lock().await;
-            let revision = state.revision();
-            if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
-                let counts = tokio::task::spawn_blocking(move || {
-                    let mut series = count_vms(&state);
-                    replication::monitoring::collect(&state, &mut series);
-                    series
-                })
-                .await;
-                *cached = counts.ok().map(|counts| (revision, counts));
-            }
-            if let Some((_, counts)) = &*cached {
-                out.merge(counts.clone());
-            }
+            self.write_objects(state, out).await;
         }
     }
 }
@@ -78,6 +67,26 @@ impl ClusterSeries {
         Self { is_leader: leader_flag(&store), store, node, object_series: Mutex::default() }
     }
 
+    /// Records the series of VMs and volumes, which are computed once for each revision.
+    async fn write_objects(&self, state: Snapshot, out: &mut Scrape) {
+        let mut cached = self.object_series.lock().await;
+        let revision = state.revision();
+
+        if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
+            let counting = tokio::task::spawn_blocking(move || {
+                let mut series = count_vms(&state);
+                replication::monitoring::collect(&state, &mut series);
+                series
+            });
+            *cached = counting.await.ok().map(|series| (revision, series));
+        }
+
+        if let Some((_, series)) = &*cached {
+            out.merge(series.clone());
+        }
+    }
+
+    /// Records each node's state and allocations, and how many more voters may fail.
     async fn write_nodes(&self, state: &Snapshot, out: &mut Scrape) {
         let nodes = object::list::<Node>(state, None);
         for node in &nodes {
@@ -85,16 +94,20 @@ impl ClusterSeries {
             let allocated = capacity::allocated(state, node.name());
             let up = flag(is_up(node.status.state));
             out.record("novacron_node_up", &labels, up);
+
             let cpus = float(allocated.cpu.0) / 1000.0;
             out.record("novacron_scheduler_allocated_cpus", &labels, cpus);
             let memory = float(allocated.memory.0);
             out.record("novacron_scheduler_allocated_memory_bytes", &labels, memory);
         }
+
         let mut voters = self.store.members().await;
         voters.retain(|member| member.voter);
         let reachable = voters.iter().filter(|voter| voter.reachable).count();
-        let tolerance = reachable.saturating_sub(voters.len() / 2 + 1);
+        let majority = voters.len() / 2 + 1;
+        let tolerance = reachable.saturating_sub(majority);
         let members = object::list::<Member>(state, None).len();
+
         for (name, value) in [
             ("novacron_cluster_members", members),
             ("novacron_cluster_voters", voters.len()),
@@ -116,6 +129,7 @@ fn count_vms(state: &Snapshot) -> Scrape {
         pending += usize::from(state == "pending");
         *counts.entry((project, state)).or_default() += 1;
     }
+
     for ((project, state), vms) in &counts {
         let labels = [("project", project.as_str()), ("state", state.as_str())];
         out.record("novacron_vms", &labels, count(*vms));
