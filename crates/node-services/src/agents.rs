@@ -63,6 +63,7 @@ impl LocalAgents {
             let message = format!("driver {} gives no access to the guest", vm.spec.driver);
             return Err(Error::unsupported(message).hint("use the hypervisor's own console"));
         }
+
         let node = placed_on(vm).ok_or_else(|| {
             Error::conflict(format!("VM \"{}\" has no node yet", vm.meta.name))
                 .hint("novacron info shows the reason")
@@ -85,6 +86,8 @@ impl LocalAgents {
         let project = image.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
         let project = object::expect::<Project>(&state, None, project)?.meta.uid;
         let object_key = key::object::<Image>(Some(project), &image.meta.name);
+
+        // The watch starts before the first read, so no assignment is missed.
         let mut watch = self.store.watch(Selection::Prefix(object_key.clone()), state.revision());
         loop {
             let found = object::by_key::<Image>(&self.store.snapshot(), &object_key)?;
@@ -93,13 +96,14 @@ impl LocalAgents {
             if let Some(location) = found.status.location.clone() {
                 return Ok((found, location.node));
             }
+
             match watch.next().await {
                 None => return Err(Error::unavailable("the server is stopping")),
                 Some(Ok(_)) => {}
                 // The watch lagged: start a new one, then read the image again.
                 Some(Err(_)) => {
-                    let now = self.store.snapshot().revision();
-                    watch = self.store.watch(Selection::Prefix(object_key.clone()), now);
+                    let revision = self.store.snapshot().revision();
+                    watch = self.store.watch(Selection::Prefix(object_key.clone()), revision);
                 }
             }
         }
@@ -217,6 +221,7 @@ impl Agents for LocalAgents {
             Error::conflict(format!("volume \"{name}\" has no node yet"))
                 .hint(format!("`novacron volume show {name}` shows the reason"))
         })?;
+
         let agent = self.agent(node.node.as_str())?;
         let content = agent.export_volume(volume, snapshot, format).await?;
         Ok(Content { size: content.size.0, bytes: content.bytes })

@@ -66,6 +66,6 @@ impl AlertSource for QuorumAtRisk {
         let is_degraded =
             view.members.iter().any(|member| member.voter && member.reachable == Some(false));
         let at_risk = is_degraded && view.tolerates == 0;
-        Ok(at_risk.then(|| Finding::new(view.summary)).into_iter().collect())
+        Ok(if at_risk { vec![Finding::new(view.summary)] } else { Vec::new() })
     }
 }

@@ -31,6 +31,7 @@ pub async fn announce_to_workers(member: &Member, stop: &CancellationToken) -> R
 pub async fn monitor_until_removed(member: &Member, status: &NodeStatus) -> Result<()> {
     let mut last_contact = Instant::now();
     let mut logged = None::<Error>;
+
     loop {
         if status.is_synced() && member.has_leader().await {
             sleep(CHECK_INTERVAL).await;
@@ -38,12 +39,14 @@ pub async fn monitor_until_removed(member: &Member, status: &NodeStatus) -> Resu
             logged = None;
             continue;
         }
+
         let Isolation::Waiting(reason) = member.check_in().await? else { return Ok(()) };
         let is_new = logged.as_ref() != Some(&reason);
         if is_new && last_contact.elapsed() >= WARNING_DELAY && !member.has_leader().await {
             warn!("{reason}; {}", reason.hint.as_deref().unwrap_or_default());
             logged = Some(reason.clone());
         }
+
         if !status.is_synced() {
             status.set_waiting(reason);
         }

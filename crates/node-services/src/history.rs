@@ -91,6 +91,7 @@ async fn backfill_from(peer: &PeerHistory<'_>, sync: &HistorySync) -> bool {
             Ok(()) => backfill(peer, &sync.database, stream, sync.oldest()).await,
             Err(error) => Err(error),
         };
+
         match filled {
             Ok(0) => {}
             Ok(count) => {

@@ -19,11 +19,15 @@ pub async fn run(member: Arc<Member>, store: Arc<RaftStore>) {
         let is_leader = *store.leader().borrow() == Some(member.number);
         let has_work = is_leader && store.snapshot().get(host_operation::KEY).is_some();
         let stepped = if has_work { step(&member, &store).await } else { Ok(false) };
+
         let error = stepped.as_ref().err().cloned();
-        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+        if let Some(error) = &error
+            && last_error.as_ref() != Some(error)
+        {
             tracing::warn!(%error, "cannot continue the update or shutdown of the cluster");
         }
         last_error = error;
+
         if stepped != Ok(true) {
             tokio::time::sleep(INTERVAL).await;
         }
@@ -36,6 +40,7 @@ async fn step(member: &Arc<Member>, store: &RaftStore) -> Result<bool> {
     let planned =
         host_operation::plan(&store.snapshot(), &view, clock::now(), &mut identity::fresh_uid)?;
     let Some(txn) = planned else { return Ok(false) };
+
     match store.commit(txn).await {
         Ok(_) => Ok(true),
         Err(novacron_store::CommitError::Precondition { .. }) => Ok(false),

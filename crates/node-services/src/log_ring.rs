@@ -60,10 +60,12 @@ impl LogRing {
         ring.bytes += text.len();
         ring.written += 1;
         ring.lines.push_back(RingEntry { node, text });
+
         while ring.lines.len() > LINES || ring.bytes > BYTES {
             let evicted = ring.lines.pop_front().map_or(0, |line| line.text.len());
             ring.bytes -= evicted;
         }
+
         drop(ring);
         self.changes.send_modify(|count| *count += 1);
     }
@@ -76,6 +78,7 @@ impl LogRing {
         if !follow {
             return first.boxed();
         }
+
         let reader = Reader {
             ring: self.clone(),
             changes: self.changes.subscribe(),
@@ -89,23 +92,23 @@ impl LogRing {
     fn newest(&self, node: &str, tail: u64) -> (Bytes, u64) {
         let ring = self.lock();
         let mut remaining = tail;
-        let fits = |line: &&RingEntry| {
-            let left = remaining.checked_sub(line.text.len() as u64);
-            remaining = left.unwrap_or_default();
-            left.is_some()
-        };
-        let lines =
-            ring.lines.iter().rev().filter(|line| line.is_visible_to(node)).take_while(fits);
-        let newest: Vec<_> = lines.map(|line| line.text.as_str()).collect();
+        let mut newest = Vec::new();
+        for line in ring.lines.iter().rev().filter(|line| line.is_visible_to(node)) {
+            let Some(left) = remaining.checked_sub(line.text.len() as u64) else { break };
+            remaining = left;
+            newest.push(line.text.as_str());
+        }
+
         (newest.into_iter().rev().collect::<String>().into(), ring.written)
     }
 
     /// The node's lines since line number `from`, and the number of the next line.
     fn since(&self, node: &str, from: u64) -> (Bytes, u64) {
         let ring = self.lock();
-        let kept = ring.written - ring.lines.len() as u64;
-        let gap = if from < kept { GAP } else { "" };
-        let skipped = usize::try_from(from.saturating_sub(kept)).unwrap_or(usize::MAX);
+        let oldest = ring.written - ring.lines.len() as u64;
+        let gap = if from < oldest { GAP } else { "" };
+
+        let skipped = usize::try_from(from.saturating_sub(oldest)).unwrap_or(usize::MAX);
         let new_lines = ring.lines.range(skipped.min(ring.lines.len())..);
         let lines =
             new_lines.filter(|line| line.is_visible_to(node)).map(|line| line.text.as_str());

@@ -50,6 +50,7 @@ impl BackupSource {
     /// Streams a backup of the current state.
     pub fn stream(&self) -> Result<ByteStream> {
         let contents = self.capture().map_err(|error| Error::unavailable(error.to_string()))?;
+
         let source = self.clone();
         let (sender, receiver) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
@@ -63,6 +64,7 @@ impl BackupSource {
                 let _ = sender.blocking_send(Err(Error::unavailable(error.to_string())));
             }
         });
+
         let chunks = futures::stream::unfold(receiver, async |mut receiver| {
             let chunk = receiver.recv().await?;
             Some((chunk, receiver))
@@ -75,27 +77,35 @@ impl BackupSource {
     pub async fn run_automatic(self, backups: BackupDir, stop: CancellationToken) {
         // Only the first of consecutive failures is published as an event.
         let mut reported = false;
-        let mut saved_keys = None;
+        let mut saved_key_revision = None;
+
         loop {
             let source = self.clone();
             let backups = backups.clone();
-            let keys = self.last_key_change();
-            let write = move || source.write_if_due(&backups, keys > saved_keys);
+
+            // Read before the backup, so that a key that is stored meanwhile causes another one.
+            let key_revision = self.last_key_change();
+            let has_new_keys = key_revision > saved_key_revision;
+            let write = move || source.write_if_due(&backups, has_new_keys);
             let result = tokio::task::spawn_blocking(write).await;
+
             match result.map_err(io::Error::other).flatten() {
                 Ok(written) => {
                     if let Some(path) = written {
                         info!(path = %path.display(), "state backup written");
                     }
                     reported = false;
-                    saved_keys = keys;
+                    saved_key_revision = key_revision;
                 }
                 Err(error) => {
                     warn!(%error, "the daily state backup failed and will be retried");
-                    reported = reported || self.report_failure(&error).await;
+                    if !reported {
+                        reported = self.report_failure(&error).await;
+                    }
                 }
             }
-            let next_check = timeout(POLL_INTERVAL, self.wait_for_key_change(keys));
+
+            let next_check = timeout(POLL_INTERVAL, self.wait_for_key_change(key_revision));
             if stop.run_until_cancelled(next_check).await.is_none() {
                 return;
             }
@@ -131,6 +141,7 @@ impl BackupSource {
             text: format!("the daily state backup failed: {error}"),
             actor: format!("node {}", self.node),
         };
+
         let mut txn = Txn::new();
         if let Err(error) = events::append(&mut txn, &event) {
             warn!(%error, "failed to write an event");
@@ -139,10 +150,12 @@ impl BackupSource {
         self.store.commit(txn).await.is_ok()
     }
 
+    /// Writes the daily backup if it is due, or else an interim one for new keys. Returns its path.
     fn write_if_due(&self, backups: &BackupDir, has_new_keys: bool) -> io::Result<Option<PathBuf>> {
         let now = clock::now();
         let is_daily = backups.is_due(now);
-        if !(is_daily || has_new_keys && backups.is_enabled()) {
+        let needs_interim = has_new_keys && backups.is_enabled();
+        if !is_daily && !needs_interim {
             return Ok(None);
         }
 
@@ -154,6 +167,7 @@ impl BackupSource {
             self.write(contents, &history, &mut |chunk| out.write_all(chunk))?;
             out.flush()
         };
+
         let path = if is_daily {
             backups.add(now, position, write)
         } else {
@@ -185,9 +199,11 @@ impl BackupSource {
     fn capture(&self) -> io::Result<Contents> {
         // Snapshot first: a key is written to its file before any state refers to it.
         let state = self.store.snapshot();
+
         let mut files = BTreeMap::new();
         for name in FILES {
             match fs::read(self.data.join(name)) {
+                // Only the data key must exist.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && name != FILES[0] => {}
                 read => {
                     files.insert(name.to_owned(), read?);

@@ -61,9 +61,11 @@ impl LocalReport {
     async fn files(&self) -> Files {
         let kernel = novacron_host::system::kernel_release();
         let version = format!("NovaCron {}\nLinux {kernel}\n", env!("CARGO_PKG_VERSION"));
+
         let log: Vec<_> =
             self.log.read(&self.node, LOG_BYTES, false).try_collect().await.unwrap_or_default();
         let log = scrub::without_debug_lines(&String::from_utf8_lossy(&log.concat()));
+
         let contents = [version, self.settings.clone(), self.doctor().await, log];
         let scrubbed = contents.map(|text| scrub::without_secrets(&text, &self.secrets));
         FILES.into_iter().map(String::from).zip(scrubbed).collect()
@@ -73,6 +75,7 @@ impl LocalReport {
         // It boots a guest.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
         let _turn = ONE_AT_A_TIME.lock().await;
+
         let mut command = Command::new("/proc/self/exe");
         command.arg0("novacron").args(&self.doctor_arguments).env_remove("NOTIFY_SOCKET");
         match tool::run(command, Kill::OnDrop, Limit::After(DOCTOR_TIMEOUT)).await {
@@ -120,6 +123,7 @@ pub fn local_bundle(local: Arc<LocalReport>) -> ByteStream {
 async fn build(member: &Arc<Member>, local: &LocalReport) -> Result<Vec<u8>> {
     let view = ReplicaClusterApi { member: member.clone() }.view().await;
     let mut files = state_files(&member.peers.snapshot()?, &json!(view));
+
     let report = |other: MemberView| async move {
         let report = if other.number == member.number {
             Ok(local.files().await)
@@ -131,9 +135,11 @@ async fn build(member: &Arc<Member>, local: &LocalReport) -> Result<Vec<u8>> {
             report.unwrap_or_else(|error| [("error.txt".into(), format!("{error}\n"))].into());
         in_node_directory(&other.name, report)
     };
+
     let reports = futures::stream::iter(view.members).map(report);
     let reports: Vec<Files> = reports.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
     files.extend(reports.into_iter().flatten());
+
     pack_in_background(files).await
 }
 
@@ -155,10 +161,13 @@ async fn fetch(member: &Member, node: &str) -> Result<Files> {
             "it answered {status}; it may run an older release"
         )));
     }
+
     let invalid = |error: &dyn std::fmt::Display| Error::unavailable(error.to_string());
     let body = Limited::new(response.into_body(), REPORT_BYTES_MAX).collect().await;
     let body = body.map_err(|error| invalid(&error))?.to_bytes();
     let mut files: Files = serde_json::from_slice(&body).map_err(|error| invalid(&error))?;
+
+    // The names become paths in the archive, and workers are not trusted.
     files.retain(|name, _| FILES.contains(&name.as_str()));
     Ok(files)
 }
@@ -170,6 +179,7 @@ fn state_files(state: &Snapshot, view: &Value) -> Files {
         (kind.name(), specs.count())
     };
     let counts: BTreeMap<&str, usize> = KindId::all().map(count).collect();
+
     let documents = [
         ("cluster.json", view.clone()),
         ("counts.json", json!(counts)),
@@ -180,6 +190,7 @@ fn state_files(state: &Snapshot, view: &Value) -> Files {
             describe::<Pool>(state, |spec| json!({"kind": spec.kind, "shared": spec.shared})),
         ),
     ];
+
     let file = |(name, document): (&str, Value)| {
         (name.to_owned(), scrub::without_secrets(&format!("{document:#}\n"), &[]))
     };
@@ -188,10 +199,12 @@ fn state_files(state: &Snapshot, view: &Value) -> Files {
 
 /// The objects of a kind, without their labels and annotations.
 fn describe<K: Kind>(state: &Snapshot, spec: fn(&K::Spec) -> Value) -> Value {
-    let objects = object::list::<K>(state, None).into_iter();
-    objects
-        .map(|object| json!({"name": object.name(), "spec": spec(&object.spec), "status": object.status}))
-        .collect()
+    let mut documents = Vec::new();
+    for object in object::list::<K>(state, None) {
+        let spec = spec(&object.spec);
+        documents.push(json!({"name": object.name(), "spec": spec, "status": object.status}));
+    }
+    Value::Array(documents)
 }
 
 fn pack(files: &Files) -> std::io::Result<Vec<u8>> {

@@ -47,8 +47,41 @@ pub fn service(settings: Settings) -> Arc<dyn NodeService> {
     })
 }
 
+/// Sends spans in batches until `stop` is cancelled. A batch that fails is kept and sent again.
 async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result<()> {
     let mut batch = recorder::take_unexported(BATCH_SPANS);
+    let exporter = Exporter { client: http_client(&settings)?, url, settings };
+
+    let export = async {
+        let mut backoff = Backoff::new(2 * INTERVAL, BACKOFF_MAX);
+        loop {
+            batch.extend(recorder::take_unexported(BATCH_SPANS - batch.len()));
+            if let Err(error) = exporter.send(&batch).await {
+                if !backoff.has_started() {
+                    tracing::warn!(%error, "cannot export traces; retrying");
+                }
+                tokio::time::sleep(backoff.next_delay()).await;
+                continue;
+            }
+
+            // After a full batch, more spans may be waiting.
+            backoff.reset();
+            let was_full = batch.len() >= BATCH_SPANS;
+            batch.clear();
+            if !was_full {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(export).await;
+
+    batch.extend(recorder::take_unexported(BATCH_SPANS));
+    // Spans that cannot be sent at shutdown are lost.
+    let _ = tokio::time::timeout(FLUSH_TIMEOUT, exporter.send(&batch)).await;
+    Ok(())
+}
+
+fn http_client(settings: &Settings) -> Result<reqwest::Client> {
     let policy = Policy {
         trust: Trust::System,
         proxy: Proxy::Environment,
@@ -60,31 +93,9 @@ async fn run(url: String, settings: Settings, stop: CancellationToken) -> Result
         },
         timeouts: Timeouts { total: Some(REQUEST_TIMEOUT), ..Timeouts::default() },
     };
+
     let client = policy.client_with(Options { user_agent: None, ..Options::default() });
-    let client = client.map_err(|error| Error::internal(error.to_string()))?;
-    let exporter = Exporter { client, url, settings };
-    let export = async {
-        let mut backoff = Backoff::new(2 * INTERVAL, BACKOFF_MAX);
-        loop {
-            batch.extend(recorder::take_unexported(BATCH_SPANS - batch.len()));
-            if let Err(error) = exporter.send(&batch).await {
-                if !backoff.has_started() {
-                    tracing::warn!(%error, "cannot export traces; retrying");
-                }
-                tokio::time::sleep(backoff.next_delay()).await;
-            } else {
-                backoff.reset();
-                if std::mem::take(&mut batch).len() < BATCH_SPANS {
-                    tokio::time::sleep(INTERVAL).await;
-                }
-            }
-        }
-    };
-    stop.run_until_cancelled(export).await;
-    batch.extend(recorder::take_unexported(BATCH_SPANS));
-    // Spans that cannot be sent at shutdown are lost.
-    let _ = tokio::time::timeout(FLUSH_TIMEOUT, exporter.send(&batch)).await;
-    Ok(())
+    client.map_err(|error| Error::internal(error.to_string()))
 }
 
 /// The configured headers may hold a key, which no other host must receive.
@@ -110,15 +121,18 @@ impl Exporter {
         if batch.is_empty() {
             return Ok(());
         }
+
         let mut request =
             self.client.post(&self.url).header(CONTENT_TYPE, "application/x-protobuf");
         for (name, value) in &self.settings.headers {
             request = request.header(name.as_str(), value.as_str());
         }
+
         let response = request.body(encode(batch)).send().await;
         let response =
             response.map_err(|error| Error::unavailable(error.without_url().to_string()))?;
         let status = response.status();
+
         // OTLP allows a retry only after these statuses.
         if matches!(status.as_u16(), 429 | 502..=504) {
             return Err(Error::unavailable(format!("the collector returned {status}")));
@@ -138,6 +152,7 @@ fn encode(batch: &[Finished]) -> Vec<u8> {
     ];
     let scope = InstrumentationScope { name: "novacron".to_owned(), ..Default::default() };
     let spans = batch.iter().map(convert).collect();
+
     let resource_spans = vec![ResourceSpans {
         resource: Some(Resource { attributes, ..Default::default() }),
         scope_spans: vec![ScopeSpans { scope: Some(scope), spans, ..Default::default() }],
@@ -151,6 +166,7 @@ fn convert((trace, span): &Finished) -> Span {
     let is_request = span.attributes.contains_key(HTTP_STATUS);
     let kind = if is_request { SpanKind::Server } else { SpanKind::Internal };
     let start = span.start_micros.saturating_mul(1000);
+
     Span {
         trace_id: trace.to_be_bytes().to_vec(),
         span_id: id(&span.id),

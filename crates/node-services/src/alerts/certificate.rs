@@ -11,13 +11,19 @@ pub(super) fn certificate_expiry(served: &ServedCertificate) -> Option<Time> {
 /// Reads `notAfter` from an X.509 certificate (RFC 5280, section 4.1).
 fn not_after(der: &[u8]) -> Option<Time> {
     const VERSION_TAG: u8 = 0xa0;
-    let mut fields = split_element(split_element(der)?.0)?.0;
+    let (certificate, _) = split_element(der)?;
+    let (mut fields, _) = split_element(certificate)?;
+
     // The serial number, the signature algorithm and the issuer precede the validity.
     for _ in 0..3 + usize::from(fields.first() == Some(&VERSION_TAG)) {
         fields = split_element(fields)?.1;
     }
-    let after_start = split_element(split_element(fields)?.0)?.1;
-    let text = std::str::from_utf8(split_element(after_start)?.0).ok()?;
+    let (validity, _) = split_element(fields)?;
+    let (_, after_start) = split_element(validity)?;
+    let (end, _) = split_element(after_start)?;
+    let text = std::str::from_utf8(end).ok()?;
+
+    // The short form, YYMMDDHHMMSSZ, covers the years 1950 to 2049.
     let century = match text.len() {
         13 if text < "50" => "20",
         13 => "19",

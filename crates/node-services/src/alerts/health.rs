@@ -18,10 +18,11 @@ pub struct FailingDisks(pub Arc<HostDirectory>);
 #[async_trait]
 impl AlertSource for FailingDisks {
     async fn findings(&self) -> Result<Vec<Finding>> {
-        let hosts = self.0.current().await;
-        let disks =
-            hosts.iter().flat_map(|(node, facts)| facts.disks.iter().map(move |disk| (node, disk)));
-        Ok(disks.filter_map(|(node, disk)| disk_finding(node, disk)).collect())
+        let mut findings = Vec::new();
+        for (node, facts) in self.0.current().await {
+            findings.extend(facts.disks.iter().filter_map(|disk| disk_finding(&node, disk)));
+        }
+        Ok(findings)
     }
 }
 
@@ -86,7 +87,9 @@ pub struct ClockSkew(pub Arc<HostDirectory>);
 #[async_trait]
 impl AlertSource for ClockSkew {
     async fn findings(&self) -> Result<Vec<Finding>> {
+        // Asking for the facts also measures the clocks.
         self.0.current().await;
+
         let finding = |(node, offset): (String, i64)| {
             let direction = if offset > 0 { "ahead of" } else { "behind" };
             let seconds = seconds(offset).abs();
@@ -95,6 +98,7 @@ impl AlertSource for ClockSkew {
             );
             Finding::new(summary).label("node", node)
         };
+
         let offsets = from_median(self.0.clock_offsets()).into_iter();
         Ok(offsets.filter(|(_, offset)| offset.unsigned_abs() > SKEW_MAX_MS).map(finding).collect())
     }
@@ -121,6 +125,7 @@ fn from_median(mut offsets: Vec<(String, i64)>) -> Vec<(String, i64)> {
     let middle = [offsets.len().saturating_sub(1) / 2, offsets.len() / 2];
     let candidates = middle.into_iter().filter_map(|index| Some(offsets.get(index)?.1));
     let median = candidates.min_by_key(|offset| offset.unsigned_abs()).unwrap_or(0);
+
     offsets.into_iter().map(|(node, offset)| (node, offset.saturating_sub(median))).collect()
 }
 

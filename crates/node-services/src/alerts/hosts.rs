@@ -102,6 +102,7 @@ impl LocalHost {
         }
     }
 
+    /// Records the series of this host's disks, RAID arrays and NICs.
     fn collect_health(&self, out: &mut Scrape) {
         let node = recorder::node();
         let disks = self.disks.borrow().clone();
@@ -122,8 +123,8 @@ impl LocalHost {
                 ),
                 ("novacron_node_disk_media_errors", disk.media_errors.map(float)),
             ];
-            for (name, value) in values.into_iter().filter_map(|(name, value)| Some((name, value?)))
-            {
+            for (name, value) in values {
+                let Some(value) = value else { continue };
                 out.record(name, &[("node", node), ("device", &disk.device)], value);
             }
         }
@@ -222,12 +223,14 @@ impl HostDirectory {
         clocks.insert(node.to_owned(), (Instant::now(), offset));
     }
 
+    /// The facts of each member, after asking again for those that are due.
     pub(super) async fn current(&self) -> Vec<(String, Facts)> {
         let state = self.member.peers.snapshot();
         let members =
             state.map(|state| object::list::<MemberKind>(&state, None)).unwrap_or_default();
         let mut known = self.known.lock().await;
         known.retain(|name, _| members.iter().any(|member| member.name() == name));
+
         let mut requests = Vec::new();
         for member in &members {
             let entry = known.get(member.name());
@@ -235,6 +238,7 @@ impl HostDirectory {
                 requests.push(self.refresh(member, entry.map(|(_, facts)| facts.clone())));
             }
         }
+
         for (name, facts) in join_all(requests).await {
             known.insert(name, (Instant::now(), facts));
         }
@@ -247,12 +251,16 @@ impl HostDirectory {
             self.set_clock_offset(&name, 0);
             return (name, self.local.facts());
         }
+
         let (reported, resolved) = tokio::join!(
             tokio::time::timeout(REQUEST_TIMEOUT, self.fetch(&name)),
             tokio::time::timeout(REQUEST_TIMEOUT, tokio::net::lookup_host(&member.spec.address)),
         );
+
+        // A member that does not respond keeps its facts, except the results of its probes.
         let old = old.map(|old| Facts { failed_paths: Vec::new(), ..old });
         let mut facts = reported.ok().flatten().or(old).unwrap_or_default();
+
         // The advertised address may belong to a NAT gateway, and is known without a response.
         if let Ok(Ok(advertised)) = resolved {
             facts.addresses.extend(advertised.map(|address| address.ip()));
@@ -269,7 +277,11 @@ impl HostDirectory {
         let body = Limited::new(response.into_body(), FACTS_BYTES_MAX).collect().await.ok()?;
         let received = clock::now();
         let facts: Facts = serde_json::from_slice(&body.to_bytes()).ok()?;
-        if let Some(time) = facts.time.filter(|_| received.since(sent) <= ROUND_TRIP_MAX_MS) {
+
+        // The member is assumed to have read its clock halfway through the round trip.
+        if let Some(time) = facts.time
+            && received.since(sent) <= ROUND_TRIP_MAX_MS
+        {
             self.set_clock_offset(node, time.0.saturating_sub(sent.0.midpoint(received.0)));
         }
         Some(facts)

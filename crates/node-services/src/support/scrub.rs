@@ -20,15 +20,19 @@ pub(super) fn without_secrets(text: &str, secrets: &[String]) -> String {
         let end = after.find(|end: char| end.is_whitespace() || end == '"').unwrap_or(after.len());
         let (location, tail) = after.split_at(end);
         let authority = location.split(['/', '?', '#']).next().unwrap_or_default();
+
         // With an `@` further on, what looks like the host may be the start of a password.
         let is_ambiguous = location[authority.len()..].contains('@');
         let host =
             if is_ambiguous { HIDDEN } else { authority.rsplit('@').next().unwrap_or_default() };
+
+        // In quoted text, a final backslash escapes the quote after the URL.
         let escape = if location.ends_with('\\') && !host.ends_with('\\') { "\\" } else { "" };
         kept.extend([before, "://", host, escape]);
         rest = tail;
     }
     kept.push_str(rest);
+
     let secrets = secrets.iter().filter(|secret| secret.len() >= SECRET_LENGTH_MIN);
     secrets.fold(kept, |text, secret| text.replace(secret, HIDDEN))
 }
