@@ -29,12 +29,16 @@ impl DataDir {
             .mode(0o700)
             .create(path)
             .with_context(|| format!("cannot create the data directory {}", path.display()))?;
+
         let cannot_write = || format!("cannot write in the data directory {}", path.display());
         let lock_path = path.join("lock");
+
+        // Only a new directory is marked: an unmarked one keeps the defaults of release 0.2.
         if !lock_path.exists() && !path.join("store").exists() {
             let version = concat!(env!("CARGO_PKG_VERSION"), "\n");
             fs::write(path.join(CREATOR_FILE), version).with_context(cannot_write)?;
         }
+
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)

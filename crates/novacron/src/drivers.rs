@@ -55,7 +55,8 @@ pub fn qemu_config(config: &Config, data: &DataDir) -> QemuConfig {
     }
 }
 
-/// Fails if QEMU is enabled, unusable, and the only driver. Other problems become `remarks`.
+/// Opens the container drivers and QEMU. Fails if QEMU is enabled, unusable, and the only driver.
+/// Other problems become `remarks`.
 pub async fn open(
     config: &Config,
     data: &DataDir,
@@ -63,12 +64,14 @@ pub async fn open(
 ) -> Result<HostDrivers> {
     let qemu = Arc::new(MissingDriver::new(Driver::Qemu));
     let mut drivers = HostDrivers { qemu, others: Vec::new(), guest_user: None };
+
     drivers.others.extend(open_containers(&config.containers, data, remarks).await?);
     if !drivers.others.is_empty() {
         // Without QEMU, the firewall need not treat root as a guest, which would block the
         // connections of load balancers to managed networks.
         drivers.guest_user = Some(|_| SLIRP_GROUP);
     }
+
     if !config.qemu.enabled {
         return Ok(drivers);
     }
@@ -100,6 +103,7 @@ async fn open_containers(
     let engines = engines(settings, data.path());
     let is_root = rustix::process::geteuid().is_root();
     ensure!(is_root || engines.is_empty(), "[containers] needs a daemon that runs as root");
+
     let mut drivers: Vec<Arc<dyn Hypervisor>> = Vec::new();
     for engine in engines {
         remarks.extend(user_namespace_warning(&*engine).await);
@@ -137,6 +141,7 @@ pub async fn update_findings(config: &Config, data: &Path, findings: &mut Vec<Fi
     if !config.qemu.enabled {
         findings.retain(|finding| !QEMU_CHECKS.contains(&finding.check));
     }
+
     let engines = engines(&config.containers, data);
     for engine in &engines {
         let (verdict, sentence, todo) = match engine.version().await {
@@ -144,6 +149,7 @@ pub async fn update_findings(config: &Config, data: &Path, findings: &mut Vec<Fi
             Err(error) => (Verdict::Fail, error.message, error.hint),
         };
         findings.push(Finding { check: engine.driver().as_str(), verdict, sentence, todo });
+
         if let Some(sentence) = user_namespace_warning(&**engine).await {
             let todo = Some(
                 "set `user_namespaces = true` for containerd, or Docker's `userns-remap`".into(),
@@ -151,6 +157,7 @@ pub async fn update_findings(config: &Config, data: &Path, findings: &mut Vec<Fi
             findings.push(Finding { check: "containers", verdict: Verdict::Warn, sentence, todo });
         }
     }
+
     let programs =
         [("slirp4netns", "slirp4netns", "user networks"), ("mke2fs", "e2fsprogs", "volumes")];
     for (program, package, feature) in programs {

@@ -40,8 +40,11 @@ impl Settings {
 
     pub fn check(&self) -> Result<()> {
         let Some(subnet) = self.default_subnet else { return Ok(()) };
-        let (kind, subnet) = (NetworkKind::Managed, Some(subnet));
-        let spec = NetworkSpec { kind, subnet, ..NetworkSpec::default() };
+        let spec = NetworkSpec {
+            kind: NetworkKind::Managed,
+            subnet: Some(subnet),
+            ..NetworkSpec::default()
+        };
         spec.check().context("[network] default_subnet")
     }
 }
@@ -69,13 +72,15 @@ pub fn driver(
 ) -> LinuxNetworks {
     let can_filter = LinuxNetworks::can_filter();
     let block_loopback = !config.network.allow_loopback;
-    if block_loopback && !(can_filter && guest_user.is_some()) {
+    let can_block = can_filter && guest_user.is_some();
+    if block_loopback && !can_block {
         remarks.push(
             "guests on user networks can reach this node's loopback addresses: blocking that needs \
              root, nft and a dedicated user for each guest"
                 .to_owned(),
         );
     }
+
     let options = HostOptions {
         guest_user,
         block_loopback: block_loopback && can_filter,
@@ -92,7 +97,9 @@ pub async fn create_default(settings: &Settings, store: &dyn Store) -> Result<()
         tracing::info!(%error, "the default network is the user-mode network");
         return Ok(());
     }
-    let (state, mut fresh_uid) = (store.snapshot(), identity::fresh_uid);
+
+    let state = store.snapshot();
+    let mut fresh_uid = identity::fresh_uid;
     let txn =
         novacron_control::network::default::create(&state, clock::now(), subnet, &mut fresh_uid)?;
     store.commit(txn).await.map(drop).context("cannot create the default network")
@@ -103,23 +110,28 @@ pub fn findings(config: &Config, data_dir: &Path) -> Vec<Finding> {
     let ok = |check, sentence, todo| Finding { check, verdict: Verdict::Ok, sentence, todo };
     let warning = |check, sentence, todo| Finding { check, verdict: Verdict::Warn, sentence, todo };
     let mut findings = Vec::new();
+
     let port = config.cluster.listen.port();
     for closed in Firewall::active().into_iter().filter(|firewall| !firewall.names_port(port)) {
         let sentence =
             format!("{} is active; before other nodes join, open the cluster port", closed.name());
         findings.push(ok("firewall", sentence, Some(closed.open_port_command(port))));
     }
+
     // Encryption is optional, so its absence is no warning.
     findings.push(match check_wireguard() {
         Ok(()) => ok("wireguard", "an encrypted overlay is available".to_owned(), None),
         Err(error) => ok("wireguard", error.message, error.hint),
     });
+
     if let Err(error) = LinuxNetworks::check_requirements() {
         findings.push(warning("networks", error.message, error.hint));
         return findings;
     }
+
     let obstacles = firewall::find_obstacles(config.network.manages_firewall(data_dir)).into_iter();
     findings.extend(obstacles.map(|found| warning("firewall", found.problem, Some(found.advice))));
+
     let overlap = config.network.default_subnet.and_then(|subnet| {
         let other = host_networks().into_iter().find(|other| other.overlaps(subnet))?;
         Some(format!("default_subnet {subnet} overlaps this host's network {other}"))

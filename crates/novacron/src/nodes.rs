@@ -34,22 +34,28 @@ pub async fn start_agent(
     let mut host = host_facts(Hardware::probe());
     host.ports = Some(crate::network::host_port_policy(config, data.path()));
     host.data_network = config.cluster.data_network;
-    host.trusted_network = host.data_network.filter(|_| config.cluster.trust_data_network);
+    if config.cluster.trust_data_network {
+        host.trusted_network = host.data_network;
+    }
+
     let drivers = if config.xen.enabled {
         crate::xen::open(data, &mut host).await?
     } else {
         crate::drivers::open(config, data, &mut host.remarks).await?
     };
+
     // These remarks are about QEMU's user networks.
     let mut remarks = Vec::new();
     let network = crate::network::driver(config, data, drivers.guest_user, &mut remarks);
     if drivers.qemu.is_enabled() {
         host.remarks.extend(remarks);
     }
+
     let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)
         .with_catalogue(config.images.catalogue());
+
     let agent = AgentConfig {
         node,
         hypervisor: drivers.qemu,
@@ -92,7 +98,8 @@ fn lease_config(
     data: &DataDir,
     lessor: Arc<dyn LeaseClient>,
 ) -> Result<LeaseConfig> {
-    let (dir, reset) = (data.path().join("keeper"), config.ha.reset);
+    let dir = data.path().join("keeper");
+    let reset = config.ha.reset;
     let watchdog_dir = dir.clone();
     let process =
         ProcessWatchdog::open(&dir, move |number| watchdog::start(&watchdog_dir, number, reset))?;
@@ -108,6 +115,7 @@ fn host_facts(hardware: Hardware) -> HostFacts {
     if !rustix::process::geteuid().is_root() {
         remarks.push("runs without root: guests share this user's privileges".to_owned());
     }
+
     HostFacts {
         hostname: hardware.hostname,
         boot_id: hardware.boot_id,

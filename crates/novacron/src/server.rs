@@ -112,17 +112,21 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     result
 }
 
+/// Serves, stops everything in order, and restarts the process if its role or name has changed.
 async fn run_node(node: &mut Node, args: &Args) -> Result<()> {
     let mut supervisor = Supervisor::new(node.shutdown.clone());
     let served = Box::pin(node.serve(args, &mut supervisor)).await;
+
     node.stop_agents().await;
     if !matches!(served, Ok(Exit::Restart)) {
         node.shutdown.cancel();
     }
     let stopped = supervisor.stop().await;
+
     // A store failure is reported first, because it causes the other errors.
     node.role.close().await?;
     stopped?;
+
     // A signal that arrives while a promoted worker stops takes precedence over the restart.
     if served? == Exit::Restart && !node.shutdown.is_cancelled() {
         return Err(process::reexec());
@@ -135,22 +139,27 @@ impl Node {
     async fn open(args: &Args, globals: &Globals) -> Result<Self> {
         let config = settings(args)?;
         let log = logging::start(&config.log)?;
+
         process::raise_file_limit();
         // Keep new files private: other users, including the guests' users, must not read them.
         umask(Mode::RWXG | Mode::RWXO);
         tokio::spawn(allocator::trim_periodically());
         let signalled = process::shutdown_on_signal()?;
+
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
         let status = NodeStatus::new(data.path().join(STOP_REASON_FILE));
         state::restore::finish(data.path())?;
+
         // Before the cluster is needed: an interrupted change may have cut this node off.
         if let Err(error) = HostUplinks::new(data.path()).restore().await {
             tracing::warn!(%error, "cannot restore the uplinks");
         }
+
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
         role.peers().set_node(role.agent_deps().node);
         let shutdown = role.shutdown_after(signalled);
+
         let settings = config.metrics.settings();
         let metrics = NodeMetrics::open(settings, data.path(), role.store(), role.member())?;
         Ok(Self {
@@ -175,6 +184,7 @@ impl Node {
     async fn serve(&mut self, args: &Args, supervisor: &mut Supervisor) -> Result<Exit> {
         services::start(Stage::StoreOpen, self, supervisor)?;
         self.open_replica_files().await?;
+
         let mut standby = None;
         let sync = Box::pin(self.sync(args, &mut standby));
         let Some(synced) = self.shutdown.run_until_cancelled(sync).await else {
@@ -183,16 +193,20 @@ impl Node {
         if synced? == SyncOutcome::NameRecovered {
             return Ok(Exit::Restart);
         }
+
         self.status.set_synced();
         services::start(Stage::Synced, self, supervisor)?;
         self.agents = self.start_agents().await?;
         services::start(Stage::AgentsStarted, self, supervisor)?;
+
+        // The standby API holds the addresses that the real one needs.
         if let Some(standby) = standby {
             standby.shutdown().await;
         }
         let server = api::start(self).await?;
         api::announce(&server);
         notify::ready();
+
         let promotion = Box::pin(self.role.run_until_promoted());
         let exit = if self.shutdown.run_until_cancelled(promotion).await.is_some() {
             info!("restarting as a replica; guests keep running");
@@ -221,6 +235,7 @@ impl Node {
     async fn open_replica_files(&mut self) -> Result<()> {
         let Role::Replica { store, .. } = &self.role else { return Ok(()) };
         self.backup_dir = Some(state::daily_backups(&self.config, self.data.path())?);
+
         let retention = self.config.history.retention();
         let database = history::open(self.data.path()).await?;
         self.history = database
@@ -228,26 +243,24 @@ impl Node {
         Ok(())
     }
 
+    /// Starts this host's agent, or those of the simulated hosts. A witness has none.
     async fn start_agents(&self) -> Result<Vec<AgentHandle>> {
         let store = self.role.store();
         let connector = crate::services::hypervisors::for_agent(&self.role);
+
         // A worker cannot create its `Node` object; the replica that it connects to does that.
         if let Role::Replica { member, .. } = &self.role {
             if let Some(count) = self.simulated_hosts {
-                return nodes::start_simulated(
-                    count,
-                    &self.config,
-                    member.keyring(),
-                    connector,
-                    &store,
-                )
-                .await;
+                let keys = member.keyring();
+                return nodes::start_simulated(count, &self.config, keys, connector, &store).await;
             }
+
             if member.is_witness()? {
                 return Ok(Vec::new());
             }
             register_node(&*store, &member.name).await?;
         }
+
         let deps = self.role.agent_deps();
         let agent = nodes::start_agent(&self.config, &self.data, deps, connector, &store).await?;
         self.role.peer_services().serve_agent(agent.clone());
@@ -263,8 +276,11 @@ impl Node {
     }
 
     pub fn backup_source(&self) -> BackupSource {
-        let (store, data) = (self.role.store(), self.data.path().to_owned());
-        BackupSource { store, data, node: self.first_agent_name() }
+        BackupSource {
+            store: self.role.store(),
+            data: self.data.path().to_owned(),
+            node: self.first_agent_name(),
+        }
     }
 
     /// The node name that this server reports as its own; empty on a witness.
@@ -284,6 +300,7 @@ fn settings(args: &Args) -> Result<Config> {
     }
     config.cluster.advertise = args.advertise.clone().or(config.cluster.advertise);
     config.name = args.name.clone().or(config.name);
+
     if config.cluster.data_network.is_some() && !config.cluster.listen.ip().is_unspecified() {
         bail!("[cluster] data_network needs a cluster port on all addresses, such as 0.0.0.0:7601");
     }

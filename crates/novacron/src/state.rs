@@ -46,20 +46,24 @@ pub async fn open_store(
         }
         Err(error) => Err(error),
     };
+
     let error = match opened {
         Ok(opened) => return Ok(opened),
         Err(error) => error,
     };
     let damaged = error.is_loss();
-    let failed = anyhow::Error::new(error);
+    let failure = anyhow::Error::new(error);
     if !damaged {
-        return Err(failed);
+        return Err(failure);
     }
+
     let backups = daily_backups(config, data.path())?;
     let newest = tokio::task::spawn_blocking(move || backups.newest()).await?;
-    let Some(newest) = newest else { return Err(failed) };
-    let (newest, data) = (newest.display(), data.path().display());
-    Err(failed.context(format!(
+    let Some(newest) = newest else { return Err(failure) };
+
+    let newest = newest.display();
+    let data = data.path().display();
+    Err(failure.context(format!(
         "the store cannot be opened; restore the newest backup with `novacron state restore \
          {newest} --data-dir {data} --replace`, which keeps the damaged store aside"
     )))
@@ -76,9 +80,12 @@ async fn back_up_before_upgrade(
         Ok(Some(format)) => format,
         Err(error) => return Ok(Err(error)),
     };
-    let (dir, key) = (dir.to_owned(), data.path().join("data.key"));
+
+    let dir = dir.to_owned();
+    let key = data.path().join("data.key");
     let backup_dir = backup_path(config, data.path())?;
     let name = format!("store-format-{format}");
+
     let copying = move || upgrade::copy(&dir, &key, &backup_dir, &name);
     let copy = tokio::task::spawn_blocking(copying).await?;
     let copy = copy.context("cannot back up the store before upgrading it; nothing was changed")?;

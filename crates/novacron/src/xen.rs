@@ -26,6 +26,7 @@ pub async fn open(data: &DataDir, host: &mut HostFacts) -> Result<HostDrivers> {
     let xen = opened.map_err(|error| anyhow!(error.with_hint()))?;
     (host.cpus, host.memory) = xen.capacity();
     host.cells.clear();
+
     let qemu = Arc::new(MissingDriver::new(Driver::Qemu));
     Ok(HostDrivers { qemu, others: vec![Arc::new(xen)], guest_user: None })
 }
@@ -35,6 +36,7 @@ pub async fn update_findings(settings: &Settings, findings: &mut Vec<Finding>) {
     if !settings.enabled {
         return;
     }
+
     // The check of Xen also covers the privileges.
     findings.retain(|finding| !QEMU_CHECKS.contains(&finding.check) && finding.check != "rights");
     let (verdict, sentence, todo) = match novacron_driver_xen::check_host().await {

@@ -15,13 +15,16 @@ use super::{Node, Role};
 
 /// Serves the API to clients and to other members.
 pub async fn start(node: &Node) -> Result<ServerHandle> {
-    let (store, catalogue) = (node.role.store(), node.config.images.catalogue());
+    let store = node.role.store();
+    let catalogue = node.config.images.catalogue();
     let agents = LocalAgents::new(&node.agents, store.clone(), catalogue, node.log.clone());
     let config = role_config(node);
     let readiness = config.readiness.clone();
+
     let server = novacron_api::serve(config, store, agents)
         .await
         .with_context(|| format!("cannot serve on {}", node.config.api.listen))?;
+
     node.role.peer_services().serve_api(server.member_api());
     readiness.set(true);
     Ok(server)
@@ -44,9 +47,11 @@ pub async fn start_standby(node: &Node) -> Result<StandbyServer> {
 fn role_config(node: &Node) -> ApiConfig {
     match &node.role {
         Role::Replica { member, store } => {
-            let (monitored, source) = (store.clone(), node.backup_source());
+            let raft_store = store.clone();
+            let backup_source = node.backup_source();
             let report = crate::services::support::local_report(node);
             let collector = member.clone();
+
             ApiConfig {
                 support_bundle: Arc::new(move || {
                     Ok(support::bundle(collector.clone(), report.clone()))
@@ -56,10 +61,10 @@ fn role_config(node: &Node) -> ApiConfig {
                     Box::pin(discover_luns(portals, chap))
                 }),
                 store_space: Arc::new(move || {
-                    let health = monitored.health();
+                    let health = raft_store.health();
                     (Bytes(health.free_bytes), health.full)
                 }),
-                backup: Arc::new(move || source.stream()),
+                backup: Arc::new(move || backup_source.stream()),
                 cluster: Arc::new(ReplicaClusterApi { member: member.clone() }),
                 cluster_ca: Some(member.clone()),
                 sources: crate::services::hypervisors::for_api(&node.role),
@@ -84,6 +89,7 @@ fn base_config(node: &Node, keys: Option<Arc<dyn Keys>>) -> ApiConfig {
     let config = &node.config;
     let tls = config.tls.cert.clone().zip(config.tls.key.clone());
     let local_nodes = node.agents.iter().map(|agent| agent.node().to_owned()).collect();
+
     ApiConfig {
         listen: vec![config.api.listen],
         hosts: config.api.hosts.clone(),

@@ -52,6 +52,7 @@ impl Role {
         if let Some(invitation) = &args.join {
             novacron_cluster::join(&cluster, data.path(), invitation).await?;
         }
+
         let membership = Membership::load(&cluster, data.path())?;
         if !membership.worker {
             let member = || Ok(Member::new(&cluster, data.path(), membership)?);
@@ -59,6 +60,7 @@ impl Role {
             member.serve_from(store.clone());
             return Ok(Self::Replica { member, store });
         }
+
         if args.sim.is_some() {
             bail!("--sim cannot be used: this node is a worker of an existing cluster");
         }
@@ -66,6 +68,7 @@ impl Role {
         let guests = Box::new(move || guest_uids(&path));
         let worker = Worker::open(&cluster, data.path(), &membership, guests)?;
         worker.listen().await?;
+
         let store = RemoteStore::new(worker.link.clone());
         worker.peers.set_store(store.clone());
         Ok(Self::Worker { worker, store })
@@ -96,7 +99,10 @@ impl Role {
     pub fn shutdown_after(&self, requested: CancellationToken) -> CancellationToken {
         let Self::Replica { member, store } = self else { return requested };
         let shutdown = CancellationToken::new();
-        let (node, store, trigger) = (member.name.clone(), store.clone(), shutdown.clone());
+        let node = member.name.clone();
+        let store = store.clone();
+        let trigger = shutdown.clone();
+
         tokio::spawn(async move {
             requested.cancelled().await;
             if let Err(error) = planned_restart::before_stop(&store, &node).await {
@@ -129,6 +135,7 @@ impl Role {
                 store.close();
             }
         }
+
         match failure {
             Some(reason) => bail!("{reason}; stopping because this node's state may be stale"),
             None => Ok(()),
@@ -190,27 +197,33 @@ async fn sync_replica(
 ) -> Result<SyncOutcome> {
     let data = node.data.path();
     let listens = force_listen || member.has_others()?;
+
     // Old members of a restored state may still connect, with their own cluster's higher terms.
     if listens && !Membership::is_marked_restored(data)? {
         member.listen().await?;
     }
+
     while !store.catch_up().await {
         tokio::time::sleep(LEADER_RETRY_DELAY).await;
     }
+
+    let is_founder = member.number == 1;
     let is_new = store.snapshot().scan("project/", "").next().is_none();
     bootstrap(store).await?;
-    if is_new && member.number == 1 {
+    if is_new && is_founder {
         crate::network::create_default(&node.config.network, store).await?;
     }
     member.adopt_restored_state(data).await?;
-    if member.peers.member(member.number).is_none()
-        && was_assigned(&store.snapshot(), member.number)
-    {
+
+    let was_removed = member.peers.member(member.number).is_none()
+        && was_assigned(&store.snapshot(), member.number);
+    if was_removed {
         // The node was removed, but Raft may still need its vote to complete that. The check-in
         // service then stops the daemon.
         return std::future::pending().await;
     }
-    let is_founder = member.number == 1;
+
+    // A founder without a configured name is named after its host, which may have been renamed.
     if let Some(listed) = member.peers.member(member.number)
         && listed.name() != member.name.as_str()
         && is_founder
@@ -220,14 +233,17 @@ async fn sync_replica(
         info!(name = listed.name(), "the host name has changed; the node keeps its name");
         return Ok(SyncOutcome::NameRecovered);
     }
+
     if listens {
         member.listen().await?;
     }
     // A node that has just joined is a member before its replica shows that.
     member.register().await?;
+
     if let Err(error) = planned_restart::after_start(store, &member.name).await {
         warn!(%error, "HA stays suspended until the time for this restart has run out");
     }
+
     // The node must start on a full disk too; the name is then recovered from the state.
     if is_founder && let Err(error) = Membership::save_founder_name(data, &member.name) {
         warn!(%error, "cannot store the node's name");
@@ -243,6 +259,7 @@ async fn bootstrap(store: &dyn Store) -> Result<()> {
         if txn.is_empty() {
             return Ok(());
         }
+
         match store.commit(txn).await {
             Ok(_) => return Ok(()),
             Err(CommitError::Precondition { .. }) => {}

@@ -27,9 +27,11 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));
     };
+
     node.metrics.register(Arc::new(AlertSeries::new(store.clone())));
     let hosts = Arc::new(HostDirectory::new(member.clone(), host.clone()));
     node.metrics.register(Arc::new(ClockSkew(hosts.clone())));
+
     let settings = &node.config.alerts;
     let alerting = Alerting {
         store: store.clone(),
@@ -53,6 +55,7 @@ fn sources(node: &Node, hosts: &Arc<HostDirectory>) -> Sources {
     sources.insert("disk-unavailable", Arc::new(UnavailableDisks(hosts.clone())));
     sources.insert("network-down", Arc::new(DeadNetworks(hosts.clone())));
     sources.insert("clock-skew", Arc::new(ClockSkew(hosts.clone())));
+
     if let Role::Replica { member, .. } = &node.role {
         let quorum = QuorumAtRisk(ReplicaClusterApi { member: member.clone() });
         sources.insert("quorum-at-risk", Arc::new(quorum));

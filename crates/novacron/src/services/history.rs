@@ -26,6 +26,7 @@ pub fn mirror_service(node: &Node) -> Option<Arc<dyn NodeService>> {
     if let Some(warning) = novacron_history::tls_warning(&url) {
         warn!("{warning}");
     }
+
     let mirror = HistoryMirror {
         store: store.clone(),
         clock: member.leases.clock(),

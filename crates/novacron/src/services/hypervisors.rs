@@ -81,9 +81,11 @@ impl Sources for ApiSources {
 }
 
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
-    let (connector, deps) = (connector(&node.role)?, node.role.agent_deps());
+    let connector = connector(&node.role)?;
+    let deps = node.role.agent_deps();
     let metrics = Arc::new(RemoteMetrics::default());
     node.metrics.register(metrics.clone());
+
     let hypervisors = RemoteHypervisors {
         node: deps.node,
         store: node.role.store(),

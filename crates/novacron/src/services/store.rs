@@ -9,7 +9,8 @@ use crate::server::{Node, Role};
 /// Shuts the daemon down when its replica fails. [`Role::close`] reports the cause.
 pub fn failure_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { store, .. } = &node.role else { return None };
-    let (name, state) = ("store-monitor", (store.clone(), node.shutdown.clone()));
+    let name = "store-monitor";
+    let state = (store.clone(), node.shutdown.clone());
     Some(from_fn(name, OnFailure::StopDaemon, state, |(store, shutdown), stop| async move {
         if stop.run_until_cancelled(store.failed()).await.is_some() {
             shutdown.cancel();

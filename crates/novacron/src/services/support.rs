@@ -25,11 +25,13 @@ pub fn local_report(node: &Node) -> Arc<LocalReport> {
         [&mut host.update_command, &mut host.reboot_command, &mut host.power_off_command];
     commands.into_iter().flatten().for_each(|command| HIDDEN.clone_into(command));
     let headers = [&node.config.metrics.remote_headers, &node.config.tracing.headers];
+
     let mut doctor_arguments: Vec<OsString> =
         vec!["doctor".into(), "--data-dir".into(), node.data.path().into()];
     if let Some(file) = &node.config_file {
         doctor_arguments.extend(["--config".into(), file.into()]);
     }
+
     Arc::new(LocalReport {
         node: node.role.agent_deps().node.to_string(),
         settings: toml::to_string(&settings).unwrap_or_default(),

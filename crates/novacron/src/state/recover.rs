@@ -16,6 +16,7 @@ use super::restore;
 use crate::config::Config;
 use crate::data_dir::{self, DataDir};
 
+/// Replaces the store with one in which this node is the only voter, after a confirmation.
 pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     let config = Config::read(args.config.as_deref())?;
     let path = std::path::absolute(config.data_dir(globals))?;
@@ -25,18 +26,22 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     if !path.join("store").exists() {
         bail!("{} holds no state: recover on a machine that was a member", path.display());
     }
+
     let data = DataDir::open(&path)?;
     restore::finish(data.path())?;
+
     let membership = Membership::load(&config.cluster_config(), data.path())?;
     let survivor = Survivor::read(&path.join("store"))?;
     if *survivor.voters() == BTreeSet::from([membership.number]) {
         bail!("node \"{}\" is already the only voter; just start it", membership.name);
     }
+
     let state = survivor.snapshot();
     let members = object::list::<Member>(&state, None);
     let Some(listed) = members.iter().find(|member| member.spec.number == membership.number) else {
         bail!("node \"{}\" is no longer a member", membership.name);
     };
+
     let others: Vec<&str> =
         members.iter().map(Object::name).filter(|other| *other != listed.name()).collect();
     let others = others.join(", ");
@@ -48,6 +53,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     );
     let confirmed = novacron_cli::confirm("Are most voters permanently lost?", args.yes);
     confirmed.map_err(|failure| anyhow!("{failure}"))?;
+
     let first_txn = member::recover(&state, clock::now(), listed.name())?;
     let replaced = restore::replace(&path, |staging| {
         let store = staging.join("new/store");
@@ -56,6 +62,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
         survivor.create_store(&store, &options, &first_txn)?;
         Ok(file::sync(&staging.join("new"))?)
     })?;
+
     if let Some(replaced) = replaced {
         println!("the former store is in {}", replaced.display());
     }

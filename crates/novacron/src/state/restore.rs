@@ -43,9 +43,12 @@ pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
         bail!("a novacron server is using {}; stop it first", path.display());
     }
     check_empty(&path, args.replace)?;
+
+    // Checked again under the lock, since finishing an interrupted restore may bring a state back.
     let data = DataDir::open(&path)?;
     finish(data.path())?;
     check_empty(&path, args.replace)?;
+
     let replaced = replace(&path, |staging| prepare(&backup, staging))?;
     print_summary(&backup, &path, replaced.as_deref(), &config);
     print_newer_backups(&backup, &args.file, &path, &config);
@@ -79,6 +82,7 @@ fn print_newer_backups(restored: &Backup, file: &Path, data: &Path, config: &Con
             println!("a newer backup exists: {} from {}{origin}", path.display(), head.created);
         }
     }
+
     if !histories.is_empty() {
         println!("an encrypted volume whose key has changed since opens only with a newer backup");
     }
@@ -88,6 +92,7 @@ fn print_newer_backups(restored: &Backup, file: &Path, data: &Path, config: &Con
 /// of its argument. Returns the new location of the previous state.
 pub fn replace(path: &Path, prepare: impl FnOnce(&Path) -> Result<()>) -> Result<Option<PathBuf>> {
     check_no_mount_points(path)?;
+
     let staging = path.join(STAGING);
     let prepared = create_private_dir(&staging.join("old"))
         .map_err(Into::into)
@@ -97,6 +102,7 @@ pub fn replace(path: &Path, prepare: impl FnOnce(&Path) -> Result<()>) -> Result
         let _ = fs::remove_dir_all(&staging);
         return Err(error.context(format!("{} was not changed", path.display())));
     }
+
     // The rename is the commit point: the next start continues from it, once it is durable.
     file::sync(path).with_context(|| {
         format!("done, but not known to be durable; run this again, or start {}", path.display())
@@ -110,6 +116,7 @@ fn check_files(backup: &Backup) -> Result<()> {
     if let Some(name) = unknown {
         bail!("the backup contains a file {name:?} that this version does not know");
     }
+
     if files.get(FILES[0]).is_none_or(|key| novacron_model::Keyring::from_bytes(key).is_none()) {
         bail!("the backup contains no data key");
     }
@@ -118,7 +125,9 @@ fn check_files(backup: &Backup) -> Result<()> {
 
 fn check_empty(path: &Path, replace: bool) -> Result<()> {
     let existing = ["store", "data.key"].into_iter().find(|name| path.join(name).exists());
-    if let Some(name) = existing.filter(|_| !replace) {
+    if let Some(name) = existing
+        && !replace
+    {
         bail!("{} already contains state ({name}); use --replace to move it aside", path.display());
     }
     Ok(())
@@ -144,8 +153,11 @@ fn prepare(backup: &Backup, staging: &Path) -> Result<()> {
         create_private_dir(path.parent().unwrap_or(&new))?;
         AtomicFile::new(&path).private().write(content)?;
     }
+
     Membership::mark_restored(&new)?;
     backup.restore(&new.join("store"), &Options::default())?;
+
+    // Everything must be durable before the rename that commits the restore.
     for dir in [new.join("tls"), new.join("cluster"), new.join("store"), new, staging.to_owned()] {
         if dir.exists() {
             file::sync(&dir)?;
@@ -161,10 +173,12 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 /// Completes a committed restore that has renames left, and removes the remains of an uncommitted
 /// one. Returns the new location of the previous state. The caller holds the directory's lock.
 pub fn finish(path: &Path) -> Result<Option<PathBuf>> {
-    let (staging, committed) = (path.join(STAGING), path.join(COMMITTED));
+    let staging = path.join(STAGING);
     if staging.exists() {
         fs::remove_dir_all(staging)?;
     }
+
+    let committed = path.join(COMMITTED);
     if !committed.try_exists()? {
         return Ok(None);
     }
@@ -172,10 +186,14 @@ pub fn finish(path: &Path) -> Result<Option<PathBuf>> {
     result.with_context(|| format!("a restore begun in {} cannot be finished", committed.display()))
 }
 
+/// Moves the new entries into place and the old ones aside. It can be repeated after a crash.
 fn apply_renames(path: &Path, committed: &Path) -> io::Result<Option<PathBuf>> {
-    let (new, old) = (committed.join("new"), committed.join("old"));
+    let new = committed.join("new");
+    let old = committed.join("old");
+
     for name in NAMES {
-        let (source, target) = (new.join(name), path.join(name));
+        let source = new.join(name);
+        let target = path.join(name);
         if !source.try_exists()? {
             continue;
         }
@@ -185,12 +203,15 @@ fn apply_renames(path: &Path, committed: &Path) -> io::Result<Option<PathBuf>> {
         fs::rename(source, target)?;
     }
     file::sync(path)?;
+
     let mut replaced = None;
     if old.try_exists()? && fs::read_dir(&old)?.next().is_some() {
         let aside = replaced_dir(path);
         fs::rename(&old, &aside)?;
         replaced = Some(aside);
     }
+
+    // Last, because this directory marks the restore as unfinished.
     fs::remove_dir_all(committed)?;
     file::sync(path)?;
     Ok(replaced)
@@ -209,6 +230,7 @@ fn print_summary(backup: &Backup, path: &Path, replaced: Option<&Path>, config: 
     if let Some(replaced) = replaced {
         println!("the previous state is in {}", replaced.display());
     }
+
     let local_name = config.name.clone().map_or_else(identity::node_name, Ok);
     let local_name = local_name.map(|name| name.to_string()).unwrap_or_default();
     if local_name != head.node {
@@ -218,6 +240,7 @@ fn print_summary(backup: &Backup, path: &Path, replaced: Option<&Path>, config: 
             head.node
         );
     }
+
     println!("VMs that were running will start with the server; ensure no other host runs them");
 }
 
