@@ -254,7 +254,11 @@ impl Config {
         let system = Path::new(SYSTEM_FILE);
         let has_data_dir =
             globals.data_dir() != novacron_cli::default_data_dir() || globals.data_dir.is_some();
-        Self::read(path.or((!has_data_dir && system.exists()).then_some(system)))
+
+        if path.is_none() && !has_data_dir && system.exists() {
+            return Self::read(Some(system));
+        }
+        Self::read(path)
     }
 
     /// The data directory. Precedence: the flag, the settings file, the environment, the default.
@@ -275,11 +279,13 @@ impl Config {
         let mut config = self.clone();
         config.history.url =
             self.history.url.as_deref().map(novacron_history::Database::redact_url);
+
         let Metrics { remote_write_url, remote_query_url, remote_headers, .. } =
             &mut config.metrics;
         let Tracing { endpoint, headers } = &mut config.tracing;
         let urls = [remote_write_url, remote_query_url, endpoint, &mut config.images.catalogue];
         urls.into_iter().flatten().for_each(values::redact_url);
+
         for value in remote_headers.values_mut().chain(headers.values_mut()) {
             HIDDEN.clone_into(value);
         }
@@ -294,14 +300,17 @@ impl Config {
         for path in optional.into_iter().flatten().chain([&mut qemu.binary]) {
             *path = expand_home(path);
         }
+
         if let Some(catalogue) = &mut images.catalogue {
             *catalogue = expand_home(Path::new(catalogue.as_str())).display().to_string();
         }
     }
 
+    /// Parses, normalizes and checks the text of a settings file.
     fn parse(text: &str) -> Result<Self> {
         let mut config: Self = toml::from_str(text)?;
         config.expand_paths();
+
         config.network.check()?;
         config.host.check()?;
         if config.cluster.trust_data_network && config.cluster.data_network.is_none() {
@@ -310,11 +319,14 @@ impl Config {
         if config.cluster.data_network.is_some_and(|subnet| !subnet.is_ipv4()) {
             bail!("[cluster] data_network must be an IPv4 subnet, such as 10.1.0.0/24");
         }
+
         config.alerts.check()?;
         config.tracing.check()?;
         config.log.level = values::log_filter(&config.log.level)?;
+
         let max_size = config.images.max_virtual_size;
         Measure::Storage.check_unitless(max_size.0).context("[images] max_virtual_size")?;
+
         if config.tls.cert.is_some() != config.tls.key.is_some() {
             bail!("[tls] needs both cert and key, or neither");
         }
@@ -324,6 +336,7 @@ impl Config {
                  digits and . _ ~ -, and does not start with /v1, /api, /graphql, /metrics or /assets"
             );
         }
+
         if !(1..=15).contains(&config.metrics.interval) {
             bail!("[metrics] interval must be a number of seconds from 1 to 15");
         }

@@ -52,16 +52,16 @@ pub struct Selection {
     url: Option<String>,
 }
 
+/// Runs the command on each selected database, and prints a report of each.
 pub async fn run(command: Command, globals: &Globals) -> Result<()> {
-    let databases = match &command {
-        Command::Status(selection) | Command::Verify { selection, .. } => {
-            open(selection, globals, false).await?
-        }
-        Command::Migrate(selection) | Command::Revert { selection, .. } => {
-            open(selection, globals, true).await?
-        }
+    let (selection, exclusive) = match &command {
+        Command::Status(selection) | Command::Verify { selection, .. } => (selection, false),
+        Command::Migrate(selection) | Command::Revert { selection, .. } => (selection, true),
     };
-    let (mut reports, mut intact) = (Vec::new(), true);
+    let databases = open(selection, globals, exclusive).await?;
+
+    let mut reports = Vec::new();
+    let mut intact = true;
     for (name, database) in &databases {
         let mut report = json!({ "database": name });
         match &command {
@@ -69,7 +69,8 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
             Command::Migrate(_) => database.migrate_up().await?,
             Command::Revert { to, yes, .. } => {
                 let question = format!("All history in {name} will be deleted. Continue?");
-                confirm(&question, *yes || *to > 0)
+                let keeps_history = *to > 0;
+                confirm(&question, *yes || keeps_history)
                     .map_err(|declined| anyhow::anyhow!(declined.to_string()))?;
                 database.migrate_down(*to).await?;
             }
@@ -80,19 +81,24 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
                     verified.into_iter().map(|(name, verified)| (name, json!(verified))).collect();
             }
         }
+
         let schema = database.schema().await?;
         report["schema"] = json!({ "version": schema.version, "wanted": schema.wanted });
         reports.push((report, schema));
     }
+
     let value = reports.iter().map(|(report, _)| report.clone()).collect();
     let text = || reports.iter().map(format_report).collect::<Vec<_>>().join("\n");
     print(globals.output, &value, text).map_err(|failure| anyhow::anyhow!(failure.message))?;
+
     if !intact {
         bail!("history verification failed");
     }
     Ok(())
 }
 
+/// Opens the selected databases, each with its name for the report. With `exclusive`, refuses the
+/// embedded one while a server uses it.
 async fn open(
     selection: &Selection,
     globals: &Globals,
@@ -100,17 +106,20 @@ async fn open(
 ) -> Result<Vec<(String, Database)>> {
     let config = Config::read(selection.config.as_deref())?;
     let mut databases = Vec::new();
+
     if selection.url.is_none() {
         let data = std::path::absolute(config.data_dir(globals))?;
         if exclusive && data_dir::in_use(&data) {
             bail!("a novacron server is using {}; stop it first", data.display());
         }
+
         let file = history::database_path(&data);
         if !file.exists() {
             bail!("there is no history in {}", data.display());
         }
         databases.push((file.display().to_string(), Database::file(&file).await?));
     }
+
     if let Some(url) = selection.url.as_ref().or(config.history.url.as_ref()) {
         if let Some(warning) = novacron_history::tls_warning(url) {
             eprintln!("warning: {warning}");
@@ -127,9 +136,13 @@ async fn verify(
 ) -> Result<Vec<(String, Verification)>> {
     let oldest =
         oldest(Config::read(selection.config.as_deref())?.history.retention(), clock::now());
+
     let mut results = Vec::new();
     for stream in Stream::ALL {
-        let expected = head.filter(|_| stream == Stream::Audit).into_iter().collect();
+        let expected = match head {
+            Some(head) if stream == Stream::Audit => vec![head],
+            _ => Vec::new(),
+        };
         results.push((stream.name().to_owned(), database.verify(stream, expected, oldest).await?));
     }
     Ok(results)
@@ -142,6 +155,7 @@ fn format_report((report, schema): &(Value, Schema)) -> String {
         let mark = if step.applied { "applied" } else { "not applied" };
         lines.push(format!("  {} {mark}", step.name));
     }
+
     for (stream, verified) in report["streams"].as_object().into_iter().flatten() {
         let Ok(verified) = serde_json::from_value::<Verification>(verified.clone()) else {
             continue;

@@ -37,22 +37,26 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let data_dir = config.data_dir(globals);
     let running = data_dir::in_use(&data_dir);
     let mut findings = doctor::examine(&doctor::Config {
         qemu: config.qemu.binary.clone(),
         own_users: config.qemu.own_users,
         qemu_img: "qemu-img".into(),
+        // A running daemon holds the port itself.
         listen: if running { Vec::new() } else { vec![config.api.listen] },
         data_dir: data_dir.clone(),
     })
     .await;
+
     findings.extend(crate::network::findings(&config, &data_dir));
     findings.extend(replication::findings(&data_dir).await);
     findings.extend(limits::findings(&data_dir));
     findings.extend(ipmi_finding().await);
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &data_dir, &mut findings).await;
+
     if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;
@@ -83,6 +87,7 @@ fn format_finding(finding: &Finding) -> String {
     let label = format!("{label:<4}");
     let label =
         if stdout().is_terminal() { format!("\u{1b}[{colour}m{label}\u{1b}[0m") } else { label };
+
     let todo = finding.todo.as_ref().map(|todo| format!("\n{:20}{todo}", ""));
     format!("{label}  {:<12}  {}{}", finding.check, finding.sentence, todo.unwrap_or_default())
 }

@@ -47,14 +47,17 @@ fn confine() -> Result<()> {
             Rlimit { current: Some(limit), maximum: Some(limit) },
         )?;
     }
+
     if rustix::process::geteuid().is_root() {
         // It fails in a user namespace that maps only root, which has no privileges on the host.
         let _ = set_thread_groups(&[])
             .and_then(|()| set_thread_gid(Gid::from_raw(NOBODY)))
             .and_then(|()| set_thread_uid(Uid::from_raw(NOBODY)));
     }
+
     // After the change of user, which clears it.
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+
     let filter = SeccompFilter::new(
         ALLOWED_CALLS.into_iter().map(|call| (call, Vec::new())).collect(),
         SeccompAction::Errno(libc::EPERM.cast_unsigned()),

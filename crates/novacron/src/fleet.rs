@@ -42,10 +42,12 @@ pub struct Args {
 pub async fn run(args: &Args) -> Result<()> {
     let tokens = std::fs::read_to_string(&args.tokens).context("the tokens cannot be read")?;
     let tokens: Vec<JoinString> = tokens.lines().map(str::parse).collect::<Result<_, _>>()?;
+
     let joining = tokens.iter().enumerate().map(|(index, token)| start_worker(args, index, token));
     let joining = futures::stream::iter(joining).buffer_unordered(CONCURRENT_JOINS);
     let machines: Vec<SimNode> = joining.try_collect().await?;
     println!("{} workers", machines.len());
+
     // Each stdin line starts guest status changes at that rate per second; EOF stops the fleet.
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
@@ -54,16 +56,19 @@ pub async fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
+/// Joins the cluster as one worker, and starts its agent on a simulated host.
 async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<SimNode> {
     let name = Name::new(format!("w{}-{index}", args.number))?;
-    let index = u16::try_from(index)?.to_be_bytes();
-    let address = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, index[0], index[1]));
+    let [high, low] = u16::try_from(index)?.to_be_bytes();
+    let address = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, high, low));
     let dir: &Path = &args.dir.join(name.as_str());
     let link = Arc::new(join_as_worker(dir, name.clone(), address, token).await?);
+
     let store = RemoteStore::new(link.clone());
     let syncing = store.clone();
     tokio::spawn(async move { syncing.run().await });
     store.wait_for_data().await;
+
     let timing = Timing {
         observe: IDLE_POLL_INTERVAL,
         guest_agent: IDLE_POLL_INTERVAL,
@@ -71,6 +76,7 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
         ..Timing::default()
     };
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
+
     let watchdog = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
         secrets: link.clone(),
@@ -88,6 +94,7 @@ async fn change_guest_status(machines: Vec<SimNode>, per_second: f64) {
         machine.world.guests().into_iter().map(move |guest| (&machine.world, guest))
     });
     let guests: Vec<_> = guests.collect();
+
     let mut ticks = tokio::time::interval(Duration::from_secs_f64(1.0 / per_second));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     for (world, guest) in guests.iter().cycle() {

@@ -145,10 +145,12 @@ fn add_examples(command: Command, path: &str) -> Command {
         let subpath = format!("{path} {}", subcommand.get_name());
         add_examples(subcommand, subpath.trim_start())
     });
+
     let key = path.strip_prefix("vm ").unwrap_or(path);
     let Some((_, examples)) = EXAMPLES.iter().find(|(name, _)| *name == key) else {
         return command;
     };
+
     let header = *command.get_styles().get_header();
     let mut text = format!("{header}Examples:{header:#}");
     for arguments in *examples {
@@ -158,9 +160,11 @@ fn add_examples(command: Command, path: &str) -> Command {
 }
 
 fn template(root: &Command) -> String {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let all_names = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
     let name_width = all_names.map(str::len).max().unwrap_or(0);
+
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
     for (heading, names) in GROUPS {
         let _ = writeln!(text, "{header}{heading} commands:{header:#}");
@@ -172,6 +176,7 @@ fn template(root: &Command) -> String {
         }
         text.push('\n');
     }
+
     let _ = writeln!(text, "{header}Options:{header:#}");
     text.push_str("{options}");
     text

@@ -38,9 +38,11 @@ pub fn run(args: &Args, globals: &Globals) -> Result<()> {
     if !args.undo {
         return update_apparmor(Some(&data));
     }
+
     if data_dir::in_use(&data) {
         bail!("a daemon is using {}; stop it first", data.display());
     }
+
     // One failure must not leave the other changes in place.
     let results = [
         update_apparmor(None),
@@ -57,6 +59,7 @@ fn update_apparmor(data: Option<&Path>) -> Result<()> {
     let dir = Path::new(APPARMOR_DIR);
     let local = dir.join("local").join(SWTPM_PROFILE);
     let profile = dir.join(SWTPM_PROFILE);
+
     let before = match fs::read_to_string(&local) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         read => read.with_context(|| format!("cannot read {}", local.display()))?,
@@ -65,6 +68,7 @@ fn update_apparmor(data: Option<&Path>) -> Result<()> {
     if after == before || !dir.join("local").is_dir() {
         return Ok(());
     }
+
     // The profile does not load without the file.
     let written = if after.is_empty() && !profile.exists() {
         fs::remove_file(&local)
@@ -72,6 +76,7 @@ fn update_apparmor(data: Option<&Path>) -> Result<()> {
         AtomicFile::new(&local).write(after)
     };
     written.with_context(|| format!("cannot write {}", local.display()))?;
+
     if is_swtpm_confined() && profile.exists() {
         let status =
             Program::new("apparmor_parser").args(["-r", "-T", "-W"]).arg(&profile).status();
@@ -89,20 +94,24 @@ fn is_swtpm_confined() -> bool {
 
 /// Replaces NovaCron's block in the text of a local profile, and keeps the operator's lines.
 fn with_rules(text: &str, data: Option<&Path>) -> String {
-    let block = text.split_once(BLOCK_START).and_then(|(before, rest)| {
+    let without_block = text.split_once(BLOCK_START).and_then(|(before, rest)| {
         let (_, after) = rest.split_once(BLOCK_END)?;
         Some([before, after.strip_prefix('\n').unwrap_or(after)].concat())
     });
-    let mut kept = block.unwrap_or_else(|| text.to_owned());
+    let mut kept = without_block.unwrap_or_else(|| text.to_owned());
+
     let Some(data) = data else { return kept };
     if !kept.is_empty() && !kept.ends_with('\n') {
         kept.push('\n');
     }
+
     // AppArmor matches the path without symbolic links.
     let data = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     let mut pattern = String::new();
     for character in data.to_string_lossy().chars() {
-        pattern.extend("\\\"*?[]{}^".contains(character).then_some('\\'));
+        if "\\\"*?[]{}^".contains(character) {
+            pattern.push('\\');
+        }
         pattern.push(character);
     }
     format!("{kept}{BLOCK_START}\n\"{pattern}/**\" rwk,\nunix type=stream,\n{BLOCK_END}\n")

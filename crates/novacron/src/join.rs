@@ -25,15 +25,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 type Result<T> = std::result::Result<T, Failure>;
 
+/// Stops the service if it runs, joins the cluster, and waits for the service to catch up.
 pub async fn run(args: &JoinArgs, globals: &Globals) -> Result<()> {
     let token = args.token()?;
     let config = Config::read_installed(args.config.as_deref(), globals)
         .map_err(|error| Failure::usage(format!("{error:#}")))?;
     let data = std::path::absolute(config.data_dir(globals))?;
+
     let has_service = is_data_dir_of_service(&data);
     if has_service && !rustix::process::geteuid().is_root() {
         return Err(Failure::usage("joining needs root").hint("run the same command with sudo"));
     }
+
     let is_running = data_dir::in_use(&data);
     refuse_member(&data, is_running)?;
     if is_running {
@@ -44,13 +47,16 @@ pub async fn run(args: &JoinArgs, globals: &Globals) -> Result<()> {
         }
         systemctl(&["stop", SERVICE])?;
     }
+
     let joined = join(&config, &data, &token).await;
-    // An interrupted run may have left the service stopped.
-    if has_service && (is_running || joined.is_ok() || systemctl(&["is-enabled", SERVICE]).is_ok())
-    {
+
+    // The service also returns after a failed join, and after an interrupted run left it stopped.
+    let is_enabled = || systemctl(&["is-enabled", SERVICE]).is_ok();
+    if has_service && (is_running || joined.is_ok() || is_enabled()) {
         systemctl(&["start", "--no-block", SERVICE])?;
     }
     let name = joined?;
+
     let port = config.cluster.listen.port();
     let mut summary = format!("node \"{name}\" has joined the cluster");
     if has_service {
@@ -63,12 +69,14 @@ pub async fn run(args: &JoinArgs, globals: &Globals) -> Result<()> {
     })
 }
 
+/// Joins with a stopped daemon's data directory, and returns the name of the new node.
 async fn join(config: &Config, data: &Path, token: &JoinString) -> Result<Name> {
     let data = DataDir::open(data).map_err(|error| Failure::failed(format!("{error:#}")))?;
     crate::state::restore::finish(data.path())
         .map_err(|error| Failure::failed(format!("{error:#}")))?;
     let cluster = config.cluster_config();
     novacron_cluster::check_unused(data.path()).await?;
+
     // Before the commit point, so that starting the daemon is all that remains after it.
     let port = config.cluster.listen.port();
     let opened = if config.network.manages_firewall(data.path()) {
@@ -76,10 +84,12 @@ async fn join(config: &Config, data: &Path, token: &JoinString) -> Result<Name> 
     } else {
         Vec::new()
     };
+
     if let Err(error) = novacron_cluster::join(&cluster, data.path(), token).await {
         cluster_port::close(data.path())?;
         return Err(error.into());
     }
+
     for firewall in opened {
         eprintln!("opened TCP port {port} in {}", firewall.name());
     }
@@ -105,6 +115,7 @@ async fn refuse_busy_daemon(data: &Path) -> Result<()> {
         let error = Error::conflict("this host is in a cluster with other nodes");
         return Err(error.hint("`novacron cluster status` shows them").into());
     }
+
     let vms: Vec<_> =
         api.vm_names().await?.into_iter().map(|name| (novacron_model::KindId::Vm, name)).collect();
     Ok(novacron_cluster::refuse_user_objects(&vms)?)
@@ -112,10 +123,10 @@ async fn refuse_busy_daemon(data: &Path) -> Result<()> {
 
 /// Whether systemd has the service, and the service's settings name this directory.
 fn is_data_dir_of_service(data: &Path) -> bool {
-    let installed = Config::read(Some(Path::new(SYSTEM_FILE))).ok();
-    let of_service = installed
-        .map(|config| config.data_dir.unwrap_or_else(|| novacron_cli::SYSTEM_DATA_DIR.into()));
-    of_service.is_some_and(|of_service| of_service == data)
+    let Ok(installed) = Config::read(Some(Path::new(SYSTEM_FILE))) else { return false };
+    let service_dir = installed.data_dir.unwrap_or_else(|| novacron_cli::SYSTEM_DATA_DIR.into());
+
+    service_dir == data
         && systemctl(&["show", "--property=LoadState", "--value", SERVICE])
             .is_ok_and(|state| state == "loaded")
 }
@@ -141,6 +152,7 @@ fn systemctl(arguments: &[&str]) -> Result<String> {
         |reason: &str| Failure::failed(format!("systemctl {} failed: {reason}", arguments[0]));
     let output = Command::new("systemctl").args(arguments).output();
     let output = output.map_err(|error| failed(&error.to_string()))?;
+
     if !output.status.success() {
         return Err(failed(String::from_utf8_lossy(&output.stderr).trim()));
     }

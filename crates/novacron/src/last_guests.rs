@@ -30,6 +30,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     // The lock keeps a daemon from using the guests' monitors meanwhile.
     let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
     let qemu = QemuHypervisor::new(crate::drivers::qemu_config(&config, &data)).await?;
+
     let guests = qemu.guests().await?;
     let all = futures::future::join_all(guests.iter().map(|guest| shut_down(&qemu, guest)));
     let results = tokio::time::timeout(TIMEOUT, all).await;

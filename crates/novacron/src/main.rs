@@ -117,13 +117,18 @@ fn main() -> ExitCode {
         eprintln!("novacron: a TLS provider was installed twice");
         return ExitCode::FAILURE;
     }
+
     novacron_cli::complete_if_requested(help::command);
     let matches = novacron_cli::parse_arguments(help::command(), std::env::args_os().collect())
         .unwrap_or_else(|error| error.exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
     // The token has been read. Child processes, which handle tenants' data, must not inherit it.
     // SAFETY: no other thread has been started yet.
     unsafe { std::env::remove_var("NOVACRON_JOIN_TOKEN") };
+
+    // Helper processes start without the runtime: some drop their privileges, which they must do
+    // while they have one thread.
     match &cli.command {
         Command::Keeper(args) => return watchdog::run(args),
         Command::NbdServer(args) => return nbd_server::run(args),
@@ -131,6 +136,7 @@ fn main() -> ExitCode {
         Command::Proxy(args) => return proxy::run(args),
         _ => {}
     }
+
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -139,6 +145,11 @@ fn main() -> ExitCode {
         }
     };
     novacron_cli::remember_invocation(&cli.globals);
+    run_command(cli, &runtime)
+}
+
+/// Runs any command but those of the helper processes.
+fn run_command(cli: Cli, runtime: &tokio::runtime::Runtime) -> ExitCode {
     let result = match cli.command {
         Command::Client(command) => match *command {
             novacron_cli::Command::State(StateCommand::Restore(args))
@@ -161,7 +172,7 @@ fn main() -> ExitCode {
         Command::ShutDownGuests(args) => runtime.block_on(last_guests::run(&args, &cli.globals)),
         Command::HostSetup(args) => host_setup::run(&args, &cli.globals),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
-        // Handled above, before the runtime was started.
+        // Handled by `main`, before the runtime was started.
         Command::Keeper(_) | Command::NbdServer(_) | Command::FileReader | Command::Proxy(_) => {
             Ok(())
         }
@@ -179,12 +190,13 @@ fn main() -> ExitCode {
             show_config(defaults, config.as_deref(), cli.globals.output)
         }
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("novacron: {}", novacron_cli::complete_suggestions(&format!("{error:#}")));
-            let usage = error.is::<config::Misconfigured>();
-            if usage { ExitCode::from(2) } else { ExitCode::FAILURE }
+            let is_usage_error = error.is::<config::Misconfigured>();
+            if is_usage_error { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
 }
@@ -206,6 +218,7 @@ fn show_config(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::R
         print!("{}", config::DEFAULTS);
         return Ok(());
     }
+
     let config = Config::read(file)?.redacted();
     let text = toml::to_string(&config)?;
     let mut value = serde_json::to_value(&config)?;

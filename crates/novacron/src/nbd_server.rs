@@ -42,19 +42,23 @@ fn report(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }
 
+/// Detaches from the daemon, opens the backup, and serves it until no client is left.
 fn serve(args: &Args) -> Result<()> {
     let _ = fs::write("/proc/self/comm", NAME);
     // Fails harmlessly if the process is already a session leader.
     let _ = rustix::process::setsid();
     // A core file would hold the key.
     rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+
     let config: DiskServerConfig =
         serde_json::from_reader(io::stdin()).context("cannot read the configuration")?;
+
     let listener = UnixListener::bind(&args.socket).context("cannot create the NBD socket")?;
     listener.set_nonblocking(true)?;
     // The guest's user gets a link to the socket.
     fs::set_permissions(&args.socket, Permissions::from_mode(0o666))?;
 
+    // A bucket needs no local privileges. They are dropped before the runtime starts its threads.
     let cache = if matches!(config.location, Location::S3(_)) {
         let cache = config.cache_dir.as_deref().map(IndexCache::read_only);
         drop_root();
@@ -72,6 +76,7 @@ fn serve(args: &Args) -> Result<()> {
         serve_until_idle(listener, disk, IDLE_TIMEOUT).await;
         Ok(())
     });
+
     // A read may hang on a dead mount.
     runtime.shutdown_background();
     result

@@ -36,8 +36,10 @@ pub fn run(args: &Args) -> ExitCode {
     let _ = rustix::process::setsid();
 
     if args.index == CLAIM_WATCHER_SLOT {
-        return watch_claims(&args.dir)
-            .map_or_else(|error| report_failure(&error), |()| ExitCode::SUCCESS);
+        return match watch_claims(&args.dir) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => report_failure(&error),
+        };
     }
 
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

@@ -57,6 +57,7 @@ impl Tracing {
         if !self.endpoint.as_deref().is_none_or(is_http) {
             bail!("[tracing] endpoint must be a URL such as http://collector:4318");
         }
+
         for (name, value) in &self.headers {
             if name.parse::<HeaderName>().is_err() || value.parse::<HeaderValue>().is_err() {
                 bail!("[tracing] headers: \"{name}\" is not a valid HTTP header");

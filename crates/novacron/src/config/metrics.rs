@@ -86,30 +86,35 @@ impl Metrics {
         }
     }
 
+    /// Fails with a message that names the first invalid setting.
     pub(super) fn check(&self) -> Result<()> {
         if !(1..=60).contains(&self.scrape_interval().as_secs()) {
             bail!("[metrics] scrape_interval must be a number of seconds from 1 to 60");
         }
+
         if !(1..=self.keep_days).contains(&self.raw_days) || self.keep_days > 36_500 {
             bail!("[metrics] raw_days must be from 1 to keep_days, and keep_days at most 36500");
         }
         if self.max_disk < Bytes::mib(1) {
             bail!("[metrics] max_disk must be at least 1MiB; write a size such as \"2GiB\"");
         }
+
         if !(1..=3600).contains(&self.query_timeout) {
             bail!("[metrics] query_timeout must be a number of seconds from 1 to 3600");
         }
         if self.max_series == 0 || self.query_max_samples == 0 {
             bail!("[metrics] max_series and query_max_samples must be at least 1");
         }
+
         let is_http =
-            |url: &str| Url::parse(url).is_ok_and(|it| ["http", "https"].contains(&it.scheme()));
+            |url: &str| Url::parse(url).is_ok_and(|url| ["http", "https"].contains(&url.scheme()));
         let urls = [("write", &self.remote_write_url), ("query", &self.remote_query_url)];
         for (purpose, url) in urls {
             if !url.as_deref().is_none_or(is_http) {
                 bail!("[metrics] remote_{purpose}_url must be an http:// or https:// URL");
             }
         }
+
         self.settings().headers()?;
         Ok(())
     }

@@ -22,6 +22,7 @@ pub fn log_filter(filter: &str) -> Result<String> {
             None => bail!("[log] level \"{word}\" is not error, warn, info, debug, trace or off"),
         }
     }
+
     if rewritten.is_empty() {
         bail!("[log] level is empty; write error, warn, info, debug, trace or off");
     }
@@ -52,9 +53,11 @@ pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 
 /// Removes the user, the password and the query from a URL. Any other text stays as it is.
 pub fn redact_url(text: &mut String) {
-    let url = reqwest::Url::parse(text).ok().filter(|_| text.contains(['@', '?']));
-    if let Some(mut url) = url {
-        let _ = (url.set_username(""), url.set_password(None));
+    if text.contains(['@', '?'])
+        && let Ok(mut url) = reqwest::Url::parse(text)
+    {
+        let _ = url.set_username("");
+        let _ = url.set_password(None);
         url.set_query(None);
         *text = url.into();
     }
@@ -66,7 +69,12 @@ pub fn days<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
         toml::Value::String(text) => text,
         other => other.to_string(),
     };
-    let duration = text.parse::<Seconds>().ok().filter(|it| it.0.is_multiple_of(DAY_SECONDS));
-    let days = text.trim().parse::<u64>().ok().or(duration.map(|it| it.0 / DAY_SECONDS));
-    days.ok_or_else(|| D::Error::custom("expected a number of days, such as 30 or \"2w\""))
+    if let Ok(days) = text.trim().parse::<u64>() {
+        return Ok(days);
+    }
+
+    match text.parse::<Seconds>() {
+        Ok(Seconds(seconds)) if seconds.is_multiple_of(DAY_SECONDS) => Ok(seconds / DAY_SECONDS),
+        _ => Err(D::Error::custom("expected a number of days, such as 30 or \"2w\"")),
+    }
 }

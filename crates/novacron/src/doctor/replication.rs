@@ -11,6 +11,7 @@ pub async fn findings(data_dir: &Path) -> Vec<Finding> {
     let Some(problems) = drbd::diagnose(&data_dir.join(drbd::DIRECTORY)).await else {
         return Vec::new();
     };
+
     let finding =
         |verdict, sentence, todo| Finding { check: "replication", verdict, sentence, todo };
     let mut findings: Vec<Finding> = problems
@@ -20,6 +21,7 @@ pub async fn findings(data_dir: &Path) -> Vec<Finding> {
     if findings.is_empty() {
         findings.push(finding(Verdict::Ok, "replicated pools are available".to_owned(), None));
     }
+
     for firewall in Firewall::active() {
         let sentence = format!(
             "{} is active; it must let other nodes reach the replication ports",
