@@ -17,6 +17,9 @@ pub enum Error {
     Denied(String),
     #[error("the TLS certificate of the repository's server is refused: {0}")]
     Certificate(&'static str),
+    /// An S3 server has rejected a request as invalid (status 400).
+    #[error("the repository's storage failed: {0}")]
+    Rejected(String),
     /// Any other failure of the storage back end.
     #[error("the repository's storage failed: {0}")]
     Storage(String),

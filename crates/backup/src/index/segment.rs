@@ -94,7 +94,7 @@ async fn read(namespace: Namespace, name: String, size: u64) -> Result<Segment> 
     let sealed = match namespace.get_object(INDEX, &name, Some(0..SEGMENT_BYTES_MAX)).await {
         Err(Error::NotFound(_) | Error::Damaged(_)) => Bytes::new(),
         // The packs' own tables take its place. If those cannot be read either, that is the error.
-        Err(error @ (Error::Denied(_) | Error::Storage(_))) => {
+        Err(error @ (Error::Denied(_) | Error::Rejected(_) | Error::Storage(_))) => {
             tracing::warn!(%error, "cannot read a segment of a backup index");
             Bytes::new()
         }

@@ -70,6 +70,7 @@ async fn retry_during_outage<T, F: Future<Output = Result<T>>>(read: impl Fn() -
         match read().await {
             Err(
                 Error::Unreachable(_)
+                | Error::Rejected(_)
                 | Error::Storage(_)
                 | Error::NotRepository(_)
                 | Error::OtherRepository(_),

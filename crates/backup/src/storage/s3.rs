@@ -1,5 +1,6 @@
 //! Objects in an S3-compatible bucket.
 
+mod error_text;
 mod immutable;
 mod versions;
 
@@ -13,7 +14,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
-use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{
     Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
@@ -155,7 +155,7 @@ impl S3 {
         let object = self.path(path);
         if self.with_checksums.get().is_none() {
             match self.store.put_opts(&object, data.clone().into(), mode.clone().into()).await {
-                Err(error) if asks_for_checksum(&error.to_string()) => {}
+                Err(error) if error_text::asks_for_checksum(&error) => {}
                 result => return result.map(drop),
             }
         }
@@ -204,75 +204,8 @@ impl S3 {
     }
 
     fn classify(&self, path: &str, error: &object_store::Error) -> Error {
-        use object_store::Error as S3Error;
-        let full = error.to_string();
-        let detail = stable_description(&full, &self.private);
-        let mentions = |codes: &[&str]| codes.iter().any(|code| full.contains(code));
-        let first: &(dyn std::error::Error + 'static) = error;
-        let causes = || std::iter::successors(Some(first), |cause| (*cause).source());
-        if let Some(problem) = causes().find_map(|cause| certificate_problem(&cause.to_string())) {
-            return Error::Certificate(problem);
-        }
-        match error {
-            _ if mentions(&["NoSuchBucket"]) => Error::Storage("the bucket does not exist".into()),
-            _ if mentions(&["QuotaExceeded", "StorageFull", "507 Insufficient"]) => {
-                Error::Full(detail)
-            }
-            S3Error::NotFound { .. } => Error::NotFound(path.to_owned()),
-            S3Error::PermissionDenied { .. } | S3Error::Unauthenticated { .. } => {
-                Error::Denied(detail)
-            }
-            // Listings report every status as a generic error.
-            _ if mentions(&["403 Forbidden", "401 Unauthorized"]) => Error::Denied(detail),
-            _ if mentions(&["416 Range"]) => {
-                Error::Damaged(format!("a truncated object ({detail})"))
-            }
-            _ if causes().any(<dyn std::error::Error>::is::<HttpError>) => {
-                Error::Unreachable(detail)
-            }
-            _ => Error::Storage(detail),
-        }
+        error_text::classify(path, error, &self.private)
     }
-}
-
-fn asks_for_checksum(error: &str) -> bool {
-    let error = error.to_ascii_lowercase();
-    let names = ["content-md5", "contentmd5", "x-amz-checksum", "x-amz-sdk-checksum"];
-    error.contains("400 bad request") && names.iter().any(|name| error.contains(name))
-}
-
-/// Describes an error of the TLS library, without the server's name.
-fn certificate_problem(error: &str) -> Option<&'static str> {
-    let (_, cause) = error.split_once("invalid peer certificate")?;
-    let cause = cause.to_ascii_lowercase().replace(' ', "");
-    Some(if cause.contains("expired") {
-        "it has expired"
-    } else if cause.contains("notvalidyet") {
-        "it is not valid yet; check the node's clock"
-    } else if cause.contains("notvalidforname") {
-        "it is not valid for the host name in the URL"
-    } else if cause.contains("causedasendentity") {
-        "it is a CA certificate; the server needs one with CA:FALSE"
-    } else {
-        "no trusted CA has signed it; give the CA's certificate with --ca"
-    })
-}
-
-/// The cause of a failed request, without its duration and request id. Callers compare errors to
-/// decide whether a retry has anything new to report. Words that contain a `private` text are
-/// left out.
-fn stable_description(error: &str, private: &[String]) -> String {
-    let cause = error.split_once(" - ").map_or(error, |(_, cause)| cause);
-    let element = |name: &str| {
-        let (_, rest) = cause.split_once(format!("<{name}>").as_str())?;
-        rest.split('<').next()
-    };
-    let status = cause.split('<').next().unwrap_or(cause).trim_end_matches([':', ' ', '\n']);
-    let parts = [Some(status), element("Code"), element("Message")];
-    let text = parts.into_iter().flatten().collect::<Vec<&str>>().join(": ");
-    let is_private = |word: &str| private.iter().any(|it| word.contains(it.as_str()));
-    let words = text.split(' ').map(|word| if is_private(word) { "[hidden]" } else { word });
-    words.collect::<Vec<&str>>().join(" ")
 }
 
 #[async_trait]
@@ -295,7 +228,7 @@ impl Storage for S3 {
         }
         match self.upload(path, data.clone(), PutMode::Create).await {
             Ok(()) => Ok(true),
-            Err(error) if error.to_string().contains("501 Not Implemented") => {
+            Err(error) if error_text::is_not_implemented(&error) => {
                 self.lacks_conditional_put.store(true, Ordering::Relaxed);
                 self.put_if_absent(path, data).await
             }
@@ -330,23 +263,3 @@ impl Storage for S3 {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::stable_description;
-
-    #[test]
-    fn an_error_has_no_duration_or_request_id() {
-        let error = "Error performing GET http://host/b/config in 27.8ms - 403 Forbidden: \
-                     <?xml version=\"1.0\"?>\n<Error><Code>Denied</Code><Message>No.</Message>\
-                     <RequestId>18F4</RequestId></Error>";
-        assert_eq!(stable_description(error, &[]), "403 Forbidden: Denied: No.");
-        assert_eq!(stable_description("no route", &[]), "no route");
-    }
-
-    #[test]
-    fn an_error_does_not_name_the_bucket() {
-        let error = "403 Forbidden: <Error><Message>no access to arn:aws:s3:::vault/a</Message>";
-        let description = stable_description(error, &["vault".to_owned()]);
-        assert_eq!(description, "403 Forbidden: no access to [hidden]");
-    }
-}

@@ -118,14 +118,6 @@ impl ImmutableS3 {
     }
 }
 
-fn is_refusal(error: &Error) -> bool {
-    match error {
-        Error::Denied(_) => true,
-        Error::Storage(detail) => detail.contains(" 400 "),
-        _ => false,
-    }
-}
-
 #[async_trait]
 impl Storage for ImmutableS3 {
     fn describe(&self) -> String {
@@ -168,7 +160,9 @@ impl Storage for ImmutableS3 {
         match result {
             // Anyone with the credentials can add and lock an object that the server refuses to
             // return, such as one under their own SSE-C key. It must not stop every restore.
-            Err(error) if is_refusal(&error) && self.get_original(CONFIG, None).await.is_ok() => {
+            Err(Error::Denied(_) | Error::Rejected(_))
+                if self.get_original(CONFIG, None).await.is_ok() =>
+            {
                 Err(Error::Damaged(format!("{path} (the server refuses to return it)")))
             }
             result => result,

@@ -15,6 +15,7 @@ use novacron_xml::{Element, Limits};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, ReqwestConnector};
 
+use super::error_text::lacks_lock_configuration;
 use super::{RETRIES_MAX, S3, S3Location};
 use crate::{Error, Result};
 
@@ -64,19 +65,6 @@ struct Response {
     body: Vec<u8>,
 }
 
-impl Response {
-    /// AWS has one code for a bucket and another for an object. Ceph's gateway and SeaweedFS use
-    /// the bucket's for both.
-    fn lacks_lock_configuration(&self) -> bool {
-        self.has_code("ObjectLockConfigurationNotFoundError")
-            || self.has_code("NoSuchObjectLockConfiguration")
-    }
-
-    fn has_code(&self, code: &str) -> bool {
-        String::from_utf8_lossy(&self.body).contains(&format!("<Code>{code}</Code>"))
-    }
-}
-
 pub(super) struct VersionedBucket {
     /// The requests that know nothing of versions.
     pub plain: S3,
@@ -111,7 +99,9 @@ impl VersionedBucket {
     pub async fn has_object_lock(&self) -> Result<bool> {
         let call = Call { query: vec![("object-lock", "")], ..Call::default() };
         let response = self.send(&call).await?;
-        if response.lacks_lock_configuration() || response.status == StatusCode::NOT_IMPLEMENTED {
+        if lacks_lock_configuration(&response.body)
+            || response.status == StatusCode::NOT_IMPLEMENTED
+        {
             return Ok(false);
         }
         Ok(parse(&self.require_success(&call, response)?)?.text_of("ObjectLockEnabled")
@@ -125,7 +115,7 @@ impl VersionedBucket {
             Ok(all) => {
                 Ok(all.iter().any(|version| version.path == path && !version.is_delete_marker))
             }
-            Err(Error::Denied(_) | Error::Storage(_)) => {
+            Err(Error::Denied(_) | Error::Rejected(_) | Error::Storage(_)) => {
                 let call = Call { path: Some(path), ..Call::default() };
                 let response = self.send(&call).await?;
                 if response.status == StatusCode::NOT_FOUND {
@@ -180,7 +170,7 @@ impl VersionedBucket {
     pub async fn retention(&self, path: &str, version: &str) -> Result<Option<Retention>> {
         let call = Call::retention(Method::GET, path, version);
         let response = self.send(&call).await?;
-        if response.lacks_lock_configuration() {
+        if lacks_lock_configuration(&response.body) {
             return Ok(None);
         }
         let retention = parse(&self.require_success(&call, response)?)?;
