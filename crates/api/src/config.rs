@@ -54,7 +54,7 @@ pub struct ApiConfig {
     /// Lists the LUNs of an iSCSI array from this node.
     pub discover_luns: Option<DiscoverLuns>,
     /// Reads the VMs of remote hypervisors.
-    pub sources: Option<Arc<dyn crate::sources::Sources>>,
+    pub sources: Option<Arc<dyn crate::compute::sources::Sources>>,
     /// Connects to the APIs of other nodes.
     pub nodes: Arc<dyn Nodes>,
     /// On a worker: connects to the API of a member with a replica.

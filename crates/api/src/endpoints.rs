@@ -3,28 +3,20 @@
 
 mod actions;
 mod backup_files;
-mod bulk_imports;
 mod cluster;
-mod consoles;
-mod discovered;
 pub(crate) mod events;
-mod exec_stream;
-mod exports;
-mod guests;
+pub(crate) mod exports;
 mod ha;
 mod history;
 mod hosts;
-mod import;
 mod kinds;
 mod logs;
 mod metrics;
 mod network_check;
 pub(crate) mod objects;
-mod placement;
 mod predictions;
 mod providers;
 mod san;
-mod search;
 mod sessions;
 pub(crate) mod system;
 mod tiering;
@@ -34,6 +26,7 @@ mod uploads;
 mod usage;
 mod watch;
 
+use crate::compute;
 use crate::operation::Operation;
 
 pub(crate) fn operations() -> Vec<Operation> {
@@ -42,25 +35,25 @@ pub(crate) fn operations() -> Vec<Operation> {
         actions::operations,
         cluster::operations,
         ha::operations,
-        consoles::operations,
-        discovered::operations,
+        compute::consoles::operations,
+        compute::discovered::operations,
         events::operations,
-        exec_stream::operations,
+        compute::exec_stream::operations,
         exports::operations,
         backup_files::operations,
-        guests::operations,
+        compute::guests::operations,
         history::operations,
         hosts::operations,
-        import::operations,
-        bulk_imports::operations,
+        compute::import::operations,
+        compute::bulk_imports::operations,
         logs::operations,
         metrics::operations,
         network_check::operations,
-        placement::operations,
+        compute::placement::operations,
         predictions::operations,
         providers::operations,
         san::operations,
-        search::operations,
+        compute::search::operations,
         sessions::operations,
         system::operations,
         tiering::operations,

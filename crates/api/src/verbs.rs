@@ -64,7 +64,7 @@ pub async fn perform(
     if let VerbCommand::Import(ImportVerb::Start(_, inspection)) = &mut command {
         let state = api.store.snapshot();
         let plan = expect(&state, resource::scope_uid(&state, target.project)?, target.name)?;
-        *inspection = crate::sources::inspect_plan(api, &plan).await?;
+        *inspection = crate::compute::sources::inspect_plan(api, &plan).await?;
     }
     if let VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) = &command {
         let draft = serde_json::json!({"spec": {"initial_node": node}});

@@ -4,9 +4,9 @@ use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::{Name, Vm, Volume};
 
-use super::guests::on_guest;
 use crate::agents::Content;
 use crate::authz::requirements::Access::InProject;
+use crate::compute::guests::on_guest;
 use crate::forward::Owner;
 use crate::openapi::LABEL;
 use crate::operation::params::{Params, bad};
@@ -91,7 +91,7 @@ fn named(name: &str, snapshot: Option<&str>, end: &str) -> String {
     }
 }
 
-pub(super) fn file(call: &RequestContext, content: Content, name: &str) -> Response {
+pub(crate) fn file(call: &RequestContext, content: Content, name: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, content.size.to_string()),

@@ -5,9 +5,9 @@ use axum::response::{IntoResponse, Response};
 use novacron_model::request::LogSource;
 use novacron_model::{Node, Vm};
 
-use super::guests::on_guest;
 use crate::agents::ByteStream;
 use crate::authz::requirements::Access::System;
+use crate::compute::guests::on_guest;
 use crate::forward::Owner;
 use crate::operation::params::Params;
 use crate::operation::{Operation, Param, Schema, TEXT};

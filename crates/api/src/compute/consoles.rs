@@ -35,7 +35,7 @@ const UNAUTHENTICATED: u16 = 4401;
 
 pub(super) type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let socket = |stream: &str, summary| {
         on_guest(Method::GET, stream, "vm:console")
             .doc("guests", format!("open_{stream}"), summary)

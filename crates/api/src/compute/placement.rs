@@ -14,9 +14,9 @@ use novacron_model::tenancy::project;
 use novacron_model::{Error, Node, Scope, Task, Vm};
 use serde_json::Value;
 
-use super::objects;
 use crate::audit::AuditedAction;
 use crate::authz::requirements::Access::System;
+use crate::endpoints::objects;
 use crate::entropy;
 use crate::operation::{Operation, Param, Schema};
 use crate::problem::ApiResult;
@@ -24,7 +24,7 @@ use crate::resource::{RenderedObject, body, commit};
 use crate::rest::context::RequestContext;
 use crate::rest::payload::Payload;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let failure = "Shows where a node's VMs would go if it failed.";
     let drain = "Shows where a node's VMs would go if it were drained, and which cannot move.";
     let mut all = vec![

@@ -25,12 +25,12 @@ const MODE_HEADER: (&str, &str) = (
 );
 
 /// An operation at `suffix` below a VM, with the errors of a guest that does not respond.
-pub(super) fn on_guest(method: Method, suffix: &str, permission: &'static str) -> Operation {
+pub(crate) fn on_guest(method: Method, suffix: &str, permission: &'static str) -> Operation {
     let path = format!("/v1/projects/{{project}}/vms/{{name}}/{suffix}");
     Operation::new(method, path, InProject(permission)).problems(&[404, 409, 422, 501, 504])
 }
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let on_path = |method, suffix, action| {
         let description = "Absolute path in the guest, such as `/etc/hosts` or `C:\\hosts`.";
         let path = Param::text("path", description).pattern(r"^(/|[A-Za-z]:[\\/])[^\x00]*$");

@@ -13,14 +13,15 @@ use novacron_model::{Bytes, DiscoveredVm, Error, Kind, Name, Object, Project, Vm
 use novacron_store::{Snapshot, object, version};
 use serde_json::json;
 
+use super::sources;
 use crate::authz::requirements::Access::InProject;
 use crate::authz::{self, visibility};
 use crate::operation::Operation;
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
-use crate::{entropy, resource, route_table, sources};
+use crate::{entropy, resource, route_table};
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/v1/projects/{project}/vm-import-plans", InProject("vm:create"))
             .doc("vms", "plan_vm_import", "Translates another hypervisor's VM definition.")

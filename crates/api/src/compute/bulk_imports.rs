@@ -12,16 +12,17 @@ use novacron_model::compute::bulk_import::status::{
 };
 use novacron_model::{BulkImport, Bytes, Code, Error};
 
+use super::sources;
 use crate::authz::requirements::Access::InProject;
+use crate::entropy;
 use crate::operation::{Operation, Param, Schema};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
-use crate::{entropy, sources};
 
 const TAG: &str = "bulk-imports";
 const PNG: &str = "image/png";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let path = |end: &str| format!("/v1/projects/{{project}}/bulk-imports/{{name}}/{end}");
     vec![
         Operation::get(path("check"), InProject("bulk-import:check"))

@@ -18,7 +18,7 @@ const WORDS_MAX: usize = 8;
 const LIMIT: usize = 100;
 const LIMIT_MAX: u64 = 1000;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let query = "Up to 8 words. Each must occur in a VM's name, addresses, MAC addresses, labels \
         or notes.";
     vec![

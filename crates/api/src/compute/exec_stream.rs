@@ -37,7 +37,7 @@ const PROTOCOL: &str = "A WebSocket. Text frames are JSON objects with a `type`.
     that was taken, and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames \
     unacknowledged. A disconnect sends SIGHUP to the program.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Runs a program in a Linux guest, with streamed input and output.";
     vec![
         on_guest(Method::GET, "exec", "vm:exec")

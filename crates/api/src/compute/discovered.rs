@@ -6,18 +6,18 @@ use novacron_model::compute::hypervisor::vmx;
 use novacron_model::text::count;
 use novacron_model::{DiscoveredVm, Error};
 
-use super::exports::file;
+use super::sources;
 use crate::agents::Content;
 use crate::authz::requirements::Access::System;
+use crate::endpoints::exports::file;
 use crate::operation::{BYTES, Operation, Param, Schema, TEXT};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
-use crate::sources;
 
 /// The highest position of a disk.
 const DISK_MAX: u64 = 63;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Exports a discovered VM's definition, or one of its disks.";
     let disk = "The position of a disk in `spec.vm.disks`.";
     vec![

@@ -1,0 +1,11 @@
+//! Operations on VMs: guest access, consoles, placement, search and imports.
+
+pub(crate) mod bulk_imports;
+pub(crate) mod consoles;
+pub(crate) mod discovered;
+pub(crate) mod exec_stream;
+pub(crate) mod guests;
+pub(crate) mod import;
+pub(crate) mod placement;
+pub(crate) mod search;
+pub mod sources;
