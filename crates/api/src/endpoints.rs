@@ -5,7 +5,6 @@ mod actions;
 mod backup_files;
 mod cluster;
 pub(crate) mod events;
-pub(crate) mod exports;
 mod ha;
 mod history;
 mod hosts;
@@ -16,18 +15,15 @@ mod network_check;
 pub(crate) mod objects;
 mod predictions;
 mod providers;
-mod san;
 mod sessions;
 pub(crate) mod system;
-mod tiering;
 mod traces;
 mod traffic;
-mod uploads;
 mod usage;
 mod watch;
 
-use crate::compute;
 use crate::operation::Operation;
+use crate::{compute, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -39,7 +35,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         compute::discovered::operations,
         events::operations,
         compute::exec_stream::operations,
-        exports::operations,
+        storage::exports::operations,
         backup_files::operations,
         compute::guests::operations,
         history::operations,
@@ -52,14 +48,14 @@ pub(crate) fn operations() -> Vec<Operation> {
         compute::placement::operations,
         predictions::operations,
         providers::operations,
-        san::operations,
+        storage::san::operations,
         compute::search::operations,
         sessions::operations,
         system::operations,
-        tiering::operations,
+        storage::tiering::operations,
         traces::operations,
         traffic::operations,
-        uploads::operations,
+        storage::uploads::operations,
         usage::operations,
         watch::operations,
         crate::autoscaling::operations,

@@ -45,6 +45,7 @@ mod rest;
 pub mod route_table;
 pub mod server;
 pub mod state;
+mod storage;
 mod trace;
 mod verbs;
 pub mod watch;

@@ -9,10 +9,10 @@ use novacron_model::{DiscoveredVm, Error};
 use super::sources;
 use crate::agents::Content;
 use crate::authz::requirements::Access::System;
-use crate::endpoints::exports::file;
 use crate::operation::{BYTES, Operation, Param, Schema, TEXT};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
+use crate::storage::exports::file;
 
 /// The highest position of a disk.
 const DISK_MAX: u64 = 63;

@@ -5,11 +5,11 @@ use axum::response::Response;
 use novacron_model::Backup;
 use novacron_model::backup::files::{FileListing, PATH_BYTES_MAX, split_path};
 
-use super::exports;
 use crate::authz::requirements::Access::InProject;
 use crate::operation::{BYTES, Operation, Param, Schema};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
+use crate::storage::exports;
 
 const PATH: &str = "`/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the disks. A disk that is \
     one file system has no volumes.";

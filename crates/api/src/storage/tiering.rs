@@ -12,7 +12,7 @@ use crate::operation::{Operation, Param};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Shows the use of each tier and the next moves of each tiering policy.";
     let step = "The length of a step; by default that of the volume's policy, or `1h`.";
     vec![

@@ -9,7 +9,7 @@ use crate::operation::Operation;
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/v1/san/discover", System("pool:create"))
             .doc("pools", "discover_luns", "Lists the targets and LUNs of an iSCSI array.")

@@ -26,7 +26,7 @@ const VOLUME_EXPORT: &str = "The file has no backing file, and `Content-Length` 
 const SNAPSHOT: &str = "A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) to export instead of \
     the current disk content.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let snapshot = Param::text("snapshot", SNAPSHOT).pattern(format!("^{LABEL}(\\.{LABEL})?$"));
     vec![
         Operation::get("/v1/projects/{project}/volumes/{name}/export", InProject("volume:export"))

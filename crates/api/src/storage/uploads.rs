@@ -13,8 +13,8 @@ use novacron_model::storage::image::Uploaded;
 use novacron_model::{Code, Error, Image, Object, Task};
 use novacron_store::{Snapshot, object};
 
-use super::objects;
 use crate::authz::requirements::Access::InProject;
+use crate::endpoints::objects;
 use crate::forward::Owner;
 use crate::operation::{BYTES, Operation, Param, Schema};
 use crate::problem::{ApiError, ApiResult};
@@ -39,7 +39,7 @@ const UPLOAD: &str = "Without `Upload-Offset` the body is the whole image, and a
     node reads the file, and the response is sent when the import has ended. The checksum may \
     then be set after the image is ready, unless `spec.sha256` is given.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let path = "/v1/projects/{project}/images/{name}/content";
     let bytes = |name, text| Param::integer(name, 0..=i64::MAX as u64, text).in_header();
     let from = "A file descriptor is passed over the unix socket.";
