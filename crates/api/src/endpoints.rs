@@ -11,19 +11,17 @@ mod hosts;
 mod kinds;
 mod logs;
 mod metrics;
-mod network_check;
 pub(crate) mod objects;
 mod predictions;
 mod providers;
 mod sessions;
 pub(crate) mod system;
 mod traces;
-mod traffic;
 mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{compute, storage};
+use crate::{compute, network, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -44,7 +42,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         compute::bulk_imports::operations,
         logs::operations,
         metrics::operations,
-        network_check::operations,
+        network::check::operations,
         compute::placement::operations,
         predictions::operations,
         providers::operations,
@@ -54,7 +52,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         system::operations,
         storage::tiering::operations,
         traces::operations,
-        traffic::operations,
+        network::traffic::operations,
         storage::uploads::operations,
         usage::operations,
         watch::operations,

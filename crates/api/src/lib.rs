@@ -32,6 +32,7 @@ pub mod history;
 mod keys;
 pub mod metrics;
 pub mod metrics_query;
+mod network;
 pub mod nodes;
 pub mod openapi;
 mod operation;

@@ -10,7 +10,7 @@ use crate::operation::{JSON, Operation, Param};
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let path = "/v1/projects/{project}/load-balancers/{name}/traffic";
     let summary = "Gets a load balancer's counters, blocked sources and access log.";
     let after = "Only log entries with a higher sequence number.";

@@ -11,7 +11,7 @@ use crate::problem::ApiResult;
 use crate::resource::scope_uid;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let side = |name| Param::text(name, "A VM's name or an IP address.").required();
     let protocol = "Defaults to tcp with a port, ip with a number, or else icmp.";
     let icmp_type = "The type of ICMP or ICMPv6. Defaults to an echo request.";
