@@ -2,7 +2,6 @@
 //! [`crate::operation`] explains how.
 
 mod actions;
-mod backup_files;
 mod cluster;
 pub(crate) mod events;
 mod ha;
@@ -21,7 +20,7 @@ mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{compute, network, storage};
+use crate::{backup, compute, network, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -34,7 +33,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         events::operations,
         compute::exec_stream::operations,
         storage::exports::operations,
-        backup_files::operations,
+        backup::files::operations,
         compute::guests::operations,
         history::operations,
         hosts::operations,

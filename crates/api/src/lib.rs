@@ -18,7 +18,7 @@ pub mod audit;
 pub mod auth;
 pub mod authz;
 mod autoscaling;
-mod backup_keys;
+mod backup;
 mod ca_rotation;
 pub mod cluster;
 pub mod compute;

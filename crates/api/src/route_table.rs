@@ -18,7 +18,7 @@ use crate::authz::visibility;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};
 use crate::state::Api;
-use crate::{backup_keys, problem};
+use crate::{backup, problem};
 
 /// One resource.
 #[derive(Clone, Copy)]
@@ -53,13 +53,13 @@ impl Row {
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,
-            KindId::BackupKey => backup_keys::create(api, caller, project, body, claim).await,
+            KindId::BackupKey => backup::keys::create(api, caller, project, body, claim).await,
             KindId::BackupPolicy => {
-                backup_keys::ensure_default_for_policy(api, caller, project, &body).await?;
+                backup::keys::ensure_default_for_policy(api, caller, project, &body).await?;
                 self.ops.create(api, caller, project, body, claim).await
             }
             KindId::Backup => {
-                backup_keys::ensure_default(api, caller, project, &body).await?;
+                backup::keys::ensure_default(api, caller, project, &body).await?;
                 self.ops.create(api, caller, project, body, claim).await
             }
             _ => self.ops.create(api, caller, project, body, claim).await,

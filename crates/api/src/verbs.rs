@@ -74,13 +74,13 @@ pub async fn perform(
         return links::invite(api, caller, target, reset).await;
     }
     if let VerbCommand::ExportBackupKey = &command {
-        return crate::backup_keys::export(api, caller, target).await;
+        return crate::backup::keys::export(api, caller, target).await;
     }
     if let VerbCommand::PreviewPrune = &command {
         return preview_prune(api, target);
     }
     if let VerbCommand::ArchiveVolume(body) = &command {
-        crate::backup_keys::generate_default(api, caller, target.project, body.key.as_str())
+        crate::backup::keys::generate_default(api, caller, target.project, body.key.as_str())
             .await?;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.

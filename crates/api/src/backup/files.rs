@@ -14,7 +14,7 @@ use crate::storage::exports;
 const PATH: &str = "`/DISK/VOLUME/…`, such as `/root/part1/etc`. `/` has the disks. A disk that is \
     one file system has no volumes.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     // A user who can restore a backup already has access to its files.
     let get = |suffix: &str| {
         let path = format!("/v1/projects/{{project}}/backups/{{name}}/{suffix}");
