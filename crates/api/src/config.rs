@@ -15,8 +15,8 @@ use crate::agents::ByteStream;
 use crate::ca_rotation::ClusterCa;
 use crate::cluster::{Cluster, Standalone};
 use crate::console::ConsoleFiles;
-use crate::history::History;
 use crate::keys::Keys;
+use crate::monitoring::history::History;
 use crate::nodes::{NoPeers, Nodes, Upstream};
 use crate::rate_limit::RateLimits;
 

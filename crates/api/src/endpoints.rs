@@ -3,24 +3,18 @@
 
 mod actions;
 mod cluster;
-pub(crate) mod events;
 mod ha;
-mod history;
 mod hosts;
 mod kinds;
-mod logs;
-mod metrics;
 pub(crate) mod objects;
-mod predictions;
 mod providers;
 mod sessions;
 pub(crate) mod system;
-mod traces;
 mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{backup, compute, network, storage};
+use crate::{backup, compute, monitoring, network, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -30,34 +24,34 @@ pub(crate) fn operations() -> Vec<Operation> {
         ha::operations,
         compute::consoles::operations,
         compute::discovered::operations,
-        events::operations,
+        monitoring::events::operations,
         compute::exec_stream::operations,
         storage::exports::operations,
         backup::files::operations,
         compute::guests::operations,
-        history::operations,
+        monitoring::history::endpoints::operations,
         hosts::operations,
         compute::import::operations,
         compute::bulk_imports::operations,
-        logs::operations,
-        metrics::operations,
+        monitoring::logs::operations,
+        monitoring::metrics::endpoints::operations,
         network::check::operations,
         compute::placement::operations,
-        predictions::operations,
+        monitoring::predictions::operations,
         providers::operations,
         storage::san::operations,
         compute::search::operations,
         sessions::operations,
         system::operations,
         storage::tiering::operations,
-        traces::operations,
+        monitoring::traces::operations,
         network::traffic::operations,
         storage::uploads::operations,
         usage::operations,
         watch::operations,
         crate::autoscaling::operations,
         crate::graphql::operations,
-        crate::prometheus::operations,
+        monitoring::prometheus::operations,
     ];
     topics.iter().flat_map(|operations| operations()).collect()
 }

@@ -12,9 +12,9 @@ use novacron_model::{NameRule, Scope};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::alerting;
 use crate::auth::{Caller, join_tokens, tokens};
 use crate::authz::visibility;
+use crate::monitoring::alerting;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};
 use crate::state::Api;

@@ -34,12 +34,12 @@ use crate::auth::tickets::Tickets;
 use crate::auth::{Peer, guard};
 use crate::authz::gate;
 use crate::config::ApiConfig;
-use crate::history::Streams;
+use crate::monitoring::history::Streams;
+use crate::monitoring::metrics;
 use crate::problem::ApiError;
 use crate::rate_limit::Limiter;
 use crate::state::Api;
-use crate::{console, metrics, rest};
-use crate::{forward, relay, trace};
+use crate::{console, forward, relay, rest, trace};
 
 /// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);

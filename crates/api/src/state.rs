@@ -11,7 +11,7 @@ use crate::auth::lockout::Attempts;
 use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::config::ApiConfig;
-use crate::history::History;
+use crate::monitoring::history::History;
 use crate::rate_limit::Limiter;
 use crate::server::tls::Authority;
 

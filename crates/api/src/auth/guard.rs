@@ -16,11 +16,12 @@ use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
 use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens};
+use crate::monitoring::prometheus;
 use crate::operation::registry;
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::RelayedCaller;
 use crate::state::Api;
-use crate::{audit, entropy, forward, keys, prometheus, rate_limit};
+use crate::{audit, entropy, forward, keys, rate_limit};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);

@@ -19,7 +19,7 @@ use super::requirements::{Requirement, of_kind};
 use super::{caller_permissions, limits, require_permission, scope_not_found};
 use crate::audit;
 use crate::auth::Caller;
-use crate::endpoints::events::Filter;
+use crate::monitoring::events::Filter;
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::{self, RenderedObject, Target, to_json};
 use crate::route_table::Row;

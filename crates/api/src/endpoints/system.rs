@@ -52,7 +52,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .doc("system", "metrics", "Metrics in Prometheus's text format.")
             .response(200, "The metrics.")
             .with_content(TEXT, Schema::Text)
-            .served_by(crate::metrics::show),
+            .served_by(crate::monitoring::metrics::show),
     ];
     all.extend(public_operations());
     all

@@ -15,7 +15,7 @@ use novacron_model::{Error, Kind, Project, Time};
 use serde::Deserialize;
 
 use crate::authz::requirements::Access::System;
-use crate::history::BATCH;
+use crate::monitoring::history::BATCH;
 use crate::operation::params::Params;
 use crate::operation::{Operation, Param};
 use crate::problem::ApiResult;

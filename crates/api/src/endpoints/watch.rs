@@ -4,18 +4,17 @@ use axum::response::Response;
 use novacron_model::tenancy::project;
 use novacron_model::{Kind, ProjectName, Task};
 
-use super::events::Filter;
 use super::objects;
-use crate::authz;
 use crate::authz::requirements::Access::Authenticated;
+use crate::monitoring::events::Filter;
 use crate::operation::params::bad;
 use crate::operation::{EVENT_STREAM, Operation, Param, Schema};
 use crate::problem::ApiResult;
-use crate::resource;
 use crate::rest::context::RequestContext;
 use crate::route_table::{self, Row};
 use crate::watch::feed::{Feed, FeedSpec};
 use crate::watch::sse::{self, Form};
+use crate::{authz, resource};
 
 const EVENTS: &str = "events";
 

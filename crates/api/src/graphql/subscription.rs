@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::inputs::{argument, number, project_argument, project_of, text, texts};
 use super::types::{LONG, Shape, Types, camel, plain};
 use super::{api, caller, failed};
-use crate::endpoints::events;
+use crate::monitoring::events;
 use crate::openapi::schemas::object_name;
 use crate::resource::list;
 use crate::route_table::{self, Row};

@@ -17,7 +17,7 @@ use super::listing::Listing;
 use super::{FeedItem, Notice};
 use crate::auth::Caller;
 use crate::authz::visibility::{PER_OBJECT_KINDS, Visibility};
-use crate::endpoints::events;
+use crate::monitoring::events;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, list};
 use crate::route_table::Row;

@@ -7,8 +7,8 @@ use novacron_model::{Error, Event, Level, Project, Time};
 use novacron_store::{Snapshot, StreamEntry, object};
 use serde_json::{Value, json};
 
-use super::objects;
 use crate::authz::requirements::Access::System;
+use crate::endpoints::objects;
 use crate::operation::params::bad;
 use crate::operation::{EVENT_STREAM, JSON, Operation, Param, Schema};
 use crate::problem::ApiResult;
@@ -70,7 +70,7 @@ struct Query {
 /// The pattern of the parameter that [`parse_object`] reads.
 pub(super) const OBJECT: &str = "^[a-z-]+/[a-z0-9.-]+$";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let response = "One page, newest first, or with `watch` a stream.";
     Operation::get("/v1/events", System("event:read"))
         .doc("events", "list_events", "Lists events, newest first.")

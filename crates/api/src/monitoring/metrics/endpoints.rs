@@ -6,17 +6,17 @@ use novacron_model::monitoring::query::QueryResult;
 
 use crate::authz::requirements::Access::{self, Authenticated, InProject, System};
 use crate::forward::Owner;
-use crate::metrics_query::{self, QueryParams};
+use crate::monitoring::metrics_query::{self, QueryParams};
+use crate::monitoring::resource_metrics::{self, parse_since};
 use crate::openapi::LABEL;
 use crate::operation::{Operation, Param};
 use crate::problem::ApiResult;
-use crate::resource_metrics::{self, parse_since};
 use crate::rest::context::RequestContext;
 
 const SOURCE: &str = "The values come from the metrics store. Unknown values, such as the traffic \
     of `user` networks, are absent.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let names =
         Param::comma_separated("names", "Comma-separated VM names; unknown names are ignored.")
             .pattern(format!("^{LABEL}(,{LABEL}){{0,199}}$"));

@@ -22,7 +22,7 @@ const NODE_LOG: &str = "The daemon's log, filtered by its log settings: the newe
     4 MiB. If one process simulates several nodes, each node shows the lines of its own agent and \
     those that belong to no node.";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let tail = "Number of bytes from the end of the log. Default: 65536.";
     let log = |operation: Operation| {
         operation

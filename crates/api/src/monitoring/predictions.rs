@@ -9,15 +9,15 @@ use novacron_model::tenancy::project;
 use novacron_model::{Code, Error, Node, Vm};
 use novacron_store::object;
 
+use super::metrics_query::visible_projects;
 use crate::authz::requirements::Access::{Authenticated, InProject, System};
 use crate::entropy;
-use crate::metrics_query::visible_projects;
 use crate::operation::{Operation, Param};
 use crate::problem::ApiResult;
 use crate::resource::scope_uid;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let growth = "The history whose growth is extrapolated; `14d` by default.";
     vec![
         Operation::get("/v1/anomalies", Authenticated)

@@ -20,7 +20,7 @@ use crate::state::Api;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/v1/projects/{project}/tasks/{name}/trace", InProject("task:read"))
             .doc("tasks", "get_task_trace", "Shows the trace of the request that started a task.")

@@ -1,6 +1,7 @@
 //! Metrics in Prometheus's text format. One recorder serves the process; labels are bounded by the
 //! route table, never by what clients send. VM metrics are rendered separately, in [`resources`].
 
+pub(crate) mod endpoints;
 mod resources;
 
 use std::sync::OnceLock;

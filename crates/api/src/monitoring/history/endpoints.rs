@@ -10,9 +10,9 @@ use novacron_model::{Error, Level, Project, Result};
 use novacron_store::object;
 use serde_json::{Value, json};
 
-use super::events::{OBJECT, parse_object};
+use super::BATCH;
 use crate::authz::requirements::Access;
-use crate::history::{self, BATCH};
+use crate::monitoring::events::{OBJECT, parse_object};
 use crate::operation::params::bad;
 use crate::operation::{BYTES, Operation, Param, Schema};
 use crate::problem::ApiResult;
@@ -23,7 +23,7 @@ use crate::rest::streams::response_body;
 const JSON_LINES: &str = "application/x-ndjson";
 const READS: Access = Access::System("history:read");
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let mut all = Vec::new();
     for stream in Stream::ALL {
         all.extend(list_operations(stream));
@@ -152,7 +152,7 @@ fn render_entry(stream: Stream, chained: &ChainEntry) -> Option<Value> {
 async fn verify(stream: Stream, call: RequestContext) -> ApiResult<Verification> {
     let head = call.params.text("head").map(str::parse::<Head>).transpose();
     let head = head.map_err(|error| bad("head", &error.message))?;
-    Ok(history::verify(&call.api, stream, head).await?)
+    Ok(super::verify(&call.api, stream, head).await?)
 }
 
 fn export(stream: Stream, call: &RequestContext) -> Response {

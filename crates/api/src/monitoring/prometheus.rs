@@ -16,9 +16,9 @@ use novacron_model::monitoring::query::QueryResult;
 use novacron_model::{Code, Error, Time};
 use serde_json::{Map, json};
 
+use super::metrics_query::{self, QueryParams, TIME_MAX, parse_time, visible_projects};
 use crate::authz::requirements::Access::Authenticated;
 use crate::entropy;
-use crate::metrics_query::{self, QueryParams, TIME_MAX, parse_time, visible_projects};
 use crate::operation::Operation;
 use crate::operation::params::bad;
 use crate::problem::ApiResult;

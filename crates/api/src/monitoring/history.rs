@@ -1,5 +1,7 @@
 //! The API's interface to the retained history of the store's streams.
 
+pub(crate) mod endpoints;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;

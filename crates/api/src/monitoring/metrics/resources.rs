@@ -11,7 +11,7 @@ use novacron_model::monitoring::query::format_value;
 use novacron_model::{Bytes, Node, Object, Vm};
 use novacron_store::object;
 
-use crate::resource_metrics::{size_of_node, size_of_vm};
+use crate::monitoring::resource_metrics::{size_of_node, size_of_vm};
 use crate::state::Api;
 
 const REVISION: &str = "novacron_store_revision";

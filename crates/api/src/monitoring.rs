@@ -1,0 +1,12 @@
+//! Metrics, alerts, predictions, events, logs, traces and the history of the store's streams.
+
+pub(crate) mod alerting;
+pub(crate) mod events;
+pub mod history;
+pub(crate) mod logs;
+pub mod metrics;
+pub mod metrics_query;
+pub(crate) mod predictions;
+pub(crate) mod prometheus;
+pub mod resource_metrics;
+pub(crate) mod traces;
