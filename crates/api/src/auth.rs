@@ -3,7 +3,6 @@
 pub mod account;
 mod directory;
 pub mod guard;
-pub mod join_tokens;
 pub mod links;
 pub mod lockout;
 pub mod origin;

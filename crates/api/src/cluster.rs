@@ -1,4 +1,13 @@
-//! The API's interface to live cluster state: leader, reachability and the join address.
+//! Operations on the cluster and its hosts, and the API's interface to live cluster state: leader,
+//! reachability and the join address.
+
+pub(crate) mod ca_rotation;
+pub(crate) mod endpoints;
+pub(crate) mod ha;
+pub(crate) mod hosts;
+pub mod join_tokens;
+pub(crate) mod keys;
+pub(crate) mod system;
 
 use async_trait::async_trait;
 use novacron_model::cluster::MemberView;

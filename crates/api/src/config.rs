@@ -12,10 +12,10 @@ use novacron_model::storage::pool::SanDiscovery;
 use novacron_model::{Bytes, Error, Result};
 
 use crate::agents::ByteStream;
-use crate::ca_rotation::ClusterCa;
+use crate::cluster::ca_rotation::ClusterCa;
+use crate::cluster::keys::Keys;
 use crate::cluster::{Cluster, Standalone};
 use crate::console::ConsoleFiles;
-use crate::keys::Keys;
 use crate::monitoring::history::History;
 use crate::nodes::{NoPeers, Nodes, Upstream};
 use crate::rate_limit::RateLimits;

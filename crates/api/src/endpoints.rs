@@ -2,26 +2,22 @@
 //! [`crate::operation`] explains how.
 
 mod actions;
-mod cluster;
-mod ha;
-mod hosts;
 mod kinds;
 pub(crate) mod objects;
 mod providers;
 mod sessions;
-pub(crate) mod system;
 mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{backup, compute, monitoring, network, storage};
+use crate::{backup, cluster, compute, monitoring, network, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
         kinds::operations,
         actions::operations,
-        cluster::operations,
-        ha::operations,
+        cluster::endpoints::operations,
+        cluster::ha::operations,
         compute::consoles::operations,
         compute::discovered::operations,
         monitoring::events::operations,
@@ -30,7 +26,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         backup::files::operations,
         compute::guests::operations,
         monitoring::history::endpoints::operations,
-        hosts::operations,
+        cluster::hosts::operations,
         compute::import::operations,
         compute::bulk_imports::operations,
         monitoring::logs::operations,
@@ -42,7 +38,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         storage::san::operations,
         compute::search::operations,
         sessions::operations,
-        system::operations,
+        cluster::system::operations,
         storage::tiering::operations,
         monitoring::traces::operations,
         network::traffic::operations,

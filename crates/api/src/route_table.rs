@@ -12,8 +12,9 @@ use novacron_model::{NameRule, Scope};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::auth::{Caller, join_tokens, tokens};
+use crate::auth::{Caller, tokens};
 use crate::authz::visibility;
+use crate::cluster::join_tokens;
 use crate::monitoring::alerting;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};

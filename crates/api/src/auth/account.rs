@@ -14,10 +14,11 @@ use novacron_model::{Code, Error, User};
 use super::sign_in::{confirm, invalid_credentials};
 use super::{Caller, ClientInfo, Credential, totp};
 use crate::audit::AuditedAction;
+use crate::cluster::keys;
+use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{entropy, keys};
 
 /// The caller's account. Local callers have none.
 fn caller_account(api: &Api, caller: &Caller) -> ApiResult<Account> {

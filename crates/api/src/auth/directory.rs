@@ -17,10 +17,11 @@ use novacron_store::{Snapshot, object};
 use super::sign_in::{check_lockout, record_failure};
 use super::{ClientInfo, providers, totp};
 use crate::audit::AuditedAction;
+use crate::cluster::keys;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{entropy, keys, rate_limit};
+use crate::{entropy, rate_limit};
 
 /// A login, and the providers in which it is searched.
 pub(super) struct Candidates {

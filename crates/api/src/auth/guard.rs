@@ -16,12 +16,13 @@ use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
 use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens};
+use crate::cluster::keys;
 use crate::monitoring::prometheus;
 use crate::operation::registry;
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::RelayedCaller;
 use crate::state::Api;
-use crate::{audit, entropy, forward, keys, rate_limit};
+use crate::{audit, entropy, forward, rate_limit};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);

@@ -27,10 +27,11 @@ use novacron_store::object;
 
 use super::ClientInfo;
 use crate::audit::{self, AuditedAction};
+use crate::cluster::keys;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{entropy, keys, rate_limit};
+use crate::{entropy, rate_limit};
 use attempt::{Attempt, Browser, Flow};
 use oauth::Client;
 

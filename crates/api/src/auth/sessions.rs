@@ -10,10 +10,11 @@ use novacron_store::object;
 
 use super::{Caller, ClientInfo, Credential, session_tokens};
 use crate::audit::AuditedAction;
+use crate::cluster::keys;
+use crate::entropy;
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::{IfMatch, Operations, Target, Typed, commit};
 use crate::state::Api;
-use crate::{entropy, keys};
 
 /// The only path to which a browser sends its refresh token.
 const REFRESH_PATH: &str = "/v1/session";

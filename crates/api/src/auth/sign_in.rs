@@ -17,10 +17,11 @@ use super::passwords::DUMMY_HASH;
 use super::sessions::{self, Granted};
 use super::{ClientInfo, directory, providers, totp};
 use crate::audit::AuditedAction;
+use crate::cluster::keys;
+use crate::entropy;
 use crate::problem::{ApiError, ApiResult};
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{entropy, keys};
 
 pub async fn sign_in(api: &Api, client_info: ClientInfo, input: SignIn) -> ApiResult<Granted> {
     let presented = input.second_factor.as_deref();

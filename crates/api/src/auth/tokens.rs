@@ -66,7 +66,7 @@ fn qualified_name(user: &str, name: &str) -> ApiResult<String> {
 }
 
 /// Adds the secret to the creation response.
-pub(super) fn add_secret(mut created: Written, secret: &str) -> ApiResult<Written> {
+pub(crate) fn add_secret(mut created: Written, secret: &str) -> ApiResult<Written> {
     let mut object = created.rendered.value()?;
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
-use crate::keys;
+use crate::cluster::keys;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
 use crate::resource::typed::create_from;

@@ -9,9 +9,10 @@ use uuid::Uuid;
 
 use crate::audit::{self, AuditedAction};
 use crate::auth::Caller;
+use crate::cluster::keys;
+use crate::entropy;
 use crate::problem::ApiResult;
 use crate::state::Api;
-use crate::{entropy, keys};
 
 /// Maximum number of admission attempts per request.
 const ATTEMPTS: usize = 16;

@@ -91,7 +91,7 @@ fn router(config: &ApiConfig, reason: watch::Receiver<Error>) -> Router {
     };
 
     Router::new()
-        .route("/healthz", get(crate::endpoints::system::healthz))
+        .route("/healthz", get(crate::cluster::system::healthz))
         .route("/v1/system/support-bundle", get(bundle))
         .fallback(refuse)
 }

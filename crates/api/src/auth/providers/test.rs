@@ -10,8 +10,9 @@ use novacron_model::identity::provider::{
 use novacron_model::{Error, Keyring, Object, Provider, Result};
 
 use super::oidc;
+use crate::cluster::keys;
+use crate::entropy;
 use crate::state::Api;
-use crate::{entropy, keys};
 
 const GROUPS_SHOWN: usize = 100;
 

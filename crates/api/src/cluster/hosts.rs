@@ -11,9 +11,9 @@ use novacron_model::tenancy::project;
 use novacron_model::{Error, Result, Scope, Task};
 use serde_json::Value;
 
-use super::objects;
 use crate::audit::AuditedAction;
 use crate::authz::requirements::Access::System;
+use crate::endpoints::objects;
 use crate::entropy;
 use crate::operation::{BYTES, Operation, Schema};
 use crate::problem::ApiResult;
@@ -23,7 +23,7 @@ use crate::rest::streams::response_body;
 
 const UPDATE_HOSTS: &str = "cluster:update-hosts";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let bundle = "Downloads the versions, settings, status and recent logs of all nodes.";
     let mut all = update_operations();
     all.extend([

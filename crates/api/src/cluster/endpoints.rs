@@ -10,15 +10,15 @@ use novacron_model::cluster::keyring::KeyStatus;
 use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch};
 use novacron_model::{ClusterView, Scope};
 
+use super::{ca_rotation, keys};
 use crate::audit::AuditedAction;
 use crate::authz::requirements::Access::System;
 use crate::operation::Operation;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::rest::context::RequestContext;
-use crate::{ca_rotation, keys};
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let key = "Shows the id of the active data key and when it was activated.";
     let rotation = "Re-encrypts all secrets with a new key and ends all sessions.";
     vec![

@@ -5,8 +5,8 @@ use novacron_model::request::Draft;
 use novacron_model::{Error, JoinString, JoinToken};
 use serde_json::Value;
 
-use super::Caller;
-use super::tokens::add_secret;
+use crate::auth::Caller;
+use crate::auth::tokens::add_secret;
 use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;

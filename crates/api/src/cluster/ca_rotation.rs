@@ -11,9 +11,9 @@ use novacron_pki::Authority;
 use novacron_store::object;
 use tokio::sync::watch;
 
+use super::keys;
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
-use crate::keys;
 use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;

@@ -20,7 +20,7 @@ use crate::state::Api;
 
 const PEM: &str = "application/x-pem-file";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let backup_summary = "Downloads a backup of the cluster state, including the data key.";
     let mut all = vec![
         Operation::get("/v1/system", Access::Authenticated)

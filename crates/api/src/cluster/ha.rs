@@ -12,7 +12,7 @@ use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/v1/cluster/ha", System("cluster:read"))
             .doc("members", "get_cluster_ha", "Shows the HA timeout and any suspension of HA.")
