@@ -1,20 +1,9 @@
 //! Authentication: peer credentials on the unix socket; tokens, sessions and tickets over TCP.
 
-pub mod account;
-mod directory;
 pub mod guard;
-pub mod links;
-pub mod lockout;
 pub mod origin;
-pub mod passwords;
-pub mod providers;
-mod session_tokens;
-pub mod sessions;
-pub mod sign_in;
 pub mod stream_expiry;
 pub mod tickets;
-pub mod tokens;
-mod totp;
 
 use std::net::IpAddr;
 
@@ -22,6 +11,8 @@ use axum::extract::Request;
 use novacron_model::identity::token::{TokenLimits, TokenPurpose};
 use novacron_model::{Object, Time, Token, UserRef};
 use serde::{Deserialize, Serialize};
+
+use crate::identity::lockout;
 
 const BROWSER: &str = "browser";
 

@@ -4,13 +4,11 @@
 mod actions;
 mod kinds;
 pub(crate) mod objects;
-mod providers;
-mod sessions;
 mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{backup, cluster, compute, monitoring, network, storage};
+use crate::{backup, cluster, compute, identity, monitoring, network, storage};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -34,10 +32,10 @@ pub(crate) fn operations() -> Vec<Operation> {
         network::check::operations,
         compute::placement::operations,
         monitoring::predictions::operations,
-        providers::operations,
+        identity::providers::endpoints::operations,
         storage::san::operations,
         compute::search::operations,
-        sessions::operations,
+        identity::sessions::endpoints::operations,
         cluster::system::operations,
         storage::tiering::operations,
         monitoring::traces::operations,

@@ -26,6 +26,7 @@ mod endpoints;
 mod entropy;
 mod forward;
 mod graphql;
+pub mod identity;
 pub mod monitoring;
 mod network;
 pub mod nodes;

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::auth::lockout::Source;
 use crate::auth::{Caller, ClientInfo, Credential};
+use crate::identity::lockout::Source;
 use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
 

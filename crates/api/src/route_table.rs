@@ -12,9 +12,10 @@ use novacron_model::{NameRule, Scope};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::auth::{Caller, tokens};
+use crate::auth::Caller;
 use crate::authz::visibility;
 use crate::cluster::join_tokens;
+use crate::identity::tokens;
 use crate::monitoring::alerting;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};

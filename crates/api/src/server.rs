@@ -28,12 +28,12 @@ use tower_http::set_header::SetResponseHeaderLayer;
 
 use crate::agents::{Agents, Duplex};
 use crate::audit::Denials;
-use crate::auth::lockout::Attempts;
-use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::auth::{Peer, guard};
 use crate::authz::gate;
 use crate::config::ApiConfig;
+use crate::identity::lockout::Attempts;
+use crate::identity::passwords::Passwords;
 use crate::monitoring::history::Streams;
 use crate::monitoring::metrics;
 use crate::problem::ApiError;

@@ -7,10 +7,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::agents::Agents;
 use crate::audit::Denials;
-use crate::auth::lockout::Attempts;
-use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::config::ApiConfig;
+use crate::identity::lockout::Attempts;
+use crate::identity::passwords::Passwords;
 use crate::monitoring::history::History;
 use crate::rate_limit::Limiter;
 use crate::server::tls::Authority;

@@ -35,9 +35,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::audit::AuditedAction;
-use crate::auth::{Caller, links};
+use crate::auth::Caller;
 use crate::authz::{self, visibility};
 use crate::endpoints::objects;
+use crate::identity::links;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, Target, body, commit};
 use crate::route_table::{self, Row, Verb};

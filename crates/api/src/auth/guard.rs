@@ -15,8 +15,9 @@ use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
-use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens};
+use super::{Caller, ClientInfo, Peer, address_of, origin};
 use crate::cluster::keys;
+use crate::identity::{session_tokens, tokens};
 use crate::monitoring::prometheus;
 use crate::operation::registry;
 use crate::problem::{ApiError, ApiResult};

@@ -6,8 +6,8 @@ use novacron_model::{Error, JoinString, JoinToken};
 use serde_json::Value;
 
 use crate::auth::Caller;
-use crate::auth::tokens::add_secret;
 use crate::entropy;
+use crate::identity::tokens::add_secret;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
 use crate::resource::typed::create_from;

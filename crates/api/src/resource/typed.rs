@@ -22,11 +22,11 @@ use super::{
     patch,
 };
 use crate::audit::AuditedAction;
-use crate::auth::{Caller, providers};
-use crate::entropy;
-use crate::forward;
+use crate::auth::Caller;
+use crate::identity::providers;
 use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
+use crate::{entropy, forward};
 
 /// Implements `Operations` for kind `K`.
 pub struct Typed<K>(PhantomData<fn() -> K>);

@@ -6,7 +6,7 @@ use novacron_model::request::Draft;
 use novacron_model::{Error, Token};
 use serde_json::Value;
 
-use super::Caller;
+use crate::auth::Caller;
 use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;

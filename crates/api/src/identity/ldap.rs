@@ -15,8 +15,9 @@ use novacron_model::{Code, Error, Object, Provider, Result, User};
 use novacron_store::{Snapshot, object};
 
 use super::sign_in::{check_lockout, record_failure};
-use super::{ClientInfo, providers, totp};
+use super::{providers, totp};
 use crate::audit::AuditedAction;
+use crate::auth::ClientInfo;
 use crate::cluster::keys;
 use crate::problem::ApiResult;
 use crate::resource::commit;

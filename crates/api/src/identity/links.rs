@@ -8,8 +8,8 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{Code, Error, Seconds, Token, User};
 use novacron_store::object;
 
-use super::{Caller, Credential};
 use crate::audit::AuditedAction;
+use crate::auth::{Caller, Credential};
 use crate::authz::visibility;
 use crate::entropy;
 use crate::problem::ApiResult;

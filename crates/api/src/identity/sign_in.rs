@@ -15,8 +15,9 @@ use novacron_model::{Code, Error, Name, Time, User};
 use super::lockout::Source;
 use super::passwords::DUMMY_HASH;
 use super::sessions::{self, Granted};
-use super::{ClientInfo, directory, providers, totp};
+use super::{ldap, providers, totp};
 use crate::audit::AuditedAction;
+use crate::auth::ClientInfo;
 use crate::cluster::keys;
 use crate::entropy;
 use crate::problem::{ApiError, ApiResult};
@@ -95,8 +96,8 @@ async fn by_password(
     let is_local = account.as_ref().is_some_and(|Account { user, .. }| {
         user.spec.kind == UserKind::Person && user.status.identity.is_none()
     });
-    if !is_local && let Some(candidates) = directory::candidates(&api.store.snapshot(), user) {
-        return Box::pin(directory::sign_in(api, client_info, &candidates, given, presented)).await;
+    if !is_local && let Some(candidates) = ldap::candidates(&api.store.snapshot(), user) {
+        return Box::pin(ldap::sign_in(api, client_info, &candidates, given, presented)).await;
     }
     check_lockout(api, client_info, &name, account.as_ref(), now)?;
     let correct = verify_password(api, client_info, &name, account.as_ref(), given).await?;
@@ -157,7 +158,7 @@ pub async fn confirm(
     let is_correct = match directory_of(&api.store.snapshot(), &account.user) {
         Some((provider, spec)) => {
             crate::rate_limit::of_sign_in(api, client_info)?;
-            let verified = directory::verify_password(api, &provider, &spec, &account.user, given);
+            let verified = ldap::verify_password(api, &provider, &spec, &account.user, given);
             let is_correct = Box::pin(verified).await?;
             recheck_lockout(api, client_info, name)?;
             is_correct

@@ -12,8 +12,9 @@ use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, User};
 
 use super::sign_in::{confirm, invalid_credentials};
-use super::{Caller, ClientInfo, Credential, totp};
+use super::totp;
 use crate::audit::AuditedAction;
+use crate::auth::{Caller, ClientInfo, Credential};
 use crate::cluster::keys;
 use crate::entropy;
 use crate::problem::ApiResult;

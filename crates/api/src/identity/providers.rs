@@ -11,6 +11,7 @@
 //! tokens are used once, here, and never reach a client.
 
 mod attempt;
+pub(crate) mod endpoints;
 mod github;
 mod http;
 mod id_token;
@@ -25,8 +26,8 @@ use novacron_model::identity::provider::{
 use novacron_model::{Code, Error, Object, Provider, Result, Seconds, User};
 use novacron_store::object;
 
-use super::ClientInfo;
 use crate::audit::{self, AuditedAction};
+use crate::auth::ClientInfo;
 use crate::cluster::keys;
 use crate::problem::ApiResult;
 use crate::resource::commit;

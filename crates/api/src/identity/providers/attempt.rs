@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::refused;
-use crate::auth::session_tokens::derived;
 use crate::entropy::{self, random_secret};
+use crate::identity::session_tokens::derived;
 
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {

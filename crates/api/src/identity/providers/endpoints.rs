@@ -3,13 +3,13 @@
 use novacron_model::Provider;
 use novacron_model::identity::provider::{ProviderTest, ProviderTestRequest};
 
-use crate::auth::providers;
 use crate::authz::requirements::Access::System;
+use crate::identity::providers;
 use crate::operation::Operation;
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/v1/providers/{name}/test", System("provider:update"))
             .doc("providers", "test_provider", "Tries each step of a sign-in, and explains it.")

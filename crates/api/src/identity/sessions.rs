@@ -1,5 +1,7 @@
 //! Session lifecycle: issuing credentials on sign-in and refresh, and signing out.
 
+pub(crate) mod endpoints;
+
 use novacron_access::AccessScope;
 use novacron_control::identity::session::{self, LIFETIME, Renewal};
 use novacron_control::identity::user::credentials::Credentials;
@@ -8,8 +10,9 @@ use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, Provider, Token, User};
 use novacron_store::object;
 
-use super::{Caller, ClientInfo, Credential, session_tokens};
+use super::session_tokens;
 use crate::audit::AuditedAction;
+use crate::auth::{Caller, ClientInfo, Credential};
 use crate::cluster::keys;
 use crate::entropy;
 use crate::problem::{ApiError, ApiResult};

@@ -15,9 +15,10 @@ use novacron_model::identity::session::{
 };
 
 use crate::REFRESH_COOKIE;
-use crate::auth::sessions::Granted;
-use crate::auth::{ClientInfo, account, guard, links, providers, sessions, sign_in};
+use crate::auth::{ClientInfo, guard};
 use crate::authz::requirements::Access::{Authenticated, Public};
+use crate::identity::sessions::{self, Granted};
+use crate::identity::{account, links, providers, sign_in};
 use crate::operation::{Operation, Schema};
 use crate::problem::{ApiError, ApiResult};
 use crate::rest::context::RequestContext;
@@ -27,7 +28,7 @@ use crate::state::Api;
 
 const SESSION: &str = "/v1/session";
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let signs_in = |path, status| {
         Operation::post(path, Public)
             .problems(&[401])
