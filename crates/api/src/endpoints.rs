@@ -4,11 +4,10 @@
 mod actions;
 mod kinds;
 pub(crate) mod objects;
-mod usage;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{backup, cluster, compute, identity, monitoring, network, storage};
+use crate::{backup, cluster, compute, identity, monitoring, network, storage, tenancy};
 
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
@@ -41,7 +40,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         monitoring::traces::operations,
         network::traffic::operations,
         storage::uploads::operations,
-        usage::operations,
+        tenancy::usage::operations,
         watch::operations,
         crate::autoscaling::operations,
         crate::graphql::operations,

@@ -41,6 +41,7 @@ pub mod route_table;
 pub mod server;
 pub mod state;
 mod storage;
+mod tenancy;
 mod trace;
 mod verbs;
 pub mod watch;

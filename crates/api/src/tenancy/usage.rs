@@ -31,7 +31,7 @@ enum Format {
     Csv,
 }
 
-pub(super) fn operations() -> Vec<Operation> {
+pub(crate) fn operations() -> Vec<Operation> {
     let since = "Start, rounded down to the hour. Default: the start of the month.";
     let format = "With `csv`, the response is `text/csv` instead. Default: `json`.";
     Operation::get("/v1/usage", System("history:read"))

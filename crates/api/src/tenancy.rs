@@ -1,0 +1,3 @@
+//! Operations on projects and organizations: usage reports.
+
+pub(crate) mod usage;
