@@ -41,6 +41,7 @@ pub mod route_table;
 pub mod server;
 pub mod state;
 mod storage;
+mod task;
 mod tenancy;
 mod trace;
 mod verbs;

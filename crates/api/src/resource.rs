@@ -26,7 +26,7 @@ use crate::problem::{ApiError, ApiResult};
 use crate::route_table::Row;
 use crate::state::Api;
 
-pub use typed::{Typed, live};
+pub use typed::Typed;
 
 /// An object in response form: secrets masked, derived fields and live progress filled in.
 #[derive(Debug, Clone)]

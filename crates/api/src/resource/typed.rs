@@ -4,13 +4,10 @@ use std::any::Any;
 use std::marker::PhantomData;
 
 use async_trait::async_trait;
-use novacron_control::cluster::{host_operation, maintenance};
-use novacron_control::storage::pending_image;
 use novacron_control::{DeleteOptions, Request, Resource, reference};
 use novacron_model::meta::check_name;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::storage::catalogue::{CatalogueEntry, is_entry};
-use novacron_model::task::{Live, TaskSpec, step};
 use novacron_model::{Code, Error, NameRule, Object, Provider, Task, key};
 use novacron_store::{Record, Snapshot, object};
 use serde_json::Value;
@@ -23,10 +20,10 @@ use super::{
 };
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
+use crate::entropy;
 use crate::identity::providers;
 use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
-use crate::{entropy, forward};
 
 /// Implements `Operations` for kind `K`.
 pub struct Typed<K>(PhantomData<fn() -> K>);
@@ -248,7 +245,7 @@ pub(super) fn render<K: Resource>(
     if let Some(task) = (&mut object as &mut dyn Any).downcast_mut::<Object<Task>>()
         && task.status.outcome.is_none()
     {
-        task.status.live = live(api, &task.spec);
+        task.status.live = crate::task::progress(api, &task.spec);
     }
     if let Some(provider) = (&mut object as &mut dyn Any).downcast_mut::<Object<Provider>>()
         && provider.spec.ldap.is_none()
@@ -263,30 +260,6 @@ pub(super) fn render<K: Resource>(
         rendered.json = super::to_json(&value)?;
     }
     Ok(rendered)
-}
-
-/// The progress of a running task.
-pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
-    let node = forward::progress_node(&api.store.snapshot(), &task.target);
-    let of = |uid| match &node {
-        Some(node) => api.agents.live_on(node, uid),
-        None => api.agents.live(uid),
-    };
-    let own = of(task.target.uid).map(|live| task.place(live));
-    // A task that waits for an image or disk shows that object's progress.
-    let awaited = || of(pending_image::awaited_by(&api.store.snapshot(), task)?);
-    match own {
-        Some(own) if own.step == step::WAIT_FOR_DISKS => {
-            let rendered = awaited().map(|live| Live { log: own.log.clone(), ..task.place(live) });
-            rendered.or(Some(own))
-        }
-        own => own.or_else(awaited).or_else(|| {
-            let state = api.store.snapshot();
-            let pending = || Some(Live::at(&pending_image::why_pending(&state, task)?, 0, 0));
-            let drain = maintenance::live(&state, task, entropy::now());
-            drain.or_else(|| host_operation::live(&state, task)).or_else(pending)
-        }),
-    }
 }
 
 impl IfMatch {

@@ -291,7 +291,7 @@ impl Feed {
 
     fn queue_progress(&mut self) {
         for (task, (spec, last_sent)) in &mut self.running {
-            let live = resource::live(&self.api, spec);
+            let live = crate::task::progress(&self.api, spec);
             let live = live.and_then(|live| serde_json::to_value(live).ok()).unwrap_or_default();
             if !live.is_null() && live != *last_sent {
                 last_sent.clone_from(&live);
