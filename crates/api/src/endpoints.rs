@@ -1,5 +1,5 @@
-//! The operations of the API, by topic. Each module defines its operations next to their handlers;
-//! [`crate::operation`] explains how.
+//! The list of all operations, and those that span feature areas. Each module defines its
+//! operations next to their handlers; [`crate::operation`] explains how.
 
 mod actions;
 mod kinds;
@@ -7,8 +7,11 @@ pub(crate) mod objects;
 mod watch;
 
 use crate::operation::Operation;
-use crate::{backup, cluster, compute, identity, monitoring, network, storage, tenancy};
+use crate::{
+    autoscaling, backup, cluster, compute, graphql, identity, monitoring, network, storage, tenancy,
+};
 
+/// Every operation of the API. GraphQL fields are generated in this order.
 pub(crate) fn operations() -> Vec<Operation> {
     let topics = [
         kinds::operations,
@@ -42,9 +45,10 @@ pub(crate) fn operations() -> Vec<Operation> {
         storage::uploads::operations,
         tenancy::usage::operations,
         watch::operations,
-        crate::autoscaling::operations,
-        crate::graphql::operations,
+        autoscaling::operations,
+        graphql::operations,
         monitoring::prometheus::operations,
     ];
+
     topics.iter().flat_map(|operations| operations()).collect()
 }

@@ -4,8 +4,12 @@
 //! a stored object becomes JSON. Operations that need a node (consoles, files, uploads) go through
 //! [`Agents`]; live cluster state comes from a [`Cluster`].
 //!
-//! Each operation is defined once, in `endpoints`. Its route, OpenAPI entry, GraphQL field and
-//! permission check are derived from that definition.
+//! Features are grouped by the same areas as in `control`: `compute`, `storage`, `network`,
+//! `backup`, `autoscaling`, `monitoring`, `cluster`, `identity`, `tenancy` and `task`. The other
+//! modules serve all of them.
+//!
+//! Each operation is defined once, next to its handler, and `endpoints` lists them all. Its route,
+//! OpenAPI entry, GraphQL field and permission check are derived from that definition.
 //!
 //! ```text
 //!  server ─▶ relay ─▶ auth::guard ─▶ authz ──▶ rest, graphql ─▶ resource ─▶ control's admission ─▶ store

@@ -10,7 +10,7 @@
 //!     .graphql_query("volumeHeat")
 //! ```
 //!
-//! The definitions are in [`crate::endpoints`], next to their handlers.
+//! The definitions are next to their handlers, and [`crate::endpoints`] lists their modules.
 
 pub mod handler;
 pub mod param;
