@@ -19,6 +19,13 @@ use crate::{Error, Result};
 
 const PARALLEL_READS: usize = 8;
 
+/// What a write does if the object exists.
+#[derive(Clone, Copy, PartialEq)]
+enum IfExists {
+    Replace,
+    Keep,
+}
+
 pub(super) struct Directory {
     root: PathBuf,
     readers: Arc<Semaphore>,
@@ -29,6 +36,7 @@ impl Directory {
         Self { root: root.to_owned(), readers: Arc::new(Semaphore::new(PARALLEL_READS)) }
     }
 
+    /// Runs blocking I/O on the file at `path` in the repository.
     async fn run<T: Send + 'static>(
         &self,
         path: &str,
@@ -38,13 +46,17 @@ impl Directory {
         tokio::task::spawn_blocking(move || work(&file)).await?.map_err(|e| classify(path, &e))
     }
 
-    async fn write(&self, path: &str, data: Bytes, replace: bool) -> Result<bool> {
+    /// Writes an object atomically and durably. Returns false if an existing one was kept.
+    async fn write(&self, path: &str, data: Bytes, if_exists: IfExists) -> Result<bool> {
         let name = format!("{}{TEMPORARY}", random_name()?);
         self.run(path, move |path| {
             let parent = parent_of(path);
             create_directories(parent)?;
+
             let temporary = parent.join(name);
-            let written = publish(&temporary, path, &data, replace);
+            let written = publish(&temporary, path, &data, if_exists);
+
+            // The temporary name remains unless the file was renamed.
             let _ = fs::remove_file(&temporary);
             File::open(parent)?.sync_all()?;
             written
@@ -64,11 +76,11 @@ impl Storage for Directory {
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
-        self.write(path, data, true).await.map(drop)
+        self.write(path, data, IfExists::Replace).await.map(drop)
     }
 
     async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
-        self.write(path, data, false).await
+        self.write(path, data, IfExists::Keep).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
@@ -108,10 +120,12 @@ fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
+/// Like [`fs::create_dir_all`], but each new directory is durable.
 fn create_directories(path: &Path) -> io::Result<()> {
     if path.try_exists()? {
         return Ok(());
     }
+
     create_directories(parent_of(path))?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
@@ -119,13 +133,18 @@ fn create_directories(path: &Path) -> io::Result<()> {
     }
 }
 
-fn publish(temporary: &Path, path: &Path, data: &[u8], replace: bool) -> io::Result<bool> {
+/// Writes `data` to `temporary`, and gives the file its final name. Returns false if an existing
+/// file was kept.
+fn publish(temporary: &Path, path: &Path, data: &[u8], if_exists: IfExists) -> io::Result<bool> {
+    // The sync comes first, so that a crash cannot leave a partial object under the final name.
     let mut file = File::create_new(temporary)?;
     file.write_all(data)?;
     file.sync_all()?;
-    if replace {
+
+    if if_exists == IfExists::Replace {
         return fs::rename(temporary, path).map(|()| true);
     }
+
     let flags = rustix::fs::RenameFlags::NOREPLACE;
     let renamed =
         match rustix::fs::renameat_with(rustix::fs::CWD, temporary, rustix::fs::CWD, path, flags) {
@@ -145,6 +164,7 @@ fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
     if range.is_none() && size > WHOLE_OBJECT_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
+
     let range = range.unwrap_or(0..size);
     let length = range.end.min(size).saturating_sub(range.start) as usize;
 
@@ -157,17 +177,20 @@ fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
     Ok(data.into())
 }
 
+/// Adds the files below `directory` to `objects`, except those that are deleted meanwhile.
 fn walk(directory: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<()> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
+
     for entry in entries {
         let entry = entry?;
         let metadata = match entry.metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             other => other?,
         };
+
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         if metadata.is_dir() {
             walk(&entry.path(), &format!("{name}/"), objects)?;

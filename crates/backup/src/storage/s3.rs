@@ -63,17 +63,21 @@ impl fmt::Debug for S3Location {
 
 impl S3Location {
     fn validate(&self) -> Result<()> {
-        let only = |text: &str, extra: &str| {
+        let is_alphanumeric_or = |text: &str, extra: &str| {
             text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
         };
         let is_token = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic());
+
         let endpoint = &self.endpoint;
         let host = endpoint.strip_prefix("https://").or_else(|| endpoint.strip_prefix("http://"));
-        let problem = if !host.is_some_and(|host| is_token(host) && only(host, ".-_:[]/")) {
+        let has_valid_host =
+            host.is_some_and(|host| is_token(host) && is_alphanumeric_or(host, ".-_:[]/"));
+
+        let problem = if !has_valid_host {
             "endpoint must have the form https://HOST[:PORT] or http://HOST[:PORT]"
-        } else if self.bucket.is_empty() || !only(&self.bucket, ".-_") {
+        } else if self.bucket.is_empty() || !is_alphanumeric_or(&self.bucket, ".-_") {
             "bucket name must consist of letters, digits, dots, hyphens and underscores"
-        } else if !only(&self.region, "-_") {
+        } else if !is_alphanumeric_or(&self.region, "-_") {
             "region must consist of letters, digits, hyphens and underscores"
         } else if !is_token(&self.access_key_id) || self.secret_access_key.is_empty() {
             "access key id and secret access key are required, without white space"
@@ -93,10 +97,13 @@ impl S3Location {
             .with_connect_timeout(Duration::from_secs(5))
             // Long enough for two packs at once over a link of 1 Mbit/s.
             .with_timeout(Duration::from_mins(5));
+
         if let Some(pem) = &self.ca {
             let certificates = Certificate::from_pem_bundle(pem.as_bytes())
                 .map_err(|_| Error::Invalid("the S3 CA certificate is not valid PEM".into()))?;
-            client = certificates.into_iter().fold(client, ClientOptions::with_root_certificate);
+            for certificate in certificates {
+                client = client.with_root_certificate(certificate);
+            }
         }
         Ok(client)
     }
@@ -131,6 +138,7 @@ pub(super) struct S3 {
 impl S3 {
     pub fn new(location: &S3Location) -> Result<Self> {
         location.validate()?;
+
         let builder = location.client_builder()?;
         let store = builder
             .clone()
@@ -138,6 +146,7 @@ impl S3 {
             .map_err(|error| Error::Invalid(format!("the S3 location is invalid: {error}")))?;
         let prefix = Path::parse(location.prefix.trim_matches('/'))
             .map_err(|error| Error::Invalid(format!("the S3 prefix is invalid: {error}")))?;
+
         let host = location.endpoint.split('/').nth(2).unwrap_or_default().to_owned();
         let private = [host, location.bucket.clone(), location.access_key_id.clone()];
         Ok(Self {
@@ -151,14 +160,18 @@ impl S3 {
         })
     }
 
+    /// Writes an object. Uploads have no checksum until the server asks for one.
     async fn upload(&self, path: &str, data: Bytes, mode: PutMode) -> object_store::Result<()> {
         let object = self.path(path);
         if self.with_checksums.get().is_none() {
             match self.store.put_opts(&object, data.clone().into(), mode.clone().into()).await {
-                Err(error) if error_text::asks_for_checksum(&error) => {}
+                Err(error) if error_text::asks_for_checksum(&error) => {
+                    tracing::debug!("the s3 server requires checksums");
+                }
                 result => return result.map(drop),
             }
         }
+
         let store = if let Some(store) = self.with_checksums.get() {
             store
         } else {
@@ -174,7 +187,9 @@ impl S3 {
         if optional(existing.map_err(|error| self.classify(path, &error)))?.is_some() {
             return Ok(false);
         }
-        self.put(path, data).await.map(|()| true)
+
+        self.put(path, data).await?;
+        Ok(true)
     }
 
     /// Without a version, reads the latest.
@@ -185,12 +200,14 @@ impl S3 {
         version: Option<String>,
     ) -> Result<Bytes> {
         let classify = |error: object_store::Error| self.classify(path, &error);
+
         let is_whole = range.is_none();
         let options = GetOptions { range: range.map(Into::into), version, ..GetOptions::default() };
         let response = self.store.get_opts(&self.path(path), options).await.map_err(classify)?;
         if is_whole && response.meta.size > WHOLE_OBJECT_MAX {
             return Err(Error::Damaged(format!("{path} (too large)")));
         }
+
         let mut data = read_buffer((response.range.end - response.range.start) as usize);
         let mut body = response.into_stream();
         while let Some(part) = body.try_next().await.map_err(classify)? {
@@ -226,16 +243,19 @@ impl Storage for S3 {
         if self.lacks_conditional_put.load(Ordering::Relaxed) {
             return self.put_if_absent(path, data).await;
         }
+
         match self.upload(path, data.clone(), PutMode::Create).await {
             Ok(()) => Ok(true),
             Err(error) if error_text::is_not_implemented(&error) => {
+                tracing::debug!("the s3 server lacks conditional writes");
                 self.lacks_conditional_put.store(true, Ordering::Relaxed);
                 self.put_if_absent(path, data).await
             }
             // The client retries, so the existing object may be from its own first attempt.
             Err(object_store::Error::AlreadyExists { .. }) => {
+                // A large object can only be read by range. One more byte reveals a longer one.
                 let length = data.len() as u64;
-                let range = (length > WHOLE_OBJECT_MAX).then_some(0..length + 1);
+                let range = if length > WHOLE_OBJECT_MAX { Some(0..length + 1) } else { None };
                 Ok(self.get(path, range).await? == data)
             }
             Err(error) => Err(self.classify(path, &error)),
@@ -248,9 +268,9 @@ impl Storage for S3 {
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
         let prefix = self.path(directory);
-        let skip = prefix.as_ref().len() + 1;
+        let name_start = prefix.as_ref().len() + 1;
         let objects = self.store.list(Some(&prefix)).map_ok(move |meta| Object {
-            name: meta.location.as_ref().get(skip..).unwrap_or_default().to_owned(),
+            name: meta.location.as_ref().get(name_start..).unwrap_or_default().to_owned(),
             size: meta.size,
             modified: meta.last_modified.into(),
         });
@@ -262,4 +282,3 @@ impl Storage for S3 {
         optional(deleted.map_err(|e| self.classify(path, &e))).map(drop)
     }
 }
-

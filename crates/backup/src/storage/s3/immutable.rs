@@ -45,7 +45,8 @@ impl ImmutableS3 {
         self.originals.lock()
     }
 
-    fn remember(&self, oldest: &Version) -> Original {
+    /// Caches the oldest version of an object. Its known lock is kept only for the same version.
+    fn cache_original(&self, oldest: &Version) -> Original {
         let new = Original { version: oldest.id.clone(), locked_until: None };
         let mut originals = self.originals();
         let known = originals.entry(oldest.path.clone()).or_insert_with(|| new.clone());
@@ -67,9 +68,11 @@ impl ImmutableS3 {
         if let Some(known) = known {
             return Ok(known);
         }
+
         let versions = self.versions(path).await?;
         let oldest = versions.iter().rfind(|version| !version.is_delete_marker);
-        oldest.map(|oldest| self.remember(oldest)).ok_or_else(|| Error::NotFound(path.to_owned()))
+        let oldest = oldest.ok_or_else(|| Error::NotFound(path.to_owned()))?;
+        Ok(self.cache_original(oldest))
     }
 
     async fn get_original(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
@@ -87,31 +90,36 @@ impl ImmutableS3 {
     }
 
     /// Whether the oldest version has this content. False if another writer was first.
-    async fn holds(&self, path: &str, data: &Bytes) -> Result<bool> {
+    async fn original_equals(&self, path: &str, data: &Bytes) -> Result<bool> {
         if data.is_empty() {
             return Ok(true);
         }
-        Ok(self.get(path, Some(0..data.len() as u64 + 1)).await? == *data)
+
+        // One more byte reveals a longer object.
+        let stored = self.get(path, Some(0..data.len() as u64 + 1)).await?;
+        Ok(stored == *data)
     }
 
     async fn delete_version(&self, version: &Version) -> Result<()> {
         let Err(error) = self.bucket.delete(&version.path, &version.id).await else {
             return Ok(());
         };
-        // Servers report a lock in different ways.
-        let retention = self.bucket.retention(&version.path, &version.id).await.ok().flatten();
-        let until =
-            retention.map(|retention| retention.until).filter(|until| *until > SystemTime::now());
-        match until.and_then(|until| until.try_into().ok()) {
-            Some(until) => Err(Error::Locked(version.path.clone(), until)),
-            None => Err(error),
+
+        // Servers report a lock in different ways, so ask whether there is one.
+        if let Ok(Some(retention)) = self.bucket.retention(&version.path, &version.id).await
+            && retention.until > SystemTime::now()
+            && let Ok(until) = jiff::Timestamp::try_from(retention.until)
+        {
+            return Err(Error::Locked(version.path.clone(), until));
         }
+        Err(error)
     }
 
     /// Deletes versions, oldest first, until a deletion fails. The latest version does not change.
-    async fn discard(&self, newest_first: &[Version]) {
+    async fn discard_versions(&self, newest_first: &[Version]) {
         for version in newest_first.iter().rev() {
-            if self.bucket.delete(&version.path, &version.id).await.is_err() {
+            if let Err(error) = self.bucket.delete(&version.path, &version.id).await {
+                tracing::debug!(path = %version.path, %error, "cannot delete an old version");
                 return;
             }
         }
@@ -132,8 +140,10 @@ impl Storage for ImmutableS3 {
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
         let is_replaced = self.originals().remove(path).is_some();
         let older = if is_replaced { self.versions(path).await? } else { Vec::new() };
+
+        // Reads return the oldest version, so the new one counts only once the others are gone.
         self.bucket.plain.put(path, data).await?;
-        self.discard(&older).await;
+        self.discard_versions(&older).await;
         Ok(())
     }
 
@@ -144,8 +154,9 @@ impl Storage for ImmutableS3 {
         if self.exists(path).await? {
             return Ok(false);
         }
+
         self.bucket.plain.put(path, data.clone()).await?;
-        self.holds(path, &data).await
+        self.original_equals(path, &data).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
@@ -171,21 +182,25 @@ impl Storage for ImmutableS3 {
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
         let prefix = format!("{directory}/");
-        let mut shown = BTreeMap::new();
+        let mut visible = BTreeMap::new();
         for version in self.bucket.list(&prefix).await? {
             // An older version comes later, and replaces the newer one.
             if !version.is_delete_marker && (version.is_latest || is_written_once(&version.path)) {
-                shown.insert(version.path.clone(), version);
+                visible.insert(version.path.clone(), version);
             }
         }
-        let objects = shown.into_values().filter_map(|version| {
+
+        let mut objects = Vec::new();
+        for version in visible.into_values() {
             if is_written_once(&version.path) {
-                self.remember(&version);
+                self.cache_original(&version);
             }
-            let name = version.path.strip_prefix(&prefix)?.to_owned();
-            Some(Object { name, size: version.size, modified: version.modified })
-        });
-        Ok(objects.collect())
+            if let Some(name) = version.path.strip_prefix(&prefix) {
+                let name = name.to_owned();
+                objects.push(Object { name, size: version.size, modified: version.modified });
+            }
+        }
+        Ok(objects)
     }
 
     async fn delete(&self, path: &str) -> Result<()> {
@@ -197,13 +212,15 @@ impl Storage for ImmutableS3 {
             self.originals().remove(path);
             return Ok(());
         }
+
         self.bucket.plain.delete(path).await?;
+
         // These names are not used again, and their versions would pile up. Some servers add a
         // delete marker even for an object that never existed.
         if matches!(namespace_directory(path), Some(SESSIONS | MARKS | INDEX | DAMAGED))
             && !path.ends_with(MISSING_CHUNKS)
         {
-            self.discard(&self.versions(path).await.unwrap_or_default()).await;
+            self.discard_versions(&self.versions(path).await.unwrap_or_default()).await;
         }
         Ok(())
     }
@@ -228,8 +245,9 @@ impl ObjectLock for ImmutableS3 {
         if locked_until >= Some(until) {
             return Ok(());
         }
+
         let is_enough = |retention: Option<Retention>| {
-            retention.is_some_and(|retention| retention.is_compliance && retention.until >= until)
+            retention.is_some_and(|retention| retention.protects_until(until))
         };
         let old = self.bucket.retention(path, &version).await?;
         // Another writer may set a later time first, which cannot be shortened.
@@ -239,6 +257,7 @@ impl ObjectLock for ImmutableS3 {
         {
             return Err(error);
         }
+
         self.originals().insert(path.to_owned(), Original { version, locked_until: Some(until) });
         Ok(())
     }
@@ -252,13 +271,16 @@ impl ObjectLock for ImmutableS3 {
         if self.exists(path).await? {
             return Ok(false);
         }
+
         self.bucket.put_retained(path, data.clone(), until).await?;
-        if !self.holds(path, &data).await? {
+        if !self.original_equals(path, &data).await? {
             return Ok(false);
         }
+
         // A server that ignores the lock must not be taken for one that has set it.
-        let retention = self.bucket.retention(path, &self.original(path).await?.version).await?;
-        if retention.is_some_and(|retention| retention.is_compliance && retention.until >= until) {
+        let version = self.original(path).await?.version;
+        let retention = self.bucket.retention(path, &version).await?;
+        if retention.is_some_and(|retention| retention.protects_until(until)) {
             return Ok(true);
         }
         Err(Error::Storage("the server has not locked the backup".into()))

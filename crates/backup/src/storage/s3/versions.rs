@@ -42,6 +42,21 @@ pub(super) struct Retention {
     pub is_compliance: bool,
 }
 
+impl Retention {
+    /// Whether nobody can delete the version before `time`.
+    pub fn protects_until(self, time: SystemTime) -> bool {
+        self.is_compliance && self.until >= time
+    }
+}
+
+/// The place after which the next page of a listing starts.
+#[derive(PartialEq)]
+struct PageMarker {
+    key: String,
+    /// Empty if the server sent none.
+    version: String,
+}
+
 #[derive(Default)]
 struct Call<'a> {
     method: Method,
@@ -78,9 +93,11 @@ impl VersionedBucket {
     pub fn new(location: &S3Location) -> Result<Self> {
         let plain = S3::new(location)?;
         let client = ReqwestConnector::default().connect(&location.client_options()?);
+        let client = client.map_err(|error| plain.classify("", &error))?;
+
         let endpoint = location.endpoint.trim_end_matches('/');
         Ok(Self {
-            client: client.map_err(|error| plain.classify("", &error))?,
+            client,
             plain,
             credential: AwsCredential {
                 key_id: location.access_key_id.clone(),
@@ -104,8 +121,9 @@ impl VersionedBucket {
         {
             return Ok(false);
         }
-        Ok(parse(&self.require_success(&call, response)?)?.text_of("ObjectLockEnabled")
-            == Some("Enabled"))
+
+        let configuration = parse(&self.require_success(&call, response)?)?;
+        Ok(configuration.text_of("ObjectLockEnabled") == Some("Enabled"))
     }
 
     /// Whether any version of the object has data. A plain repository may be on a service without
@@ -132,39 +150,48 @@ impl VersionedBucket {
         let root = self.plain.prefix.as_ref();
         let root = if root.is_empty() { String::new() } else { format!("{root}/") };
         let prefix = format!("{root}{prefix}");
+
         let mut versions = Vec::new();
-        let mut after: Option<[String; 2]> = None;
+        let mut marker: Option<PageMarker> = None;
         loop {
-            // A key may contain characters that XML cannot.
-            let mut query =
-                vec![("versions", ""), ("encoding-type", "url"), ("prefix", prefix.as_str())];
-            if let Some([key, version]) = &after {
-                query.push(("key-marker", key.as_str()));
-                query.extend(
-                    (!version.is_empty()).then_some(("version-id-marker", version.as_str())),
-                );
-            }
-            let page = parse(&self.execute(&Call { query, ..Call::default() }).await?)?;
-            if page.name != "ListVersionsResult" {
-                return Err(malformed());
-            }
+            let page = self.list_page(&prefix, marker.as_ref()).await?;
             let is_encoded = page.text_of("EncodingType") == Some("url");
             for element in &page.children {
                 if matches!(element.name.as_str(), "Version" | "DeleteMarker") {
                     versions.push(read_version(element, &root, is_encoded).ok_or_else(malformed)?);
                 }
             }
+
             if page.text_of("IsTruncated") != Some("true") {
                 return Ok(versions);
             }
-            let key = page.child("NextKeyMarker").map(|key| read_key(key, is_encoded));
-            let version = page.text_of("NextVersionIdMarker").unwrap_or_default();
-            let next = Some([key.unwrap_or_default(), version.to_owned()]);
-            if next == after {
+
+            // A server that repeats its marker would make the listing endless.
+            let next_marker = Some(read_next_marker(&page, is_encoded));
+            if next_marker == marker {
                 return Err(malformed());
             }
-            after = next;
+            marker = next_marker;
         }
+    }
+
+    /// Requests one page of the versions whose key in the bucket starts with `prefix`.
+    async fn list_page(&self, prefix: &str, after: Option<&PageMarker>) -> Result<Element> {
+        // A key may contain characters that XML cannot.
+        let mut query = vec![("versions", ""), ("encoding-type", "url"), ("prefix", prefix)];
+        if let Some(marker) = after {
+            query.push(("key-marker", marker.key.as_str()));
+            if !marker.version.is_empty() {
+                query.push(("version-id-marker", marker.version.as_str()));
+            }
+        }
+
+        let page = parse(&self.execute(&Call { query, ..Call::default() }).await?)?;
+        // Any other document would be taken for an empty listing.
+        if page.name != "ListVersionsResult" {
+            return Err(malformed());
+        }
+        Ok(page)
     }
 
     pub async fn retention(&self, path: &str, version: &str) -> Result<Option<Retention>> {
@@ -173,6 +200,7 @@ impl VersionedBucket {
         if lacks_lock_configuration(&response.body) {
             return Ok(None);
         }
+
         let retention = parse(&self.require_success(&call, response)?)?;
         let Some(until) = retention.text_of("RetainUntilDate") else { return Ok(None) };
         let until = until.parse::<Timestamp>().map_err(|_| malformed())?.into();
@@ -191,6 +219,7 @@ impl VersionedBucket {
         if old.is_some_and(|old| !old.is_compliance) {
             call.headers.push(("x-amz-bypass-governance-retention", "true".to_owned()));
         }
+
         let date = format_time(until)?;
         call.body = Bytes::from(format!(
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{COMPLIANCE}</Mode>\
@@ -225,6 +254,8 @@ impl VersionedBucket {
         if status.is_success() {
             return Ok(body);
         }
+
+        // The error gets the form of `object_store`'s own, so that both are classified alike.
         let path = call.path.unwrap_or_default();
         let source =
             format!("{} - {status}: {}", call.method, String::from_utf8_lossy(&body)).into();
@@ -247,9 +278,12 @@ impl VersionedBucket {
             {
                 return Ok(response);
             }
+
+            tracing::debug!(method = %call.method, ?delay, "retrying an s3 request");
             tokio::time::sleep(delay).await;
             delay *= 2;
         }
+
         self.send_once(self.sign(call)?).await.map_err(|error| {
             let error = object_store::Error::Generic { store: "S3", source: Box::new(error) };
             self.plain.classify(call.path.unwrap_or_default(), &error)
@@ -261,6 +295,7 @@ impl VersionedBucket {
         let status = response.status();
         let is_delete_marker =
             response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true");
+
         let mut pieces = response.into_body().bytes_stream();
         let mut body = Vec::new();
         while body.len() <= XML_LIMITS.bytes
@@ -276,6 +311,7 @@ impl VersionedBucket {
         let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode(value, "")));
         let query = pairs.collect::<Vec<_>>().join("&");
         let url = format!("{}/{}?{query}", self.url, key.unwrap_or_default());
+
         let mut builder =
             http::Request::builder().method(call.method.clone()).uri(url.trim_end_matches('?'));
         if call.method == Method::PUT {
@@ -287,6 +323,7 @@ impl VersionedBucket {
         }
         let invalid = |_| Error::Invalid("the S3 location is invalid".into());
         let mut request = builder.body(call.body.clone().into()).map_err(invalid)?;
+
         let signed = AwsAuthorizer::new(&self.credential, "s3", &self.region)
             .try_authorize(&mut request, None);
         signed.map_err(|error| self.plain.classify("", &error))?;
@@ -304,15 +341,23 @@ fn read_key(element: &Element, is_encoded: bool) -> String {
     if !is_encoded {
         return text.to_owned();
     }
+
+    // The parser takes a whole query string, so the key becomes the value of its only pair.
     let pair = format!("key={}", text.replace('&', "%26"));
     form_urlencoded::parse(pair.as_bytes()).map(|(_, key)| key).collect()
+}
+
+fn read_next_marker(page: &Element, is_encoded: bool) -> PageMarker {
+    let key = page.child("NextKeyMarker").map(|key| read_key(key, is_encoded));
+    let version = page.text_of("NextVersionIdMarker").unwrap_or_default();
+    PageMarker { key: key.unwrap_or_default(), version: version.to_owned() }
 }
 
 fn read_version(element: &Element, root: &str, is_encoded: bool) -> Option<Version> {
     Some(Version {
         path: read_key(element.child("Key")?, is_encoded).strip_prefix(root)?.to_owned(),
         id: element.text_of("VersionId").unwrap_or("null").to_owned(),
-        size: element.text_of("Size").map_or(Some(0), |size| size.parse().ok())?,
+        size: element.text_of("Size").unwrap_or("0").parse().ok()?,
         modified: element.text_of("LastModified")?.parse::<Timestamp>().ok()?.into(),
         is_latest: element.text_of("IsLatest") == Some("true"),
         is_delete_marker: element.name == "DeleteMarker",
@@ -337,7 +382,8 @@ fn format_time(time: SystemTime) -> Result<String> {
 
 /// Percent-encodes all but the unreserved characters and `allowed`, as signatures require.
 fn encode(text: &str, allowed: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
         let letter = char::from(byte);
         if byte.is_ascii_alphanumeric() || "-._~".contains(letter) || allowed.contains(letter) {
             encoded.push(letter);
@@ -345,6 +391,6 @@ fn encode(text: &str, allowed: &str) -> String {
             // Writing to a string cannot fail.
             let _ = write!(encoded, "%{byte:02X}");
         }
-        encoded
-    })
+    }
+    encoded
 }
