@@ -9,9 +9,10 @@ use crate::chunk::ChunkId;
 use crate::{Error, Result};
 
 const PREFIX: &str = "novacron-backup-key-1:";
-const SALT: usize = 24;
+/// The size of the random salt with which a sealed blob starts.
+pub(crate) const SALT_SIZE: usize = 24;
 /// The bytes that sealing adds: the salt and the authentication tag.
-pub(crate) const SEAL_OVERHEAD: usize = SALT + 16;
+pub(crate) const SEAL_OVERHEAD: usize = SALT_SIZE + 16;
 
 /// The secret of one project. It also determines the project's namespace in a repository.
 ///
@@ -48,16 +49,20 @@ impl FromStr for Key {
     /// Ignores case, white space and a byte order mark.
     fn from_str(text: &str) -> Result<Self> {
         let invalid = |why: &str| Error::Invalid(format!("the backup key {why}"));
+
         let mut text = text.to_ascii_lowercase();
         text.retain(|c| !c.is_whitespace() && c != '\u{feff}');
         let body = text
             .strip_prefix(PREFIX)
             .ok_or_else(|| invalid(&format!("must start with \"{PREFIX}\"")))?;
+
         let digits: Option<Vec<u32>> =
             body.chars().filter(|c| *c != '-').map(|c| c.to_digit(16)).collect();
         let digits = digits
             .filter(|digits| digits.len() == 72)
             .ok_or_else(|| invalid("must have 72 hexadecimal digits; copy the whole key"))?;
+
+        // The key's 32 bytes are followed by 4 bytes of checksum.
         let bytes: Vec<u8> = digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect();
         let key = Self(std::array::from_fn(|at| bytes[at]));
         if key.checksum()[..4] != bytes[32..] {
@@ -98,11 +103,12 @@ impl Cipher {
     pub fn seal(&self, context: &[u8], parts: &[&[u8]]) -> Result<Vec<u8>> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         let mut blob = Vec::with_capacity(length + SEAL_OVERHEAD);
-        blob.extend_from_slice(&random::<SALT>()?);
+        blob.extend_from_slice(&random::<SALT_SIZE>()?);
         for part in parts {
             blob.extend_from_slice(part);
         }
-        let (salt, body) = blob.split_at_mut(SALT);
+
+        let (salt, body) = blob.split_at_mut(SALT_SIZE);
         let tag = self
             .blob_key(salt)
             .and_then(|key| key.seal_in_place_separate_tag(nonce(), Aad::from(context), body).ok())
@@ -113,9 +119,10 @@ impl Cipher {
 
     /// Decrypts a blob. Returns `None` unless it was sealed with this key and `context`.
     pub fn open(&self, context: &[u8], blob: &[u8]) -> Option<Vec<u8>> {
-        let (salt, body) = blob.split_at_checked(SALT)?;
+        let (salt, body) = blob.split_at_checked(SALT_SIZE)?;
         let mut body = body.to_vec();
         let key = self.blob_key(salt)?;
+
         let length = key.open_in_place(nonce(), Aad::from(context), &mut body).ok()?.len();
         body.truncate(length);
         Some(body)
@@ -145,8 +152,10 @@ pub(crate) fn random_name() -> Result<String> {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
+    let mut text = String::new();
+    for byte in bytes {
+        // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
-        text
-    })
+    }
+    text
 }

@@ -32,13 +32,15 @@ impl Namespace {
         packs: Vec<String>,
         until: Option<SystemTime>,
     ) -> Result<()> {
-        let (Some(lock), Some(until)) = (self.storage().object_lock(), until) else {
-            return Ok(());
-        };
+        let Some(lock) = self.storage().object_lock() else { return Ok(()) };
+        let Some(until) = until else { return Ok(()) };
         let until = round_up(until, lock.period());
+
+        // Some of these objects are optional. A missing pack, however, must fail the backup.
         for path in self.identifying_paths() {
             optional(lock.extend(&path, until).await)?;
         }
+
         let requests =
             stream::iter(packs).map(|path| async move { lock.extend(&path, until).await });
         let locked = requests.buffer_unordered(PARALLEL_REQUESTS).boxed().try_collect().await;
@@ -58,10 +60,14 @@ impl Namespace {
         now: SystemTime,
     ) -> Result<Vec<usize>> {
         let Some(lock) = self.storage().object_lock() else { return Ok(Vec::new()) };
-        let requests = stream::iter(packs).map(|pack| async move {
-            let until =
-                optional(lock.locked_until(&self.path(PACKS, &scan.packs[pack].0.name)).await)?;
-            Ok::<_, Error>((until.flatten() > Some(now)).then_some(pack))
+
+        let requests = stream::iter(packs).map(|number| async move {
+            let (pack, _) = &scan.packs[number];
+            let path = self.path(PACKS, &pack.name);
+            match optional(lock.locked_until(&path).await)?.flatten() {
+                Some(until) if until > now => Ok::<_, Error>(Some(number)),
+                _ => Ok(None),
+            }
         });
         let found: Vec<_> = requests.buffered(PARALLEL_REQUESTS).boxed().try_collect().await?;
         Ok(found.into_iter().flatten().collect())

@@ -10,13 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::ATTACHMENTS_MAX;
 use crate::chunk::CHUNK_SIZE;
-use crate::key::{Cipher, SEAL_OVERHEAD};
+use crate::key::{Cipher, SALT_SIZE, SEAL_OVERHEAD};
 use crate::map::{self, DiskMap, MAP_ROW_SIZE, MapNode};
 use crate::repository::{BACKUPS, LISTING_MARKER};
 use crate::{Error, Namespace, Result};
 
 /// The first read of a backup object. It holds the whole manifest unless the metadata is large.
 const FIRST_READ: u64 = 8 << 10;
+/// A backup object starts with the length of its header, the sealed manifest, as a `u32`.
+const HEADER_OFFSET: usize = 4;
+const PARALLEL_MANIFESTS: usize = 32;
 const MANIFEST_MAX: usize = 16 << 20;
 /// A parsed value may need a hundred times the memory of its text.
 const MANIFEST_VALUES_MAX: usize = 100_000;
@@ -87,17 +90,20 @@ impl Manifest {
         if json.len() > MANIFEST_MAX || count_values(json) > MANIFEST_VALUES_MAX {
             return None;
         }
+
         let manifest: Self = serde_json::from_slice(json).ok()?;
-        (manifest.id == id && manifest.has_valid_sizes()).then_some(manifest)
+        let is_valid = manifest.id == id && manifest.has_valid_sizes();
+        is_valid.then_some(manifest)
     }
 
     fn has_valid_sizes(&self) -> bool {
         let disks: u128 = self.disks.iter().map(|disk| u128::from(disk.size)).sum();
         let attachments: u128 = self.attachments.iter().map(|file| u128::from(file.size)).sum();
+
         disks <= DISKS_BYTES_MAX
             && attachments <= ATTACHMENTS_MAX as u128
             && self.disks.iter().all(|disk| disk.chunks <= disk.size.div_ceil(CHUNK_SIZE))
-            && self.disks.iter().all(|disk| disk.nodes <= Some(disk.chunks))
+            && self.disks.iter().all(|disk| disk.nodes.is_none_or(|nodes| nodes <= disk.chunks))
     }
 
     /// A list of nodes has its own context, so that an older release cannot mistake it for a map.
@@ -135,6 +141,8 @@ pub(crate) struct StoredBackup {
 }
 
 impl StoredBackup {
+    /// Builds a backup object: the sealed manifest, then a sealed section for each map and
+    /// attachment. Refuses a backup that could not be read again.
     pub fn encode(
         cipher: &Cipher,
         manifest: &Manifest,
@@ -149,16 +157,20 @@ impl StoredBackup {
         if Manifest::parse(&json, &manifest.id).is_none() {
             return Err(Error::Invalid("the backup's metadata is too large or too deep".into()));
         }
+
         let header = cipher.seal(manifest_context(&manifest.id).as_bytes(), &[&json])?;
         let sizes = manifest.section_sizes();
-        let mut object = Vec::with_capacity(4 + header.len() + sizes.iter().sum::<u64>() as usize);
+        let object_size = HEADER_OFFSET + header.len() + sizes.iter().sum::<u64>() as usize;
+        let mut object = Vec::with_capacity(object_size);
         object.put_u32_le(header.len() as u32);
         object.put_slice(&header);
 
+        // The header's salt binds each section to this object, so that none can be swapped.
+        let binding = &header[..SALT_SIZE];
         let sections = maps.iter().map(map::encode_section).chain(attachments.values().cloned());
         for (number, section) in sections.enumerate() {
-            let sealed =
-                cipher.seal(&manifest.section_context(&header[..24], number), &[&section])?;
+            let sealed = cipher.seal(&manifest.section_context(binding, number), &[&section])?;
+            // Readers locate the sections by the sizes that the manifest implies.
             if sealed.len() as u64 != sizes[number] {
                 return Err(damaged(&manifest.id));
             }
@@ -167,26 +179,35 @@ impl StoredBackup {
         Ok(object.into())
     }
 
+    /// Reads and authenticates the manifest of a backup, and locates its sections.
     pub async fn open(namespace: &Namespace, id: &str) -> Result<Self> {
         validate_id(id)?;
-        let mut start = read_range(namespace, id, 0..FIRST_READ).await?;
-        let length = start.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize);
-        let length = length.filter(|length| *length <= MANIFEST_MAX + SEAL_OVERHEAD);
-        let end = 4 + length.ok_or_else(|| damaged(id))?;
-        if end > start.len() {
-            start = read_range(namespace, id, 0..end as u64).await?;
+
+        // The length is not authenticated yet, so it must not cause an unbounded read.
+        let mut prefix = read_range(namespace, id, 0..FIRST_READ).await?;
+        let length = prefix.first_chunk::<HEADER_OFFSET>().copied().ok_or_else(|| damaged(id))?;
+        let length = u32::from_le_bytes(length) as usize;
+        if length > MANIFEST_MAX + SEAL_OVERHEAD {
+            return Err(damaged(id));
         }
-        let header = start.get(4..end).ok_or_else(|| damaged(id))?;
+
+        let header_end = HEADER_OFFSET + length;
+        if header_end > prefix.len() {
+            prefix = read_range(namespace, id, 0..header_end as u64).await?;
+        }
+        let header = prefix.get(HEADER_OFFSET..header_end).ok_or_else(|| damaged(id))?;
+
         let json = namespace.cipher.open(manifest_context(id).as_bytes(), header);
         let manifest =
             json.and_then(|json| Manifest::parse(&json, id)).ok_or_else(|| damaged(id))?;
-        let mut offset = end as u64;
+
+        let mut offset = header_end as u64;
         let mut sections = Vec::new();
         for size in manifest.section_sizes() {
             sections.push(offset..offset + size);
             offset += size;
         }
-        Ok(Self { manifest, binding: header[..24].to_vec(), sections, length: offset })
+        Ok(Self { manifest, binding: header[..SALT_SIZE].to_vec(), sections, length: offset })
     }
 
     pub fn disk_number(&self, name: &str) -> Result<usize> {
@@ -205,8 +226,11 @@ impl StoredBackup {
         let mut maps = Vec::new();
         let mut attachments = BTreeMap::new();
         for (number, range) in self.sections.iter().enumerate() {
+            // A section that is cut off counts as empty, and fails its authentication.
             let blob = object.get(range.start as usize..range.end as usize).unwrap_or_default();
             let section = self.open_section(namespace, number, blob)?;
+
+            // The attachments follow the maps.
             if let Some(attachment) = number.checked_sub(self.manifest.disks.len()) {
                 attachments.insert(self.manifest.attachments[attachment].name.clone(), section);
             } else {
@@ -244,15 +268,17 @@ impl Namespace {
         let mut listing = Listing::default();
         let mut manifests = stream::iter(self.backup_ids().await?)
             .map(|id| async move { (self.manifest(&id).await, id) })
-            .buffered(32);
+            .buffered(PARALLEL_MANIFESTS);
         while let Some((manifest, id)) = manifests.next().await {
             match manifest {
                 Ok(manifest) => listing.backups.push(manifest),
+                // It was deleted after the listing.
                 Err(Error::NotFound(_)) => {}
                 Err(Error::Damaged(_)) => listing.damaged.push(id),
                 Err(error) => return Err(error),
             }
         }
+
         listing.backups.sort_by_key(|manifest| manifest.time_ms);
         Ok(listing)
     }
@@ -265,7 +291,7 @@ impl Namespace {
     /// Reads an attachment of a backup.
     pub async fn attachment(&self, id: &str, name: &str) -> Result<Vec<u8>> {
         let backup = StoredBackup::open(self, id).await?;
-        let number = backup.manifest.attachments.iter().position(|each| each.name == name);
+        let number = backup.manifest.attachments.iter().position(|file| file.name == name);
         let number = number.ok_or_else(|| backup.not_found("attachment", name))?;
         backup.read_section(self, backup.manifest.disks.len() + number).await
     }
@@ -274,23 +300,34 @@ impl Namespace {
     pub async fn delete(&self, id: &str) -> Result<()> {
         validate_id(id)?;
         self.check_present().await?;
+
+        // The manifest is not read, so that a damaged backup can be deleted.
         match self.get_object(BACKUPS, id, Some(0..1)).await {
             Err(Error::NotFound(_)) => return Ok(()),
             Ok(_) | Err(Error::Damaged(_)) => {}
             Err(error) => return Err(error),
         }
+
         if self.is_pinned(id).await? {
             return Err(Error::Pinned(id.to_owned()));
         }
-        let locked_until = self.locked_until(id).await?.filter(|until| *until > SystemTime::now());
-        if let Some(until) = locked_until.and_then(|until| until.try_into().ok()) {
+        if let Some(until) = self.locked_until(id).await?
+            && until > SystemTime::now()
+            && let Ok(until) = jiff::Timestamp::try_from(until)
+        {
             return Err(Error::Locked(format!("backup \"{id}\""), until));
         }
-        // Releases up to 0.2.0 created namespaces without the marker.
+
+        // Prune needs the marker to believe an empty listing, and releases up to 0.2.0 created
+        // namespaces without it. A full repository must still allow the deletion.
         match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {
-            Ok(_) | Err(Error::Full(_)) => self.delete_object(BACKUPS, id).await,
-            Err(error) => Err(error),
+            Ok(_) | Err(Error::Full(_)) => {}
+            Err(error) => return Err(error),
         }
+
+        self.delete_object(BACKUPS, id).await?;
+        tracing::info!(namespace = ?self, backup = id, "deleted a backup from its repository");
+        Ok(())
     }
 
     /// The ids of all backups, including damaged ones. Reads none of them.
@@ -341,6 +378,7 @@ fn count_values(json: &[u8]) -> usize {
 async fn read_range(namespace: &Namespace, id: &str, range: Range<u64>) -> Result<Bytes> {
     match namespace.get_object(BACKUPS, id, Some(range)).await {
         Err(Error::NotFound(_)) => {
+            // An unmounted repository must not make the backup look deleted.
             namespace.check_present().await?;
             Err(Error::NotFound(format!("backup \"{id}\"")))
         }

@@ -107,6 +107,7 @@ pub(crate) fn encode_section(map: &DiskMap) -> Vec<u8> {
     section
 }
 
+/// The reverse of [`encode_section`]. Returns `None` if the section is malformed.
 pub(crate) fn decode_section(section: &[u8], disk_size: u64, is_inline: bool) -> Option<DiskMap> {
     let node = |number, content| MapNode { number, disk_size, content };
     if !is_inline {
@@ -137,7 +138,8 @@ fn decode_rows(data: &[u8], numbers: &Range<u64>) -> Option<Vec<MapRow>> {
     for row in data.chunks(MAP_ROW_SIZE) {
         let (number, id) = row.split_first_chunk::<8>()?;
         let number = u64::from_le_bytes(*number);
-        if !numbers.contains(&number) || rows.last().is_some_and(|(last, _)| *last >= number) {
+        let is_ascending = rows.last().is_none_or(|(previous, _)| *previous < number);
+        if !numbers.contains(&number) || !is_ascending {
             return None;
         }
         rows.push((number, id.try_into().ok()?));

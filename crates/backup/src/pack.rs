@@ -39,9 +39,13 @@ impl PackRef {
     pub fn new(name: &str, size: u64) -> Option<Self> {
         let is_word =
             |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric());
+        if name.len() > NAME_MAX || !name.split('-').all(is_word) {
+            return None;
+        }
+
         let pack = Self { name: name.into(), size };
-        (name.len() <= NAME_MAX && name.split('-').all(is_word) && pack.rows_size().is_some())
-            .then_some(pack)
+        let has_chunk_count = pack.rows_size().is_some();
+        has_chunk_count.then_some(pack)
     }
 
     /// The size of the table before it is sealed.
@@ -52,8 +56,12 @@ impl PackRef {
 
     /// Where the table starts; `None` if no such pack can exist.
     pub fn table_offset(&self) -> Option<u64> {
-        let table = (self.rows_size()? + SEAL_OVERHEAD) as u64;
-        self.size.checked_sub(table).filter(|_| self.size <= PACK_BYTES_MAX)
+        if self.size > PACK_BYTES_MAX {
+            return None;
+        }
+
+        let table_size = (self.rows_size()? + SEAL_OVERHEAD) as u64;
+        self.size.checked_sub(table_size)
     }
 
     pub async fn read_table(&self, namespace: &Namespace) -> Result<Vec<Row>> {
@@ -77,7 +85,9 @@ impl PackRef {
             rows.push(Row { id: *id, offset, length });
             offset = offset.checked_add(length)?;
         }
-        (u64::from(offset) == self.table_offset()?).then_some(rows)
+
+        let ends_at_table = u64::from(offset) == self.table_offset()?;
+        ends_at_table.then_some(rows)
     }
 }
 
@@ -108,10 +118,12 @@ pub(crate) async fn list_packs(namespace: &Namespace) -> Result<Vec<PackRef>> {
     let mut packs = Vec::new();
     for object in namespace.list_with_hidden(PACKS).await? {
         let name = object.name.rsplit('/').next().unwrap_or_default();
+        // A pack is read at the path that its name implies, so a file elsewhere is not one.
         if relative_path(name) == object.name {
             packs.extend(PackRef::new(name, object.size));
         }
     }
+
     packs.sort_unstable();
     Ok(packs)
 }

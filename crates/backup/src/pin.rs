@@ -16,11 +16,15 @@ impl Namespace {
     pub async fn set_pinned(&self, id: &str, pinned: bool) -> Result<()> {
         validate_id(id)?;
         self.check_present().await?;
+
         if pinned {
-            self.put_object(PINS, id, Bytes::new()).await
+            self.put_object(PINS, id, Bytes::new()).await?;
+            tracing::info!(namespace = ?self, backup = id, "pinned a backup");
         } else {
-            self.delete_object(PINS, id).await
+            self.delete_object(PINS, id).await?;
+            tracing::info!(namespace = ?self, backup = id, "unpinned a backup");
         }
+        Ok(())
     }
 
     /// The ids of the pinned backups.

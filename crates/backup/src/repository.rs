@@ -56,7 +56,11 @@ impl TryFrom<u32> for Format {
 /// The directory of a namespace in which an object is.
 pub(crate) fn namespace_directory(path: &str) -> Option<&str> {
     let mut parts = path.split('/');
-    parts.next().filter(|first| *first == NAMESPACES).and(parts.nth(1))
+    if parts.next()? != NAMESPACES {
+        return None;
+    }
+    let _namespace_id = parts.next()?;
+    parts.next()
 }
 
 /// Whether the object never changes, and backups need it.
@@ -90,6 +94,7 @@ impl Repository {
     /// Like [`Self::create`], on any back end. An existing repository keeps its format.
     pub async fn create_on(storage: Arc<dyn Storage>, format: Format) -> Result<Self> {
         check_object_lock(&*storage).await?;
+
         if optional(storage.get(CONFIG, None).await)?.is_none() {
             // An empty repository would suggest that the backups behind the markers are gone.
             if storage.has_hidden_version(CONFIG).await? {
@@ -99,8 +104,10 @@ impl Repository {
                 return Err(Error::Invalid(message.into()));
             }
 
+            // The config makes the location a repository, so it is written last.
             storage.put_new(ID, id_line(&random_name()?)).await?;
             storage.put_new(CONFIG, config_line(format as u32).into()).await?;
+            tracing::info!(location = %storage.describe(), ?format, "initialized a repository");
         }
         Self::open_on(storage).await
     }
@@ -111,9 +118,12 @@ impl Repository {
         let line = optional(storage.get(ID, None).await)?;
         let id = line.as_deref().and_then(parse_id);
 
+        // Without a valid ID, the config at least tells the repository from a bare mount point.
         if storage.is_mountable() {
-            let (proof_path, proof) =
-                line.filter(|_| id.is_some()).map_or((CONFIG, config), |line| (ID, line));
+            let (proof_path, proof) = match line {
+                Some(line) if id.is_some() => (ID, line),
+                _ => (CONFIG, config),
+            };
             storage = Arc::new(Identified { inner: storage, proof_path, proof });
         }
         Ok(Self { storage, id, format, cache: IndexCache::default(), pack_size: PACK_SIZE })
@@ -136,6 +146,7 @@ impl Repository {
 
         self.storage.put(CONFIG, config_line(format as u32).into()).await?;
         self.format = format;
+        tracing::info!(location = %self.storage.describe(), ?format, "upgraded a repository");
         Ok(())
     }
 
@@ -162,10 +173,17 @@ impl Repository {
         if self.id.is_some() {
             return Ok(());
         }
-        let id = id.map_or_else(random_name, |id| Ok(id.to_owned()))?;
+
+        let id = match id {
+            Some(id) => id.to_owned(),
+            None => random_name()?,
+        };
+
         // Another cluster may be first.
         self.storage.put_new(ID, id_line(&id)).await?;
         self.id = parse_id(&self.storage.get(ID, None).await?);
+
+        // An object that cannot be parsed is damaged, and identifies nothing.
         if self.id.is_none() {
             self.storage.put(ID, id_line(&id)).await?;
             self.id = Some(id);
@@ -184,6 +202,7 @@ impl Repository {
     /// Without them a backup could be written but not restored. Writes nothing.
     pub async fn check_listing(&self) -> Result<()> {
         check_object_lock(&*self.storage).await?;
+
         let probe = optional(self.storage.get(&format!("{PROBE_DIRECTORY}/{PROBE}"), None).await)?;
         let listed = self.storage.list(PROBE_DIRECTORY).await?;
         if probe.is_none() || listed.iter().any(|object| object.name == PROBE) {
@@ -203,21 +222,35 @@ impl Repository {
     pub async fn create_namespace(&self, key: &Key) -> Result<Namespace> {
         match self.namespace(key).await {
             Err(Error::WrongKey(_)) => {
-                let root = format!("{NAMESPACES}/{}", key.namespace_id());
-                // Packs without backups and without a marker suggest an incomplete copy.
-                if self.storage.list(&format!("{root}/{PACKS}")).await?.is_empty() {
-                    let marker = format!("{root}/{BACKUPS}/{LISTING_MARKER}");
-                    self.storage.put(&marker, Bytes::new()).await?;
-                    if self.format >= Format::V2 {
-                        let marker = format!("{root}/{INDEX}/{INDEX_MARKER}");
-                        self.storage.put(&marker, Bytes::new()).await?;
-                    }
-                }
-                self.storage.put(&format!("{root}/{NAMESPACE_MARKER}"), Bytes::new()).await?;
+                self.initialize_namespace(&key.namespace_id()).await?;
                 self.namespace(key).await
             }
             other => other,
         }
+    }
+
+    async fn initialize_namespace(&self, id: &str) -> Result<()> {
+        let root = format!("{NAMESPACES}/{id}");
+
+        // Packs without backups and without a marker suggest an incomplete copy. If its listing
+        // were declared complete, prune would delete them.
+        if self.storage.list(&format!("{root}/{PACKS}")).await?.is_empty() {
+            let marker = format!("{root}/{BACKUPS}/{LISTING_MARKER}");
+            self.storage.put(&marker, Bytes::new()).await?;
+            if self.format >= Format::V2 {
+                let marker = format!("{root}/{INDEX}/{INDEX_MARKER}");
+                self.storage.put(&marker, Bytes::new()).await?;
+            }
+        }
+
+        // This marker is last, so that an interrupted initialization is repeated.
+        self.storage.put(&format!("{root}/{NAMESPACE_MARKER}"), Bytes::new()).await?;
+        tracing::info!(
+            location = %self.storage.describe(),
+            namespace = id,
+            "created a backup namespace"
+        );
+        Ok(())
     }
 
     /// Opens the namespace of `key`, or fails with [`Error::WrongKey`]. Writes nothing.
@@ -231,6 +264,7 @@ impl Repository {
     /// The stored bytes by [`Key::namespace_id`]. Needs no key.
     pub async fn usage(&self) -> Result<BTreeMap<String, u64>> {
         check_format(&*self.storage).await?;
+
         let mut usage = BTreeMap::new();
         for object in self.storage.list(NAMESPACES).await? {
             if let Some((id, _)) = object.name.split_once('/') {
@@ -252,6 +286,8 @@ async fn check_object_lock(storage: &dyn Storage) -> Result<()> {
 async fn check_format(storage: &dyn Storage) -> Result<(Format, Bytes)> {
     let config = optional(storage.get(CONFIG, None).await)?
         .ok_or_else(|| Error::NotRepository(storage.describe()))?;
+
+    // The line is `novacron-backup VERSION CHECKSUM`. Building it again verifies the checksum.
     let text = String::from_utf8_lossy(&config).into_owned();
     let version = text.split(' ').nth(1).and_then(|word| word.parse().ok());
     match version.filter(|version| text.starts_with(&config_line(*version))) {
@@ -267,7 +303,8 @@ fn id_line(id: &str) -> Bytes {
 
 fn parse_id(line: &[u8]) -> Option<String> {
     let id = String::from_utf8_lossy(line).trim().to_owned();
-    (id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(id)
+    let is_valid = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_valid.then_some(id)
 }
 
 impl fmt::Debug for Repository {
