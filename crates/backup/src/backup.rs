@@ -97,8 +97,10 @@ impl BackupRequest {
         Ok(())
     }
 
-    fn existing(&self, manifest: Manifest) -> Result<BackupOutcome> {
+    /// The outcome if a backup with this id exists. Fails if it is of another source.
+    fn adopt_existing(&self, manifest: Manifest) -> Result<BackupOutcome> {
         if manifest.source_id == self.source_id {
+            tracing::info!(backup = %self.id, "an earlier attempt has stored the backup");
             return Ok(BackupOutcome { manifest, created: false });
         }
         Err(Error::Invalid(format!(
@@ -107,18 +109,20 @@ impl BackupRequest {
         )))
     }
 
-    fn manifest(&self, maps: &[BuiltMap], statistics: Statistics) -> Manifest {
+    /// Builds the manifest. `maps` are in the order of the disks.
+    fn build_manifest(&self, maps: &[BuiltMap], statistics: Statistics) -> Manifest {
         let disks = self.disks.iter().zip(maps).map(|(disk, map)| DiskInfo {
             name: disk.name.clone(),
             size: disk.source.size(),
             chunks: map.chunks,
-            nodes: (!map.is_inline).then_some(map.nodes.len() as u64),
+            nodes: if map.is_inline { None } else { Some(map.nodes.len() as u64) },
             parent: disk.incremental.as_ref().map(|incremental| incremental.parent.clone()),
         });
         let attachments = self
             .attachments
             .iter()
             .map(|(name, data)| AttachmentInfo { name: name.clone(), size: data.len() as u64 });
+
         let mut manifest = Manifest {
             id: self.id.clone(),
             time_ms: self.time_ms,
@@ -129,6 +133,8 @@ impl BackupRequest {
             metadata: self.metadata.clone(),
             statistics,
         };
+
+        // The maps and attachments in the backup object count too.
         manifest.statistics.stored_bytes += manifest.section_sizes().iter().sum::<u64>();
         manifest
     }
@@ -154,6 +160,7 @@ impl Namespace {
         self.store_backup(request, read_disk, transfer).await
     }
 
+    /// Stores the new chunks that `read` finds on each disk, and then commits the backup object.
     async fn store_backup(
         &self,
         request: BackupRequest,
@@ -163,52 +170,87 @@ impl Namespace {
         let started = Instant::now();
         request.validate()?;
         if let Some(manifest) = optional(self.manifest(&request.id).await)? {
-            return request.existing(manifest);
+            return request.adopt_existing(manifest);
         }
 
         let mut writer = BackupWriter::start(self, transfer).await?;
-        let mut plans = Vec::new();
-        for disk in &request.disks {
-            let plan = DiskPlan::new(self, &request.source_id, disk).await?;
-            plan.release_unread().await?;
-            plans.push(plan);
-        }
+        let plans = self.plan_disks(&request).await?;
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
         let mut statistics = Statistics::default();
         let maps = store_disks(&plans, read, &mut writer, &mut statistics, transfer).await;
-        // After other errors, the repository may not answer.
+        // The next attempt can reuse indexed packs. After other errors, the repository may not
+        // answer.
         if matches!(maps, Err(Error::Full(_) | Error::Disk(_))) {
             writer.packs.index_uploaded().await;
         }
         let maps = maps?;
-
-        let mut inherited = Vec::new();
-        for (plan, map) in plans.into_iter().zip(&maps) {
-            inherited.extend(plan.parent.map(|parent| Inheritance {
-                parent: parent.manifest,
-                nodes: map.nodes.clone(),
-                is_inline: map.is_inline || parent.info.nodes.is_none(),
-            }));
-        }
+        let inherited = inherited_parts(plans, &maps);
 
         statistics.stored_bytes = writer.packs.stored_bytes;
         statistics.duration_ms = started.elapsed().as_millis() as u64;
-        let manifest = request.manifest(&maps, statistics);
+        let manifest = request.build_manifest(&maps, statistics);
         let maps: Vec<DiskMap> = maps.into_iter().map(|map| map.nodes).collect();
         let object = StoredBackup::encode(&self.cipher, &manifest, &maps, &request.attachments)?;
 
+        // The commit point. A crash before it leaves only unused packs.
         let created = writer.commit(&request.id, object, inherited).await?;
         writer.session.finish().await;
-        if created {
-            Ok(BackupOutcome { manifest, created })
-        } else {
-            request.existing(self.manifest(&request.id).await?)
+        if !created {
+            return request.adopt_existing(self.manifest(&request.id).await?);
         }
+
+        tracing::info!(
+            namespace = ?self,
+            backup = %manifest.id,
+            source = %manifest.source_name,
+            read_bytes = manifest.statistics.read_bytes,
+            stored_bytes = manifest.statistics.stored_bytes,
+            duration_ms = manifest.statistics.duration_ms,
+            "committed a backup"
+        );
+        Ok(BackupOutcome { manifest, created })
+    }
+
+    /// Decides what to read from each disk, and releases the rest.
+    async fn plan_disks(&self, request: &BackupRequest) -> Result<Vec<DiskPlan>> {
+        let mut plans = Vec::new();
+        for disk in &request.disks {
+            let plan = DiskPlan::new(self, &request.source_id, disk).await?;
+            plan.release_unread().await?;
+
+            let base = disk.incremental.as_ref().map(|incremental| incremental.parent.as_str());
+            tracing::info!(
+                backup = %request.id,
+                source = %request.source_name,
+                disk = %disk.name,
+                base,
+                bytes = plan.read_bytes(),
+                "backing up a disk"
+            );
+            plans.push(plan);
+        }
+        Ok(plans)
     }
 }
 
-/// Reads several disks at once, since they may be on different storage. Returns their maps.
+/// What each incremental disk takes from its parent, for the commit to check.
+fn inherited_parts(plans: Vec<DiskPlan>, maps: &[BuiltMap]) -> Vec<Inheritance> {
+    let mut inherited = Vec::new();
+    for (plan, map) in plans.into_iter().zip(maps) {
+        if let Some(parent) = plan.parent {
+            inherited.push(Inheritance {
+                parent: parent.manifest,
+                nodes: map.nodes.clone(),
+                is_inline: map.is_inline || parent.info.nodes.is_none(),
+            });
+        }
+    }
+    inherited
+}
+
+/// Stores the new chunks of all disks, and returns their maps. Reads several disks at once, since
+/// they may be on different storage.
 async fn store_disks(
     plans: &[DiskPlan],
     read: ReadDisk,
@@ -223,6 +265,7 @@ async fn store_disks(
         readers.push(read(plan, writer).map_ok(move |batch| (disk, batch)));
     }
 
+    // The disks interleave, but each disk's batches stay in order, as its map builder requires.
     let mut batches = stream::iter(readers).flatten_unordered(PARALLEL_DISKS).boxed();
     while let Some((disk, batch)) = batches.try_next().await? {
         for (id, blob) in &batch.blobs {
@@ -235,6 +278,7 @@ async fn store_disks(
         transfer.progress.add_done(batch.read_bytes);
     }
 
+    // Finishing a map stores its last nodes as chunks, so the flush comes after it.
     let mut maps = Vec::new();
     for builder in builders {
         maps.push(builder.finish(writer).await?);
@@ -264,6 +308,7 @@ fn batch_ranges(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>>
         let end = range.end;
         range.step_by(step as usize).map(move |start| start..end.min(start + step))
     });
+
     let mut pieces = pieces.peekable();
     std::iter::from_fn(move || {
         let mut batch = Vec::new();
@@ -272,7 +317,7 @@ fn batch_ranges(reads: Vec<Range<u64>>) -> impl Iterator<Item = Vec<Range<u64>>>
             free_bytes -= piece.end - piece.start;
             batch.push(piece);
         }
-        (!batch.is_empty()).then_some(batch)
+        if batch.is_empty() { None } else { Some(batch) }
     })
 }
 
@@ -294,6 +339,7 @@ struct Chunker {
 }
 
 impl Chunker {
+    /// Reads these byte ranges, and returns their map rows and the chunks that must be stored.
     async fn read_batch(self, ranges: Vec<Range<u64>>) -> Result<Batch> {
         let mut batch = Batch::default();
         let mut pieces = Vec::with_capacity(ranges.len());
@@ -306,6 +352,7 @@ impl Chunker {
                     data.len()
                 )));
             }
+
             batch.read_bytes += length as u64;
             pieces.push((range.start / CHUNK_SIZE, data));
             self.source.release(range).await?;
@@ -319,6 +366,7 @@ impl Chunker {
         let encode = move || {
             let mut encoder = Encoder::new(&self.cipher)?;
             for ((_, id), data) in chunks {
+                // Equal chunks may be in several batches at once. Only the first `add` succeeds.
                 if absent.contains(&id) && self.dedup.add(&id)? {
                     batch.blobs.push((id, encoder.encode(&id, &data)?));
                     batch.new_bytes += data.len() as u64;

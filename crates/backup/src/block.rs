@@ -67,6 +67,8 @@ impl FileSource {
             if file.metadata()?.is_dir() {
                 return Err(io::ErrorKind::IsADirectory.into());
             }
+
+            // The metadata of a block device does not have its size.
             let size = file.seek(io::SeekFrom::End(0))?;
             Ok((Arc::new(file), size))
         })
@@ -104,6 +106,7 @@ impl BlockSource for FileSource {
                     Err(Errno::INVAL | Errno::OPNOTSUPP) => return Ok(vec![range]),
                     Err(errno) => return Err(errno.into()),
                 };
+
                 at = seek(&file, SeekFrom::Hole(start))?.clamp(start + 1, range.end);
                 extents.push(start..at);
             }
@@ -125,8 +128,11 @@ pub(crate) async fn file_io<T: Send + 'static>(
 
 /// Appends a range that starts no earlier than the last one, and merges them if they touch.
 pub(crate) fn push_merged(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
+    if range.is_empty() {
+        return;
+    }
+
     match ranges.last_mut() {
-        _ if range.is_empty() => {}
         Some(last) if range.start <= last.end => last.end = last.end.max(range.end),
         _ => ranges.push(range),
     }

@@ -97,6 +97,7 @@ impl Deduplicator {
         std::mem::take(&mut self.reused_packs.lock())
     }
 
+    /// Whether a usable pack has the chunk. Records that pack as reused.
     async fn reuse(&self, id: &ChunkId, copies: Vec<ChunkCopy>) -> Result<bool> {
         for copy in copies {
             if copy.state == PackState::Usable && self.is_confirmed(id, &copy.pack).await? {
@@ -118,6 +119,7 @@ impl Deduplicator {
         Ok(ids.binary_search(id).is_ok())
     }
 
+    /// The sorted ids in a pack's table. A lost table has none, so its chunks are stored again.
     async fn read_ids(&self, pack: &PackRef) -> Result<Vec<ChunkId>> {
         let rows = match pack.read_table(&self.namespace).await {
             Err(Error::NotFound(_) | Error::Damaged(_)) => Vec::new(),

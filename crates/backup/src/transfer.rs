@@ -73,13 +73,18 @@ impl Throttle {
 
     /// Waits until `bytes` more are within the limit.
     pub async fn admit(&mut self, bytes: u64) {
-        let must_yield = self.pressure.as_mut().is_some_and(MemoryPressure::is_high);
-        let limits = self.limit.into_iter().chain(must_yield.then_some(PRESSURE_LIMIT));
-        let Some(limit) = limits.min() else { return };
+        let is_memory_short = self.pressure.as_mut().is_some_and(MemoryPressure::is_high);
+        let limit = match self.limit {
+            Some(limit) if is_memory_short => limit.min(PRESSURE_LIMIT),
+            Some(limit) => limit,
+            None if is_memory_short => PRESSURE_LIMIT,
+            None => return,
+        };
 
         let now = Instant::now();
         let cost = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / limit);
-        self.due = self.due.max(now.checked_sub(BURST).unwrap_or(now)) + cost;
+        let earliest_start = now.checked_sub(BURST).unwrap_or(now);
+        self.due = self.due.max(earliest_start) + cost;
         if self.due > now {
             tokio::time::sleep_until(self.due).await;
         }

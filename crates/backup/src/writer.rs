@@ -31,6 +31,7 @@ impl Inheritance {
     fn sample(&self) -> Vec<MapNode> {
         let step = self.nodes.len().checked_div(SAMPLED_NODES).unwrap_or(0).max(1);
         let first = self.parent.time_ms as usize % self.nodes.len().max(1);
+
         let spaced = self.nodes.iter().cycle().skip(first).step_by(step);
         spaced.take(SAMPLED_NODES).take(self.nodes.len()).cloned().collect()
     }
@@ -45,6 +46,7 @@ pub(crate) struct BackupWriter {
 
 impl BackupWriter {
     pub async fn start(namespace: &Namespace, transfer: &Transfer) -> Result<Self> {
+        // The lease must exist before the index is read, or prune could delete a reused pack.
         let session = Session::start(namespace).await?;
         let dedup = Deduplicator::open(namespace).await?;
         let packs = PackWriter::new(namespace, &session, transfer);
@@ -90,6 +92,7 @@ impl BackupWriter {
         inherited: Vec<Inheritance>,
     ) -> Result<bool> {
         self.packs.flush().await?;
+
         let trusted = self.check_inherited(inherited).await?;
         for part in &trusted {
             self.check_present(&part.parent, part.sample()).await?;
@@ -102,6 +105,7 @@ impl BackupWriter {
 
         let checked = self.check_inherited(trusted).await;
         if matches!(checked, Err(Error::ParentUnusable { .. })) {
+            tracing::warn!(backup = id, "deleting a new backup whose inherited data is unusable");
             self.namespace.delete_object(BACKUPS, id).await?;
         }
         checked.map(|_| true)
@@ -140,13 +144,16 @@ impl BackupWriter {
         Err(Error::ParentUnusable { parent: parent.id.clone(), reason })
     }
 
+    /// Whether the inherited chunks can be assumed to exist, because their parent still does.
     async fn is_trusted(&self, part: &Inheritance) -> Result<bool> {
         // Only the lookups tell which packs must be locked.
         let is_immutable = self.namespace.storage().object_lock().is_some();
-        if part.is_inline || is_immutable || !self.dedup.index.damaged.is_empty() {
+        let has_known_damage = !self.dedup.index.damaged.is_empty();
+        if part.is_inline || is_immutable || has_known_damage {
             return Ok(false);
         }
 
+        // The whole manifest is compared, since another backup may have taken the parent's id.
         let parent = readable(self.namespace.manifest(&part.parent.id).await)?;
         Ok(parent.as_ref() == Some(&part.parent))
     }

@@ -34,15 +34,24 @@ pub(super) struct MapBuilder {
 }
 
 impl MapBuilder {
+    /// Starts with the parent's map, or with an empty one for a full backup.
     pub fn new(writer: &BackupWriter, disk_size: u64, parent: Option<&ParentDisk>) -> Self {
         let is_inline = writer.namespace.format() == Format::V1 || disk_size <= NODE_BYTES;
         let changed = parent.map(|parent| parent.changed.clone()).unwrap_or_default();
 
-        let inherited = parent.iter().flat_map(|parent| &parent.map);
-        let (outdated, nodes): (DiskMap, DiskMap) =
-            inherited.map(|node| MapNode { disk_size, ..node.clone() }).partition(|node| {
-                overlaps(&changed, &node.bytes()) || node.id().is_none() != is_inline
-            });
+        // A node of the parent is shared unless its part of the disk has changed, or it is inline
+        // in only one of the two maps.
+        let mut nodes = DiskMap::new();
+        let mut outdated = DiskMap::new();
+        for node in parent.iter().flat_map(|parent| &parent.map) {
+            let node = MapNode { disk_size, ..node.clone() };
+            let was_inline = node.id().is_none();
+            if overlaps(&changed, &node.bytes()) || was_inline != is_inline {
+                outdated.push(node);
+            } else {
+                nodes.push(node);
+            }
+        }
 
         let chunks = parent.map_or(0, |parent| parent.info.chunks);
         Self {
@@ -58,9 +67,10 @@ impl MapBuilder {
 
     /// Adds rows that come after all earlier ones.
     pub async fn add(&mut self, writer: &mut BackupWriter, rows: Vec<MapRow>) -> Result<()> {
-        let incomplete = rows.last().map_or(0, node_number);
+        // The next batch may have more rows for the last row's node.
+        let last_node = rows.last().map_or(0, node_number);
         self.new_rows.extend(rows);
-        self.build_nodes_before(writer, incomplete).await
+        self.build_nodes_before(writer, last_node).await
     }
 
     pub async fn finish(mut self, writer: &mut BackupWriter) -> Result<BuiltMap> {
@@ -69,6 +79,7 @@ impl MapBuilder {
         Ok(self.map)
     }
 
+    /// Builds the new and changed nodes whose number is below `end`.
     async fn build_nodes_before(&mut self, writer: &mut BackupWriter, end: u64) -> Result<()> {
         while let Some(number) = self.next_node().filter(|number| *number < end) {
             let mut rows = self.take_unchanged_rows(number).await?;
@@ -90,6 +101,7 @@ impl MapBuilder {
         Ok(())
     }
 
+    /// The lowest number of a node that has new rows or is outdated.
     fn next_node(&self) -> Option<u64> {
         let with_new_rows = self.new_rows.first().map(node_number);
         with_new_rows.into_iter().chain(self.outdated.front().copied()).min()

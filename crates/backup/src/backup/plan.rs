@@ -33,6 +33,7 @@ pub(super) struct ParentDisk {
 }
 
 impl DiskPlan {
+    /// Plans to read the allocated part of what has changed. Without a parent, everything has.
     pub async fn new(namespace: &Namespace, source_id: &str, disk: &DiskInput) -> Result<Self> {
         let size = disk.source.size();
         let parent = match &disk.incremental {
@@ -59,9 +60,13 @@ impl DiskPlan {
 
     /// Releases the gaps between the reads.
     pub async fn release_unread(&self) -> Result<()> {
-        let starts = std::iter::once(0).chain(self.reads.iter().map(|read| read.end));
-        let ends = self.reads.iter().map(|read| read.start).chain([self.source.size()]);
-        let gaps: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+        let mut gaps = Vec::with_capacity(self.reads.len() + 1);
+        let mut gap_start = 0;
+        for read in &self.reads {
+            gaps.push(gap_start..read.start);
+            gap_start = read.end;
+        }
+        gaps.push(gap_start..self.source.size());
 
         let release = |gap| self.source.release(gap);
         stream::iter(gaps).map(Ok).try_for_each_concurrent(PARALLEL_RELEASES, release).await
@@ -72,6 +77,8 @@ impl DiskPlan {
     }
 }
 
+/// Reads a disk's map in the parent backup, and finds the chunks that may have changed since. Fails
+/// with [`Error::ParentUnusable`] if a full backup is needed.
 async fn open_parent(
     namespace: &Namespace,
     source_id: &str,
@@ -82,20 +89,24 @@ async fn open_parent(
         parent: incremental.parent.clone(),
         reason: reason.into(),
     };
-    let explain = |error: Error| match error {
+    let parent_error = |error: Error| match error {
         Error::NotFound(what) => unusable(&format!("{what} does not exist")),
         Error::Damaged(_) => unusable("it is damaged"),
         other => other,
     };
-    let parent = StoredBackup::open(namespace, &incremental.parent).await.map_err(explain)?;
+
+    let parent = StoredBackup::open(namespace, &incremental.parent).await.map_err(parent_error)?;
     if parent.manifest.source_id != source_id {
         return Err(unusable("it is a backup of another source"));
     }
-    let number = parent.disk_number(&disk.name).map_err(explain)?;
-    let (old_size, size) = (parent.manifest.disks[number].size, disk.source.size());
+
+    let number = parent.disk_number(&disk.name).map_err(parent_error)?;
+    let old_size = parent.manifest.disks[number].size;
+    let size = disk.source.size();
     if size < old_size {
         return Err(unusable(&format!("disk \"{}\" has shrunk", disk.name)));
     }
+
     let mut dirty = incremental.dirty.clone();
     if let Some(range) = dirty.iter().find(|range| range.start > range.end || range.end > size) {
         return Err(Error::Invalid(format!(
@@ -103,10 +114,12 @@ async fn open_parent(
             disk.name
         )));
     }
+
+    // The caller need not list the space that the disk has grown by.
     dirty.push(old_size..size);
     let changed = whole_chunks(dirty, size);
 
-    let map = parent.read_map(namespace, number).await.map_err(explain)?;
+    let map = parent.read_map(namespace, number).await.map_err(parent_error)?;
     let info = parent.manifest.disks[number].clone();
     Ok(ParentDisk { manifest: parent.manifest, info, map, changed })
 }
@@ -115,6 +128,7 @@ async fn open_parent(
 fn whole_chunks(mut ranges: Vec<Range<u64>>, size: u64) -> Vec<Range<u64>> {
     ranges.retain(|range| !range.is_empty());
     ranges.sort_unstable_by_key(|range| range.start);
+
     let mut merged = Vec::new();
     for range in ranges {
         let start = range.start - range.start % CHUNK_SIZE;

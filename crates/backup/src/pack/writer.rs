@@ -76,18 +76,25 @@ impl PackWriter {
     /// Errors are ignored, because the next prune does the same.
     pub async fn index_uploaded(&mut self) {
         while !self.uploads.is_empty() {
-            let _ = self.wait_for_uploads(0).await;
+            if let Err(error) = self.wait_for_uploads(0).await {
+                tracing::debug!(%error, "cannot finish an upload of a failed backup");
+            }
         }
-        let _ = self.store_segment().await;
+
+        if let Err(error) = self.store_segment().await {
+            tracing::debug!(%error, "cannot index the packs of a failed backup");
+        }
     }
 
+    /// Closes the current pack with its table, and uploads it in the background.
     async fn start_upload(&mut self) -> Result<()> {
         self.wait_for_uploads(PARALLEL_UPLOADS - 1).await?;
 
         let rows = std::mem::take(&mut self.rows);
         let mut name = format!("{}-{}-{}", self.session, self.pack_names.len(), rows.len());
         if self.namespace.format() >= Format::V2 {
-            name = format!("{name}-{}", &random_name()?[..2]);
+            let subdirectory = &random_name()?[..2];
+            name = format!("{name}-{subdirectory}");
         }
 
         let mut data = std::mem::take(&mut self.data);
@@ -105,6 +112,7 @@ impl PackWriter {
         Ok(())
     }
 
+    /// Waits until at most `remaining` uploads are left, and indexes the packs that have arrived.
     async fn wait_for_uploads(&mut self, remaining: usize) -> Result<()> {
         while self.uploads.len() > remaining
             && let Some(upload) = self.uploads.join_next().await

@@ -25,8 +25,9 @@ impl MemoryPressure {
 }
 
 fn exceeds_threshold(text: &str) -> bool {
-    let average = text.strip_prefix("some avg10=").and_then(|rest| rest.split(' ').next());
-    average.and_then(|percent| percent.parse().ok()).is_some_and(|percent: f64| percent > THRESHOLD)
+    let Some(rest) = text.strip_prefix("some avg10=") else { return false };
+    let average = rest.split(' ').next().unwrap_or_default();
+    average.parse::<f64>().is_ok_and(|percent| percent > THRESHOLD)
 }
 
 #[cfg(test)]
