@@ -16,9 +16,9 @@ use self::references::References;
 use crate::error::readable;
 use crate::fetch::{BATCH, Form, fetch, flag_missing_chunks};
 use crate::index::{PackScan, PackState, list_names, segment};
-use crate::pack::{PackWriter, session_of};
+use crate::pack::{PackRef, PackWriter, session_of};
 use crate::repository::{BACKUPS, DAMAGED, LISTING_MARKER, MARKS, MISSING_CHUNKS, PACKS, SESSIONS};
-use crate::session::{Session, age};
+use crate::session::{Session, SessionSurvey, age};
 use crate::storage::TEMPORARY;
 use crate::{Error, Format, Namespace, Result, Transfer};
 
@@ -82,22 +82,21 @@ impl Namespace {
     /// its chunks are then unknown. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         let session = Session::start(self).await?;
-        let (now, seen) = session.survey(options.lease_timeout).await?;
-        self.delete_temporary_files(now, options.lease_timeout).await?;
-        let marks = self.list_objects(MARKS).await?.into_iter();
-        let mut due: BTreeSet<String> = marks
-            .filter(|mark| seen.contains(&mark.name) && age(mark.modified, now) >= options.grace)
-            .map(|mark| mark.name)
-            .collect();
+        let survey = session.survey(options.lease_timeout).await?;
+        self.delete_temporary_files(survey.now, options.lease_timeout).await?;
+        let mut due = self.list_due_marks(&survey, options.grace).await?;
 
-        // Without the index, reading each backup that is committed meanwhile would need a new scan.
-        if !segment::list(self).await?.1 {
+        // Without the index, each backup that is committed meanwhile would need a new scan.
+        if !segment::list(self).await?.is_complete {
             self.rebuild_index(&BTreeSet::new()).await?;
         }
 
+        // The order matters. The writer of each scanned pack is either still among `writers`, which
+        // keeps the pack, or has ended, and then `find_references` sees its backup.
         let earlier_backups = self.backup_ids().await?;
         let scan = Arc::new(PackScan::read(self, None).await?);
         let writers = list_names(self, SESSIONS).await?;
+
         let references = self.find_references(&scan, earlier_backups, options).await;
         if matches!(references, Err(Error::DamagedManifest(_))) {
             // The repair may be weeks away, and each backup until then adds a segment.
@@ -108,46 +107,123 @@ impl Namespace {
         // A copy that is to stay may have been found damaged since the scan.
         let damaged = list_names(self, DAMAGED).await?;
         if damaged.difference(&scan.index.damaged).any(|name| name != MISSING_CHUNKS) {
+            tracing::warn!(namespace = ?self, "this prune deletes no pack: new damage was found");
             due.clear();
         }
 
         let mut actions = choose_actions(&scan, &references, &writers, options);
-        let selected = (0..actions.len()).filter(|pack| actions[*pack] != Action::Keep).collect();
-        for pack in self.locked_packs(&scan, selected, now).await? {
-            actions[pack] = Action::Keep;
-        }
+        self.keep_locked_packs(&scan, &mut actions, survey.now).await?;
+
         // A directory that was unmounted meanwhile lists no backups, and has no lease.
         session.check_lease().await?;
 
         // Unused packs go first, to make space for repacking in a full repository.
         let mut report = PruneReport::default();
-        let mut packs: Vec<usize> = (0..actions.len()).collect();
-        packs.retain(|pack| actions[*pack] == Action::Remove);
-        self.remove_packs(&scan, &packs, &due, &mut report).await?;
+        let unused = select_packs(&actions, |action| action == Action::Remove);
+        self.remove_packs(&scan, &unused, &due, &mut report).await?;
 
         let mut writer = PackWriter::new(self, &session, &Transfer::default());
-        for step in plan_repack(&references, &actions, (REPACK_STEP * self.pack_size()) as u64) {
-            let copied = match self.copy_used_chunks(&mut writer, &scan, &references, step).await {
+        self.repack(&mut writer, &scan, &references, &actions, &due, &mut report).await?;
+        self.delete_orphaned_marks(&scan, due).await?;
+
+        // The scan can be large, and the rebuild does not need it.
+        drop(scan);
+        drop(references);
+        self.rebuild_index(&writers).await?;
+
+        session.finish().await;
+        self.log_prune(&report);
+        Ok(report)
+    }
+
+    /// Logs the result of a run, unless it changed no pack.
+    fn log_prune(&self, report: &PruneReport) {
+        if report.marked_packs > 0 || report.deleted_packs > 0 || report.repacked_bytes > 0 {
+            tracing::info!(
+                namespace = ?self,
+                marked_packs = report.marked_packs,
+                deleted_packs = report.deleted_packs,
+                deleted_bytes = report.deleted_bytes,
+                repacked_bytes = report.repacked_bytes,
+                pending_bytes = report.pending_bytes,
+                "pruned a backup namespace"
+            );
+        }
+    }
+
+    /// The names of the packs that this run may delete: every session has seen their mark, and its
+    /// grace period has passed.
+    async fn list_due_marks(
+        &self,
+        survey: &SessionSurvey,
+        grace: Duration,
+    ) -> Result<BTreeSet<String>> {
+        let mut due = BTreeSet::new();
+        for mark in self.list_objects(MARKS).await? {
+            let is_acknowledged = survey.acknowledged_marks.contains(&mark.name);
+            if is_acknowledged && age(mark.modified, survey.now) >= grace {
+                due.insert(mark.name);
+            }
+        }
+        Ok(due)
+    }
+
+    /// Exempts the packs under Object Lock, which cannot be deleted.
+    async fn keep_locked_packs(
+        &self,
+        scan: &PackScan,
+        actions: &mut [Action],
+        now: SystemTime,
+    ) -> Result<()> {
+        let selected = select_packs(actions, |action| action != Action::Keep);
+        for pack in self.locked_packs(scan, selected, now).await? {
+            actions[pack] = Action::Keep;
+        }
+        Ok(())
+    }
+
+    /// Copies the used chunks out of the packs to repack, a few packs at a time, and then marks or
+    /// deletes those packs.
+    async fn repack(
+        &self,
+        writer: &mut PackWriter,
+        scan: &PackScan,
+        references: &References,
+        actions: &[Action],
+        due: &BTreeSet<String>,
+        report: &mut PruneReport,
+    ) -> Result<()> {
+        let step_bytes = (REPACK_STEP * self.pack_size()) as u64;
+        for step in plan_repack(references, actions, step_bytes) {
+            let copied = match self.copy_used_chunks(writer, scan, references, step).await {
                 // A later run continues in the space that this one frees.
-                Err(Error::Full(_)) if report.deleted_bytes + report.pending_bytes > 0 => break,
+                Err(Error::Full(_)) if report.deleted_bytes + report.pending_bytes > 0 => {
+                    tracing::warn!(namespace = ?self, "stopped repacking: the repository is full");
+                    break;
+                }
                 other => other?,
             };
-            report.repacked_bytes = writer.stored_bytes;
-            self.remove_packs(&scan, &copied, &due, &mut report).await?;
-        }
 
-        // A crash between deleting a pack and its mark leaves the mark behind.
+            report.repacked_bytes = writer.stored_bytes;
+            self.remove_packs(scan, &copied, due, report).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the due marks that have no pack. A crash between the two deletions leaves one.
+    async fn delete_orphaned_marks(
+        &self,
+        scan: &PackScan,
+        mut due: BTreeSet<String>,
+    ) -> Result<()> {
         for (pack, _) in &scan.packs {
             due.remove(&*pack.name);
         }
+
         for name in &due {
             self.delete_markers(name).await?;
         }
-
-        drop((scan, references));
-        self.rebuild_index(&writers).await?;
-        session.finish().await;
-        Ok(report)
+        Ok(())
     }
 
     /// The ids of all backups, from a listing that is shown to be complete.
@@ -161,18 +237,23 @@ impl Namespace {
         if !unlisted.is_empty() {
             return Err(Error::Unlisted(unlisted));
         }
+
+        // An empty listing would make every pack unused, so it must at least show the marker.
         if ids.is_empty() && !scan.packs.is_empty() {
             let objects = self.list_with_hidden(BACKUPS).await?;
             if objects.iter().all(|object| object.name != LISTING_MARKER) {
                 if !options.allow_empty {
                     return Err(Error::EmptyListing);
                 }
+
+                tracing::info!(namespace = ?self, "trusting an empty backup listing, as requested");
                 self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await?;
             }
         }
         Ok(ids.into_iter().collect())
     }
 
+    /// Finds the scanned chunks that any backup needs, and records whether some are missing.
     /// `earlier_backups` were listed before the scan, which must therefore have all their chunks.
     async fn find_references(
         &self,
@@ -185,10 +266,15 @@ impl Namespace {
 
         references.add_backups(earlier_backups, &options.expected).await?;
         if references.has_missing {
+            if !scan.index.damaged.contains(MISSING_CHUNKS) {
+                tracing::warn!(namespace = ?self, "some backups need damaged or missing chunks");
+            }
             flag_missing_chunks(self).await;
         } else if scan.index.damaged.contains(MISSING_CHUNKS) {
             self.delete_object(DAMAGED, MISSING_CHUNKS).await?;
         }
+
+        // Later backups may use packs that are newer than the scan, so they do not affect the flag.
         references.add_backups(listed, &options.expected).await?;
 
         // A new backup may have inherited chunks from one that was deleted before it was read here.
@@ -201,14 +287,19 @@ impl Namespace {
         if self.format() == Format::V1 {
             return Ok(());
         }
+
         match segment::rebuild(self, writers).await {
             // The old segments are still there.
-            Err(Error::Full(_)) => Ok(()),
+            Err(error @ Error::Full(_)) => {
+                tracing::warn!(namespace = ?self, %error, "cannot rebuild a backup index");
+                Ok(())
+            }
             result => result,
         }
     }
 
-    /// Returns those of the packs whose used chunks could all be read.
+    /// Copies the used chunks of `packs` to new packs. Returns the old packs whose used chunks
+    /// could all be read.
     async fn copy_used_chunks(
         &self,
         writer: &mut PackWriter,
@@ -230,9 +321,14 @@ impl Namespace {
                     }
                 }
             }
-            copied.extend(is_complete.then_some(pack));
+
+            // A read error may be temporary, and the pack may have the only copy of that chunk.
+            if is_complete {
+                copied.push(pack);
+            }
         }
 
+        // The copies must be durable before the caller removes the originals.
         writer.flush().await?;
         Ok(copied)
     }
@@ -248,22 +344,33 @@ impl Namespace {
         for number in packs {
             let (pack, _) = &scan.packs[*number];
             if due.contains(&*pack.name) {
-                match self.delete_object(PACKS, &pack.name).await {
-                    // A backup has locked it during this run.
-                    Err(Error::Locked(..)) => continue,
-                    other => other?,
-                }
-                self.delete_markers(&pack.name).await?;
-                report.deleted_packs += 1;
-                report.deleted_bytes += pack.size;
+                self.delete_pack(pack, report).await?;
                 continue;
             }
+
+            // Writing a mark again would restart its grace period.
             if !scan.index.marks.contains(&*pack.name) {
                 self.put_object(MARKS, &pack.name, Bytes::new()).await?;
+                tracing::debug!(pack = %pack.name, "marked a backup pack for deletion");
                 report.marked_packs += 1;
             }
             report.pending_bytes += pack.size;
         }
+        Ok(())
+    }
+
+    async fn delete_pack(&self, pack: &PackRef, report: &mut PruneReport) -> Result<()> {
+        match self.delete_object(PACKS, &pack.name).await {
+            // A backup has locked it during this run.
+            Err(Error::Locked(..)) => return Ok(()),
+            other => other?,
+        }
+        tracing::debug!(pack = %pack.name, bytes = pack.size, "deleted a backup pack");
+
+        // The mark goes last, because a writer would reuse a pack that has none.
+        self.delete_markers(&pack.name).await?;
+        report.deleted_packs += 1;
+        report.deleted_bytes += pack.size;
         Ok(())
     }
 
@@ -279,12 +386,14 @@ impl Namespace {
                 && let Some((directory, name)) = object.name.split_once('/')
             {
                 self.delete_object(directory, name).await?;
+                tracing::info!(namespace = ?self, path = %object.name, "deleted a partial upload");
             }
         }
         Ok(())
     }
 }
 
+/// Decides what to do with each pack of the scan, in the scan's order.
 fn choose_actions(
     scan: &PackScan,
     references: &References,
@@ -298,9 +407,11 @@ fn choose_actions(
         actions.push(match state {
             // It may hold the missing chunks, and the read error may be temporary.
             PackState::Unreadable if references.has_missing => Action::Keep,
+            // Its writer may yet commit a backup that needs it.
             _ if writers.contains(session_of(&pack.name)) => Action::Keep,
             _ if *used == 0 => Action::Remove,
             PackState::Usable if used * 100 >= total * threshold => Action::Keep,
+            // It is sparse, marked or damaged.
             _ => Action::Repack,
         });
     }
@@ -310,15 +421,23 @@ fn choose_actions(
 /// The packs to repack, in steps that each copy about `step_bytes`.
 fn plan_repack(references: &References, actions: &[Action], step_bytes: u64) -> Vec<Vec<usize>> {
     let mut steps: Vec<Vec<usize>> = Vec::new();
-    let mut total = 0;
-    for pack in (0..actions.len()).filter(|pack| actions[*pack] == Action::Repack) {
-        total += references.used_bytes[pack];
-        if let Some(step) = steps.last_mut().filter(|_| total <= step_bytes) {
+    let mut current_bytes = 0;
+    for pack in select_packs(actions, |action| action == Action::Repack) {
+        let used_bytes = references.used_bytes[pack];
+        if current_bytes + used_bytes <= step_bytes
+            && let Some(step) = steps.last_mut()
+        {
             step.push(pack);
+            current_bytes += used_bytes;
         } else {
             steps.push(vec![pack]);
-            total = references.used_bytes[pack];
+            current_bytes = used_bytes;
         }
     }
     steps
+}
+
+/// The numbers of the packs whose action is wanted.
+fn select_packs(actions: &[Action], is_wanted: fn(Action) -> bool) -> Vec<usize> {
+    (0..actions.len()).filter(|pack| is_wanted(actions[*pack])).collect()
 }

@@ -28,9 +28,20 @@ pub(crate) struct Session {
     release_on_drop: bool,
 }
 
+/// What prune learns from the sessions of a namespace.
+pub(crate) struct SessionSurvey {
+    /// When its own session began, by the storage's clock.
+    pub now: SystemTime,
+    /// The marks that every running session has seen. No writer adds a reference to their packs.
+    pub acknowledged_marks: BTreeSet<String>,
+}
+
 impl Session {
+    /// Takes a lease, publishes the marks that exist now, and starts the heartbeat.
     pub async fn start(namespace: &Namespace) -> Result<Self> {
         namespace.check_present().await?;
+
+        // Built before the first write, so that an error or a cancellation releases the lease.
         let mut session = Self {
             id: random_name()?,
             marks: BTreeSet::new(),
@@ -38,12 +49,15 @@ impl Session {
             heartbeat: None,
             release_on_drop: true,
         };
+
+        // The lease comes first. A prune that misses it can only delete packs that were marked
+        // earlier, and this writer then sees their marks.
         namespace.put_object(SESSIONS, &session.id, Bytes::new()).await?;
         session.marks = list_names(namespace, MARKS).await?;
+
+        // A missing state means "no marks seen", so an empty one can wait for the heartbeat.
         let name = format!("{}{STATE}", session.id);
-        let lines = session.marks.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
-        let context = state_context(&session.id);
-        let state = Bytes::from(namespace.cipher.seal(context.as_bytes(), &[lines.as_bytes()])?);
+        let state = session.seal_state()?;
         if !session.marks.is_empty() {
             match namespace.put_object(SESSIONS, &name, state.clone()).await {
                 // Prune must be able to run in a full repository.
@@ -51,20 +65,30 @@ impl Session {
                 other => other?,
             }
         }
+
         session.heartbeat = Some(tokio::spawn(renew(namespace.clone(), name, state)));
         Ok(session)
+    }
+
+    /// The content of the state object: the names of the marks, one to a line.
+    fn seal_state(&self) -> Result<Bytes> {
+        let lines = self.marks.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
+        let context = state_context(&self.id);
+        self.namespace.cipher.seal(context.as_bytes(), &[lines.as_bytes()]).map(Bytes::from)
     }
 
     /// Writes a backup object. Returns false if one with this id exists. `packs` are the paths of
     /// the packs to lock.
     pub async fn commit(&mut self, id: &str, object: Bytes, packs: Vec<String>) -> Result<bool> {
         self.check_lease().await?;
+
         if let Some(lock) = self.namespace.storage().object_lock() {
             // Prune cannot delete locked packs, so the lease no longer matters.
             let until = SystemTime::now() + lock.period();
             self.namespace.lock_data(packs, Some(until)).await?;
             return lock.put_locked(&self.namespace.path(BACKUPS, id), object, until).await;
         }
+
         // A cancelled or failed write can still arrive, so the lease then stays until it expires.
         self.release_on_drop = false;
         let path = self.namespace.path(BACKUPS, id);
@@ -72,8 +96,11 @@ impl Session {
         // A refused write cannot, and its lease would keep prune from making space.
         self.release_on_drop = matches!(written, Ok(_) | Err(Error::Full(_) | Error::Denied(_)));
         let created = written?;
+
+        // If prune revoked the lease during the write, it may delete packs that the backup needs.
         let lease = self.check_lease().await;
         if created && lease == Err(Error::LeaseExpired) {
+            tracing::warn!(backup = id, "deleting a backup whose lease expired during its commit");
             self.namespace.delete_object(BACKUPS, id).await?;
         }
         lease.map(|()| created)
@@ -90,26 +117,39 @@ impl Session {
         self.release_on_drop = false;
     }
 
-    /// Revokes the expired leases of other sessions. Returns the time by the storage's clock, and
-    /// the marks that this and all remaining sessions have seen.
-    pub async fn survey(&self, timeout: Duration) -> Result<(SystemTime, BTreeSet<String>)> {
+    /// Revokes the expired leases of other sessions, and finds the marks that this and all
+    /// remaining sessions have seen.
+    pub async fn survey(&self, timeout: Duration) -> Result<SessionSurvey> {
         let objects = self.namespace.list_objects(SESSIONS).await?;
-        let own = objects.iter().find(|object| object.name == self.id);
-        let now = own.ok_or(Error::LeaseExpired)?.modified;
-        let mut seen = self.marks.clone();
+
+        // Only the storage's times are compared, so a node's wrong clock cannot revoke a lease.
+        let own_lease = objects.iter().find(|object| object.name == self.id);
+        let now = own_lease.ok_or(Error::LeaseExpired)?.modified;
+
+        // The listing is sorted, so each lease comes just before its state.
+        let mut acknowledged_marks = self.marks.clone();
         for session in objects.chunk_by(|a, b| session_id(&a.name) == session_id(&b.name)) {
             let id = session_id(&session[0].name);
             if id == self.id {
                 continue;
             }
-            if session.iter().all(|object| age(object.modified, now) >= timeout) {
+
+            let is_expired = session.iter().all(|object| age(object.modified, now) >= timeout);
+            // A session without its lease cannot commit, so it holds no mark back.
+            let has_lease = session[0].name == id;
+            if is_expired {
                 delete_session(&self.namespace, id).await?;
-            } else if session[0].name == id {
+                tracing::info!(
+                    namespace = ?self.namespace,
+                    session = id,
+                    "revoked an expired lease on a backup repository"
+                );
+            } else if has_lease {
                 let marks = read_marks(&self.namespace, id).await?;
-                seen.retain(|mark| marks.contains(mark));
+                acknowledged_marks.retain(|mark| marks.contains(mark));
             }
         }
-        Ok((now, seen))
+        Ok(SessionSurvey { now, acknowledged_marks })
     }
 
     fn stop_heartbeat(&mut self) {

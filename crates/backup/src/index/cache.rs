@@ -12,7 +12,7 @@ use futures::TryStreamExt;
 
 use super::builder::RunBuilder;
 use super::run::{Run, SegmentSizes};
-use super::segment;
+use super::segment::{self, SegmentListing};
 use crate::session::age;
 use crate::storage::TEMPORARY;
 use crate::{Error, Namespace, Result};
@@ -76,11 +76,12 @@ impl IndexCache {
     /// has no complete stored index.
     pub(super) async fn update(&self, namespace: &Namespace) -> Result<Option<Vec<Arc<Run>>>> {
         let lock = self.lock().await;
-        let (mut wanted, is_complete) = segment::list(namespace).await?;
+        let SegmentListing { sizes: mut wanted, is_complete } = segment::list(namespace).await?;
         if !is_complete {
             return Ok(None);
         }
 
+        // Segments never change, so those in a cached run need no download.
         let cache = self.clone();
         let listed = wanted.clone();
         let mut builder = cache_io(move || Ok(cache.builder(lock, &listed))).await?;
@@ -88,6 +89,7 @@ impl IndexCache {
 
         let mut segments = segment::read_all(namespace, wanted);
         while let Some(segment) = segments.try_next().await? {
+            // The index is incomplete without a segment that is damaged or was just replaced.
             let Some(tables) = segment.tables else { return Ok(None) };
             for (pack, rows) in tables {
                 builder.add_pack(pack, rows);
@@ -100,6 +102,7 @@ impl IndexCache {
             if !builder.pending.segments.is_empty() {
                 builder.spill()?;
             }
+
             // Without the space for a merge, searches are only slower.
             if let Err(error) = builder.compact() {
                 tracing::warn!(%error, "cannot compact the cache of a backup index");
@@ -128,23 +131,35 @@ impl IndexCache {
                 Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
                     tokio::time::sleep(LOCK_POLL_INTERVAL).await;
                 }
-                result => return result.ok().map(|()| lock),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot lock the cache of a backup index");
+                    return None;
+                }
+                Ok(()) => return Some(lock),
             }
         }
     }
 
+    /// A builder that starts with the cached runs that are still useful for the `listed` segments.
     fn builder(&self, lock: Option<File>, listed: &SegmentSizes) -> RunBuilder {
-        let Some(directory) = self.directory.clone().filter(|_| lock.is_some()) else {
-            let mut builder = self.temporary_builder();
-            let runs = self.directory.as_deref().map_or_else(|| self.opened.clone(), open_runs);
-            builder.runs = useful_runs(runs, listed);
-            return builder;
+        let runs = match &self.directory {
+            Some(directory) => open_runs(directory),
+            None => self.opened.clone(),
         };
+        let runs = useful_runs(runs, listed);
 
-        let runs = useful_runs(open_runs(&directory), listed);
-        remove_files(&directory, RUN_SUFFIX, &runs);
-        remove_files(&directory, TEMPORARY, &[]);
-        RunBuilder::new(directory, lock, runs)
+        // Only the holder of the lock may change the cache.
+        if lock.is_some()
+            && let Some(directory) = &self.directory
+        {
+            remove_files(directory, RUN_SUFFIX, &runs);
+            remove_files(directory, TEMPORARY, &[]);
+            return RunBuilder::new(directory.clone(), lock, runs);
+        }
+
+        let mut builder = self.temporary_builder();
+        builder.runs = runs;
+        builder
     }
 }
 
@@ -191,6 +206,7 @@ fn remove_files(directory: &Path, suffix: &str, except: &[Arc<Run>]) {
     }
 }
 
+/// The names that end in `suffix`. A directory that cannot be read counts as an empty cache.
 fn file_names(directory: &Path, suffix: &str) -> impl Iterator<Item = String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());

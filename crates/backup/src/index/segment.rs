@@ -27,6 +27,13 @@ pub(super) struct Segment {
     pub tables: Option<Tables>,
 }
 
+/// The segments that a namespace has.
+pub(crate) struct SegmentListing {
+    pub sizes: SegmentSizes,
+    /// They also cover the packs from before the repository's upgrade.
+    pub is_complete: bool,
+}
+
 /// Collects the tables of packs that are already stored.
 #[derive(Default)]
 pub(crate) struct SegmentWriter {
@@ -68,8 +75,7 @@ impl SegmentWriter {
     }
 }
 
-/// The segments, and whether they cover the packs from before the repository's upgrade.
-pub(crate) async fn list(namespace: &Namespace) -> Result<(SegmentSizes, bool)> {
+pub(crate) async fn list(namespace: &Namespace) -> Result<SegmentListing> {
     let objects = namespace.list_with_hidden(INDEX).await?;
     let mut sizes: SegmentSizes =
         objects.into_iter().map(|object| (object.name, object.size)).collect();
@@ -78,7 +84,7 @@ pub(crate) async fn list(namespace: &Namespace) -> Result<(SegmentSizes, bool)> 
 
     // File servers and their clients add files of their own, such as thumbnails.
     sizes.retain(|name, _| name.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    Ok((sizes, is_complete))
+    Ok(SegmentListing { sizes, is_complete })
 }
 
 pub(super) fn read_all(
@@ -111,9 +117,12 @@ async fn read(namespace: Namespace, name: String, size: u64) -> Result<Segment> 
 fn decode(mut content: &[u8]) -> Option<Tables> {
     let mut tables = Vec::new();
     while let Ok(name_length) = content.try_get_u8() {
-        let name = str::from_utf8(content.split_off(..usize::from(name_length))?).ok()?;
-        let pack = PackRef::new(name, content.try_get_u32_le().ok()?.into())?;
-        let rows = pack.decode_rows(content.split_off(..pack.rows_size()?)?)?;
+        let name = content.split_off(..usize::from(name_length))?;
+        let size = content.try_get_u32_le().ok()?;
+        let pack = PackRef::new(str::from_utf8(name).ok()?, size.into())?;
+
+        let table = content.split_off(..pack.rows_size()?)?;
+        let rows = pack.decode_rows(table)?;
         tables.push((pack, rows));
     }
     Some(tables)
@@ -127,17 +136,18 @@ fn context(name: &str) -> String {
 /// will add their own packs. Concurrent calls can only leave duplicates.
 pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -> Result<()> {
     // Segments are listed first, so a pack of theirs that is not listed has been deleted.
-    let (listed, is_complete) = list(namespace).await?;
+    let SegmentListing { sizes: listed, is_complete } = list(namespace).await?;
     let mut uncovered: BTreeSet<PackRef> = list_packs(namespace).await?.into_iter().collect();
 
-    // A segment that is at least half full stays, so that the hosts need not download it again.
     let mut writer = SegmentWriter::default();
     let mut replaced = Vec::new();
     let mut segments = read_all(namespace, listed);
     while let Some(segment) = segments.try_next().await? {
+        // A table counts only if its pack exists, and no earlier segment covers it.
         let mut tables = segment.tables.unwrap_or_default();
         tables.retain(|(pack, _)| uncovered.remove(pack));
 
+        // A segment that is at least half full stays, so that the hosts need not download it again.
         let used = tables.iter().filter_map(|(pack, _)| Some(pack.name.len() + pack.rows_size()?));
         if used.sum::<usize>() < SEGMENT_SIZE / 2 {
             for (pack, rows) in &tables {
@@ -147,7 +157,10 @@ pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -
         }
     }
 
-    uncovered.retain(|pack| !is_complete || !writers.contains(session_of(&pack.name)));
+    // Running writers index their own packs, unless they began before the upgrade to format 2.
+    if is_complete {
+        uncovered.retain(|pack| !writers.contains(session_of(&pack.name)));
+    }
     let mut tables = read_tables(namespace, uncovered.into_iter().collect());
     while let Some((pack, table)) = tables.next().await {
         match table {
@@ -157,6 +170,7 @@ pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -
     }
     writer.flush(namespace).await?;
 
+    // The new segments are stored first, so that a crash leaves no gap in the index.
     if !is_complete {
         namespace.put_object(INDEX, INDEX_MARKER, Bytes::new()).await?;
     }

@@ -63,6 +63,7 @@ impl References {
             if !self.visited_backups.insert(id.clone()) {
                 continue;
             }
+
             match self.add_backup(&id).await {
                 Err(Error::NotFound(_)) if expected.contains(&id) => {
                     return Err(Error::Unlisted(vec![id]));
@@ -96,7 +97,7 @@ impl References {
         while let Some(found) = visits.try_next().await? {
             for (position, entry) in found.copies {
                 if !self.is_used(position) {
-                    self.used[position as usize / 64] |= 1 << (position % 64);
+                    self.set_used(position);
                     self.used_bytes[entry.pack as usize] += u64::from(entry.length);
                 }
             }
@@ -118,11 +119,16 @@ impl References {
         Ok(used.iter().map(|(_, entry)| entry.id).collect())
     }
 
+    fn set_used(&mut self, position: u64) {
+        self.used[position as usize / 64] |= 1 << (position % 64);
+    }
+
     fn is_used(&self, position: u64) -> bool {
         self.used[position as usize / 64] & (1 << (position % 64)) != 0
     }
 }
 
+/// Chooses the copies to keep: the first usable one of each chunk, or all if none is usable.
 fn find_copies(
     scan: &PackScan,
     node: Option<ChunkId>,
@@ -135,6 +141,7 @@ fn find_copies(
         if let Some(usable) = copies.iter().find(|copy| state(copy) == PackState::Usable) {
             found.copies.push(*usable);
         } else {
+            // This includes a chunk without any copy.
             found.has_missing |= copies.iter().all(|copy| state(copy) == PackState::Damaged);
             found.copies.extend(copies);
         }
