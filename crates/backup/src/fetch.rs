@@ -53,20 +53,26 @@ pub(crate) async fn fetch(
     chunks: &mut [Option<Bytes>],
 ) -> Result<bool> {
     let copies = index.locate(ids.to_vec()).await?;
-    for attempt in 0..copies.iter().map(Vec::len).max().unwrap_or(0) {
-        let mut wanted = Vec::new();
-        for (slot, id) in ids.iter().enumerate().filter(|(slot, _)| chunks[*slot].is_none()) {
-            let copy = copies[slot].get(attempt).cloned();
-            wanted.extend(copy.map(|copy| ChunkRead { slot, id: *id, copy }));
-        }
-        wanted.sort_unstable_by(|a, b| a.copy.cmp(&b.copy));
 
+    // Each attempt reads the next copy of every chunk that is still missing.
+    let attempts = copies.iter().map(Vec::len).max().unwrap_or(0);
+    for attempt in 0..attempts {
+        let mut wanted = Vec::new();
+        for (slot, id) in ids.iter().enumerate() {
+            if chunks[slot].is_none()
+                && let Some(copy) = copies[slot].get(attempt)
+            {
+                wanted.push(ChunkRead { slot, id: *id, copy: copy.clone() });
+            }
+        }
+
+        // Sorting brings the neighbours in a pack together, so that they share a request.
+        wanted.sort_unstable_by(|a, b| a.copy.cmp(&b.copy));
         let mut requests = Vec::new();
-        for reads in wanted.chunk_by(|a, b| {
-            a.copy.pack == b.copy.pack && b.copy.range().start <= a.copy.range().end
-        }) {
+        for reads in wanted.chunk_by(are_adjacent) {
             requests.push(read_adjacent(namespace, index, reads.to_vec(), form));
         }
+
         for (slot, data) in try_join_all(requests).await?.into_iter().flatten() {
             chunks[slot] = Some(data);
         }
@@ -74,7 +80,13 @@ pub(crate) async fn fetch(
     Ok(!chunks.contains(&None))
 }
 
-/// Reads adjacent chunks of one pack, and returns the intact ones with their slots.
+/// Whether `next` follows `previous` in the same pack without a gap, or is the same copy.
+fn are_adjacent(previous: &ChunkRead, next: &ChunkRead) -> bool {
+    previous.copy.pack == next.copy.pack && next.copy.range().start <= previous.copy.range().end
+}
+
+/// Reads adjacent chunks of one pack, and returns the intact ones with their slots. Flags the pack
+/// if it is damaged.
 async fn read_adjacent(
     namespace: &Namespace,
     index: &Index,
@@ -84,22 +96,49 @@ async fn read_adjacent(
     let ChunkCopy { pack, state, offset, .. } = reads[0].copy.clone();
     let range = offset.into()..reads[reads.len() - 1].copy.range().end;
     let data = match namespace.get_object(PACKS, &pack.name, Some(range)).await {
+        // Prune may have moved the chunks, so this is no sign of damage.
         Err(Error::NotFound(_)) => return Ok(Vec::new()),
+        // Every chunk then fails to decode.
         Err(Error::Damaged(_)) => Bytes::new(),
         other => other?,
     };
 
-    let cipher = namespace.cipher.clone();
-    // Someone who cannot change a locked pack can still add another with a forged chunk.
-    let distrusts_key = namespace.storage().object_lock().is_some();
     let mut failed = reads.clone();
+    let chunks = decode_adjacent(namespace, reads, data, form).await?;
+
+    failed.retain(|read| chunks.iter().all(|(slot, _)| *slot != read.slot));
+    if failed.is_empty() || state == PackState::Damaged {
+        return Ok(chunks);
+    }
+
+    // A wrong entry in the stored index must not get an intact pack flagged.
+    if !index.is_hint || is_in_table(namespace, &failed).await? {
+        tracing::debug!(pack = %pack.name, chunks = failed.len(), "read damaged chunks");
+        flag_damaged(namespace, &pack.name).await;
+    }
+    Ok(chunks)
+}
+
+/// Returns the intact chunks in `data`, which starts at the first of `reads`, with their slots.
+async fn decode_adjacent(
+    namespace: &Namespace,
+    reads: Vec<ChunkRead>,
+    data: Bytes,
+    form: Form,
+) -> Result<Vec<(usize, Bytes)>> {
+    let cipher = namespace.cipher.clone();
+    let data_offset = reads[0].copy.offset;
+    // Someone who cannot change a locked pack can still add another with a forged chunk.
+    let must_verify_ids = namespace.storage().object_lock().is_some();
+
     let decode = move || -> Result<Vec<(usize, Bytes)>> {
         let mut decoder = Decoder::new(&cipher)?;
         let chunks = reads.into_iter().filter_map(|ChunkRead { slot, id, copy }| {
-            let start = (copy.offset - offset) as usize;
+            let start = (copy.offset - data_offset) as usize;
             let blob = data.get(start..start + copy.length as usize)?;
+
             let chunk = match form {
-                Form::Plain if distrusts_key => decoder.decode_and_verify(&id, blob),
+                Form::Plain if must_verify_ids => decoder.decode_and_verify(&id, blob),
                 Form::Plain => decoder.decode(&id, blob),
                 Form::Encoded => decoder.is_intact(&id, blob).then(|| data.slice_ref(blob)),
             };
@@ -107,16 +146,7 @@ async fn read_adjacent(
         });
         Ok(chunks.collect())
     };
-    let chunks = run_limited(DECODERS.clone(), decode).await??;
-
-    failed.retain(|read| chunks.iter().all(|(slot, _)| *slot != read.slot));
-    if !failed.is_empty()
-        && state != PackState::Damaged
-        && (!index.is_hint || is_in_table(namespace, &failed).await?)
-    {
-        flag_damaged(namespace, &pack.name).await;
-    }
-    Ok(chunks)
+    run_limited(DECODERS.clone(), decode).await?
 }
 
 /// Whether the pack's own table has any of these chunks at that place. Otherwise the hint was wrong,
@@ -160,8 +190,9 @@ struct ReaderIndexes {
 
 impl ChunkReader {
     pub fn new(namespace: &Namespace, index: Arc<Index>) -> Self {
+        let scanned = if index.is_hint { None } else { Some(index.clone()) };
         let indexes = ReaderIndexes {
-            scanned: OnceCell::new_with((!index.is_hint).then(|| index.clone())),
+            scanned: OnceCell::new_with(scanned),
             current: Mutex::new(index),
             reloading: tokio::sync::Mutex::default(),
         };
@@ -178,20 +209,24 @@ impl ChunkReader {
         let namespace = &self.namespace;
         let mut chunks = vec![None; ids.len()];
 
+        // The indexes that are already loaded cost least.
         let current = self.indexes.current.lock().clone();
-        let scanned = self.indexes.scanned.get().filter(|_| current.is_hint);
+        let scanned = if current.is_hint { self.indexes.scanned.get() } else { None };
         for index in std::iter::once(&current).chain(scanned) {
             if ids.is_empty() || fetch(namespace, index, ids, form, &mut chunks).await? {
                 return Ok(chunks);
             }
         }
 
+        // Prune may have moved the chunks since then.
         let reloaded = self.reload(&current).await?;
         if fetch(namespace, &reloaded, ids, form, &mut chunks).await? {
             return Ok(chunks);
         }
 
+        // If only the packs' own tables lead to the chunks, the cached index may be damaged.
         if reloaded.is_hint && fetch(namespace, self.scan().await?, ids, form, &mut chunks).await? {
+            tracing::warn!(?namespace, "clearing the cache of a backup index that lacks chunks");
             namespace.cache().clear().await?;
         } else {
             flag_missing_chunks(namespace).await;
@@ -210,6 +245,7 @@ impl ChunkReader {
         let _reloading = self.indexes.reloading.lock().await;
         let mut current = self.indexes.current.lock().clone();
         if Arc::ptr_eq(&current, stale) {
+            tracing::debug!(namespace = ?self.namespace, "reloading a backup index");
             current = Index::open(&self.namespace, self.filter.clone()).await?;
             *self.indexes.current.lock() = current.clone();
         }

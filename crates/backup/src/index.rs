@@ -73,6 +73,8 @@ impl Index {
                 return Ok(Arc::new(Self { runs, is_hint: true, ..empty }));
             }
         }
+
+        tracing::debug!(?namespace, "no usable stored index; scanning the packs");
         Ok(PackScan::read(namespace, filter).await?.index)
     }
 
@@ -150,6 +152,7 @@ impl PackScan {
         }
     }
 
+    /// Lists the packs, and indexes their tables. Returns `None` if one is deleted meanwhile.
     async fn read_listed(namespace: &Namespace, filter: Option<&Filter>) -> Result<Option<Self>> {
         let mut index = Index::with_markers(namespace).await?;
         let listed = list_packs(namespace).await?;
@@ -163,10 +166,13 @@ impl PackScan {
                 Err(Error::NotFound(_)) if !list_packs(namespace).await?.contains(&pack) => {
                     return Ok(None);
                 }
+                // A pack that is still listed but cannot be found must not restart the scan for
+                // ever.
                 Err(Error::NotFound(_) | Error::Damaged(_)) => (Vec::new(), PackState::Unreadable),
                 Err(error) => return Err(error),
             };
 
+            // Even a pack without rows is added, so that `packs` and the run number them alike.
             rows.retain(|row| filter.is_none_or(|is_wanted| is_wanted(&row.id)));
             packs.push((pack.clone(), state));
             builder.add_pack(pack, rows);

@@ -70,6 +70,7 @@ impl Namespace {
         let map = backup.read_map(self, number).await?;
 
         let info = &backup.manifest.disks[number];
+        tracing::debug!(backup = id, disk, bytes = info.size, "opening a disk of a backup");
         Ok(DiskReader(Arc::new(Shared {
             size: info.size,
             used_bytes: info.size.min(info.chunks * CHUNK_SIZE),
@@ -101,7 +102,11 @@ fn use_cell<T>(
     capacity: usize,
 ) -> (Arc<OnceCell<T>>, bool) {
     let position = cache.iter().rposition(|(other, _)| *other == key);
-    let cell = position.and_then(|at| cache.remove(at)).unwrap_or_default().1;
+    let cell = match position.and_then(|at| cache.remove(at)) {
+        Some((_, cell)) => cell,
+        None => Arc::default(),
+    };
+
     if cache.len() == capacity {
         cache.pop_front();
     }
@@ -126,9 +131,12 @@ impl DiskReader {
         for rows in rows.chunks(4 * BATCH) {
             let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
             let chunks = self.0.chunks.read_intact(&ids, Form::Plain).await?;
-            for ((number, _), _) in rows.iter().zip(chunks).filter(|(_, chunk)| chunk.is_none()) {
-                let offset = number * CHUNK_SIZE;
-                push_merged(lost, offset..self.0.size.min(offset + CHUNK_SIZE));
+
+            for ((number, _), chunk) in rows.iter().zip(chunks) {
+                if chunk.is_none() {
+                    let offset = number * CHUNK_SIZE;
+                    push_merged(lost, offset..self.0.size.min(offset + CHUNK_SIZE));
+                }
             }
         }
         Ok(())
@@ -152,32 +160,41 @@ impl DiskReader {
         let rows = self.rows(&range).try_concat().await?;
         let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
         let chunks = self.0.chunks.read(&ids, Form::Plain).await?;
-        let placed = rows.iter().zip(chunks).map(|((number, _), data)| {
+
+        let mut located = Vec::with_capacity(rows.len());
+        for ((number, _), data) in rows.iter().zip(chunks) {
+            // Callers join the chunks, so one of the wrong length would displace other data.
             let offset = number * CHUNK_SIZE;
-            if data.len() as u64 == CHUNK_SIZE.min(self.0.size - offset) {
-                Ok((offset, data))
-            } else {
-                Err(Error::Damaged(format!("the chunk at offset {offset}")))
+            if data.len() as u64 != CHUNK_SIZE.min(self.0.size - offset) {
+                return Err(Error::Damaged(format!("the chunk at offset {offset}")));
             }
-        });
-        placed.collect()
+            located.push((offset, data));
+        }
+        Ok(located)
     }
 
     /// Reads exactly `length` bytes in consecutive parts, without the cache or read-ahead, for a
     /// caller that reads the disk once in large pieces.
     pub async fn read_uncached(&self, offset: u64, length: usize) -> Result<Vec<Bytes>> {
         let range = checked_range(offset, length as u64, self.0.size)?;
-        let hole = |from: u64, to: u64| (from < to).then(|| vec![0; (to - from) as usize].into());
+        let zeros = |count: u64| Bytes::from(vec![0u8; count as usize]);
 
         let mut parts = Vec::new();
         let mut position = offset;
         for (start, chunk) in self.read_chunks(range.clone()).await? {
-            parts.extend(hole(position, start));
+            if position < start {
+                parts.push(zeros(start - position));
+            }
+
+            // The first and the last chunk may extend beyond the range.
             position = range.end.min(start + chunk.len() as u64);
             let from = offset.saturating_sub(start) as usize;
             parts.push(chunk.slice(from..(position - start) as usize));
         }
-        parts.extend(hole(position, range.end));
+
+        if position < range.end {
+            parts.push(zeros(range.end - position));
+        }
         Ok(parts)
     }
 
@@ -200,24 +217,32 @@ impl DiskReader {
 
     /// Reads a range within the disk through the cache.
     async fn read_cached(&self, range: Range<u64>) -> Result<Bytes> {
-        let (offset, length) = (range.start, (range.end - range.start) as usize);
-        let blocks = offset / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
+        let blocks = range.start / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
         let mut loaded = stream::iter(blocks)
-            .map(|block| async move { (block, self.load_block(block, &self.cell(block).0).await) })
+            .map(|block| async move {
+                let (cell, _) = self.cell(block);
+                let content = self.load_block(block, &cell).await;
+                (block, content)
+            })
             .buffered(READ_AHEAD_BLOCKS as usize);
-        let mut data = Vec::with_capacity(length);
+
+        let mut data = Vec::with_capacity((range.end - range.start) as usize);
         while let Some((block, content)) = loaded.next().await {
-            let start = block * BLOCK_SIZE;
-            let from = offset.saturating_sub(start) as usize;
-            data.extend_from_slice(&content?[from..(range.end - start).min(BLOCK_SIZE) as usize]);
+            let block_start = block * BLOCK_SIZE;
+            let from = range.start.saturating_sub(block_start) as usize;
+            let to = (range.end - block_start).min(BLOCK_SIZE) as usize;
+            data.extend_from_slice(&content?[from..to]);
         }
         Ok(data.into())
     }
 
     fn start_read_ahead(&self, first: u64) {
-        for block in first..(first + READ_AHEAD_BLOCKS).min(self.0.size.div_ceil(BLOCK_SIZE)) {
+        let block_count = self.0.size.div_ceil(BLOCK_SIZE);
+        for block in first..block_count.min(first + READ_AHEAD_BLOCKS) {
             let Ok(permit) = self.0.read_ahead.clone().try_acquire_owned() else { return };
-            if let (cell, true) = self.cell(block) {
+
+            let (cell, is_new) = self.cell(block);
+            if is_new {
                 let reader = self.clone();
                 tokio::spawn(async move {
                     // The read that needs the block tries again, and reports the error.
@@ -237,9 +262,10 @@ impl BlockSource for DiskReader {
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
         let range = checked_range(offset, length as u64, self.0.size)?;
-        let blocks = offset / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
-        if self.0.last_end.swap(range.end, Ordering::Relaxed) == offset {
-            self.start_read_ahead(blocks.end);
+
+        let is_sequential = self.0.last_end.swap(range.end, Ordering::Relaxed) == offset;
+        if is_sequential {
+            self.start_read_ahead(range.end.div_ceil(BLOCK_SIZE));
         }
         self.read_cached(range).await
     }

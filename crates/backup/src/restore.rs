@@ -19,20 +19,8 @@ use crate::{BlockSink, BlockSource, CHUNK_SIZE, DiskReader, Result, Transfer};
 impl DiskReader {
     /// Writes every byte of the disk to `sink`, as data or as zeros, and flushes it.
     pub async fn restore(&self, sink: &dyn BlockSink, transfer: &Transfer) -> Result<()> {
-        let step = BATCH as u64 * CHUNK_SIZE;
-        let mut pieces = Vec::new();
-        let mut covered = 0;
-        for extent in self.allocated(0..self.size()).await? {
-            if covered < extent.start {
-                sink.write_zeros(covered..extent.start).await?;
-            }
-            covered = extent.end;
-            transfer.progress.add_total(extent.end - extent.start);
-            pieces.extend(extent.step_by(step as usize).map(|at| at..covered.min(at + step)));
-        }
-        if covered < self.size() {
-            sink.write_zeros(covered..self.size()).await?;
-        }
+        let pieces = self.prepare_restore(sink, transfer).await?;
+
         let mut throttle = Throttle::new(transfer.bandwidth_limit);
         let mut copies = stream::iter(pieces)
             .map(|piece| self.restore_piece(sink, piece))
@@ -43,7 +31,36 @@ impl DiskReader {
             transfer.progress.add_done(bytes);
             throttle.admit(bytes).await;
         }
+
         sink.flush().await
+    }
+
+    /// Writes the disk's holes to `sink`, and returns the ranges with data in pieces of at most
+    /// one batch. Adds their size to the progress total.
+    async fn prepare_restore(
+        &self,
+        sink: &dyn BlockSink,
+        transfer: &Transfer,
+    ) -> Result<Vec<Range<u64>>> {
+        let batch_bytes = BATCH as u64 * CHUNK_SIZE;
+        let mut pieces = Vec::new();
+        let mut hole_start = 0;
+        for Range { start, end } in self.allocated(0..self.size()).await? {
+            if hole_start < start {
+                sink.write_zeros(hole_start..start).await?;
+            }
+            hole_start = end;
+
+            transfer.progress.add_total(end - start);
+            for offset in (start..end).step_by(batch_bytes as usize) {
+                pieces.push(offset..end.min(offset + batch_bytes));
+            }
+        }
+
+        if hole_start < self.size() {
+            sink.write_zeros(hole_start..self.size()).await?;
+        }
+        Ok(pieces)
     }
 
     /// Restores to a sparse raw file with mode 0600. The data goes to `PATH.partial`, which
@@ -51,19 +68,26 @@ impl DiskReader {
     pub async fn restore_file(&self, path: impl AsRef<Path>, transfer: &Transfer) -> Result<()> {
         let target: Arc<Path> = std::path::absolute(&path).unwrap_or(path.as_ref().into()).into();
         let partial: Arc<Path> = target.with_added_extension("partial").into();
-        let (size, temporary) = (self.size(), partial.clone());
+
+        let size = self.size();
+        let temporary = partial.clone();
         let file = file_io(&target, move |target| {
+            // The final rename would replace a device node instead of writing to the device.
             if fs::metadata(target).is_ok_and(|metadata| !metadata.is_file()) {
                 return Err(io::Error::other("it exists and is not a regular file"));
             }
+
+            // Holes are not written, so the file of an interrupted restore cannot be reused.
             let _ = fs::remove_file(&temporary);
             let file =
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
             file.set_len(size)?;
             Ok(Arc::new(file))
         });
+
         let sink = PartialFile { file: file.await?, path: partial.clone() };
         self.restore(&sink, transfer).await?;
+
         file_io(&target, move |target| {
             fs::rename(partial, target)?;
             File::open(target.parent().unwrap_or(target))?.sync_all()
@@ -77,6 +101,7 @@ impl DiskReader {
         for (_, chunk) in self.read_chunks(piece.clone()).await? {
             data.extend_from_slice(&chunk);
         }
+
         sink.write_at(piece.start, data.into()).await?;
         Ok(length)
     }

@@ -94,34 +94,40 @@ impl RunBuilder {
         let inputs = self.runs[first..].to_vec();
         let merged = self.create_run(total_size(&inputs), |file| run::merge(&inputs, file))?;
 
+        // The inputs stay in the cache unless the merged run has taken their place there.
         if merged.name.is_some() {
             for name in inputs.iter().filter_map(|input| input.name.as_ref()) {
                 // The next user of the cache removes a run that is left.
                 let _ = fs::remove_file(self.directory.join(name));
             }
         }
+
         self.runs.truncate(first);
         self.runs.push(merged);
         Ok(())
     }
 
+    /// Creates a run of about `size` bytes, whose content comes from `write`. It is on disk, unless
+    /// it is small and temporary or the directory cannot be used.
     fn create_run(
         &mut self,
         size: u64,
         write: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<Arc<Run>> {
         let mut memory = None;
-        if self.lock.is_some() || size > SMALL_RUN_BYTES {
+        let stays_in_cache = self.lock.is_some();
+        if stays_in_cache || size > SMALL_RUN_BYTES {
             let stem = random_name().map_err(io::Error::other)?;
             match self.create_on_disk(&format!("{stem}{TEMPORARY}"), size) {
                 Ok((file, path)) => {
                     write(&file)?;
                     return publish(file, path, format!("{stem}{RUN_SUFFIX}")).map(Arc::new);
                 }
-                // Backups and restores are needed most when a disk is full.
+                // Backups and restores are needed most when a disk is full, so use memory instead.
                 Err(error) => {
                     tracing::warn!(%error, "cannot write a backup index to the cache directory");
-                    let reserved = MEMORY_BUDGET.try_acquire_many((size >> 20) as u32);
+                    let size_mib = (size >> 20) as u32;
+                    let reserved = MEMORY_BUDGET.try_acquire_many(size_mib);
                     memory = Some(reserved.map_err(|_| error)?);
                 }
             }
@@ -134,7 +140,7 @@ impl RunBuilder {
         Ok(Arc::new(run))
     }
 
-    /// Returns the file's path only if it is to stay in the cache.
+    /// Creates an empty file if `size` bytes fit. Returns its path only if it is to stay cached.
     fn create_on_disk(&self, name: &str, size: u64) -> io::Result<(File, Option<PathBuf>)> {
         super::cache::create_directory(&self.directory)?;
         let stats = rustix::fs::statvfs(&self.directory)?;

@@ -107,11 +107,13 @@ impl PendingRun {
 }
 
 impl Run {
+    /// Reads the header of a run. Fails unless it agrees with the size of the file.
     pub fn open(file: File, name: Option<String>) -> io::Result<Self> {
         let mut header = [[0; 8]; HEADER_SIZE / 8];
         file.read_exact_at(header.as_flattened_mut(), 0)?;
         let [magic, json_size, pack_count, entry_count] = header.map(u64::from_le_bytes);
 
+        // A damaged header may hold any numbers, and must cause no overflow or huge allocation.
         let packs_offset = json_size.saturating_add(HEADER_SIZE as u64);
         let file_size = packs_offset
             .saturating_add(pack_count.saturating_mul(PACK_SIZE as u64))
@@ -168,12 +170,16 @@ impl Run {
     /// An interpolation search. Returns the position and entries of a window that starts shortly
     /// before the place of `id`.
     fn search(&self, id: &ChunkId) -> io::Result<(u64, Vec<[u8; ENTRY_SIZE]>)> {
+        // `positions` are the entries that are left to search. `prefixes` bounds the first 64 bits
+        // of their ids.
         let prefix = |mut bytes: &[u8]| u128::from(bytes.get_u64());
         let mut positions = 0..self.entry_count;
         let mut prefixes = 0..1 << 64;
 
         let mut steps = 0;
         while positions.end - positions.start > SEARCH_WINDOW {
+            // Ids are evenly spread hashes, so the prefix predicts the position. If that fails for
+            // too long, bisection bounds the search.
             let count = positions.end - positions.start;
             let distance = if steps < INTERPOLATION_STEPS {
                 let span = prefixes.end - prefixes.start + 1;
@@ -183,9 +189,12 @@ impl Run {
             };
             steps += 1;
 
-            let start = positions.start
-                + distance.saturating_sub(SEARCH_WINDOW / 2).min(count - SEARCH_WINDOW);
+            // The window is centred on the estimate, as far as `positions` allows.
+            let skipped = distance.saturating_sub(SEARCH_WINDOW / 2).min(count - SEARCH_WINDOW);
+            let start = positions.start + skipped;
             let window = self.read_entries(start, SEARCH_WINDOW)?;
+
+            // If the window starts with `id` itself, more copies may precede it.
             let first = &window[0][..id.len()];
             let last = &window[window.len() - 1][..id.len()];
             if first >= &id[..] {
@@ -230,6 +239,7 @@ pub(crate) fn merge(runs: &[Arc<Run>], file: &File) -> io::Result<()> {
     let entry_count = runs.iter().map(|run| run.entry_count).sum();
     let mut to = write_header(file, &segments, pack_count, entry_count)?;
 
+    // The pack records are concatenated, so each run's pack numbers shift by `first_pack`.
     let mut inputs = Vec::new();
     let mut first_pack = 0;
     for run in runs {
@@ -241,15 +251,20 @@ pub(crate) fn merge(runs: &[Arc<Run>], file: &File) -> io::Result<()> {
         first_pack += run.pack_count as u32;
     }
 
-    let mut smallest = BinaryHeap::new();
-    let keyed = |entry: Entry, input: usize| Reverse((u128::from_be_bytes(entry.id), input, entry));
+    // A min-heap holds the next entry of each run. Equal ids come out in the order of the runs.
+    let mut heap = BinaryHeap::new();
+    let heap_item =
+        |entry: Entry, input: usize| Reverse((u128::from_be_bytes(entry.id), input, entry));
     for (number, input) in inputs.iter_mut().enumerate() {
-        smallest.extend(input.next_entry()?.map(|entry| keyed(entry, number)));
+        if let Some(entry) = input.next_entry()? {
+            heap.push(heap_item(entry, number));
+        }
     }
-    while let Some(Reverse((_, number, entry))) = smallest.pop() {
+
+    while let Some(Reverse((_, number, entry))) = heap.pop() {
         entry.write(&mut to)?;
         if let Some(next) = inputs[number].next_entry()? {
-            smallest.push(keyed(next, number));
+            heap.push(heap_item(next, number));
         }
     }
     to.flush()

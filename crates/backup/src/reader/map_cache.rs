@@ -29,7 +29,7 @@ pub(super) struct MapCache {
 
 impl MapCache {
     pub fn new(mut nodes: DiskMap, lost: &[Range<u64>]) -> Self {
-        // Such a node may be damaged itself.
+        // A node whose whole range is lost may be damaged itself, so it must never be read.
         nodes.retain(|node| {
             let bytes = node.bytes();
             let next = lost.partition_point(|range| range.end < bytes.end);
@@ -40,8 +40,8 @@ impl MapCache {
 
     /// The nodes that overlap `range`.
     pub fn nodes(&self, range: &Range<u64>) -> &[MapNode] {
-        let rest =
-            &self.nodes[self.nodes.partition_point(|node| node.bytes().end <= range.start)..];
+        let first = self.nodes.partition_point(|node| node.bytes().end <= range.start);
+        let rest = &self.nodes[first..];
         &rest[..rest.partition_point(|node| node.bytes().start < range.end)]
     }
 
@@ -63,6 +63,7 @@ impl MapCache {
         })
     }
 
+    /// The rows whose chunks overlap `range` and are not lost.
     fn select(&self, rows: &[MapRow], range: &Range<u64>) -> Vec<MapRow> {
         let bytes = |(number, _): &MapRow| number * CHUNK_SIZE..(number + 1) * CHUNK_SIZE;
         let rest = &rows[rows.partition_point(|row| bytes(row).end <= range.start)..];

@@ -76,23 +76,31 @@ impl Namespace {
         let source = self.manifest(id).await?.source_id;
         let profile_name =
             hex(&self.cipher.chunk_id(format!("profile/{source}/{disk}").as_bytes()));
+
+        // Profiles are only hints, so the guest does not wait long for them.
         let earlier = tokio::time::timeout(PROFILE_TIMEOUT, self.read_profiles(&profile_name));
         let earlier = earlier.await.ok().flatten().unwrap_or_default();
         let mut state = State::default();
         for profile in &earlier {
             state.model.add_profile(profile);
         }
-        let (disk, namespace) = (self.open_disk_without(id, disk, lost).await?, self.clone());
+
+        let disk = self.open_disk_without(id, disk, lost).await?;
+        let namespace = self.clone();
         let shared = Shared { disk, namespace, profile_name, earlier, state: Mutex::new(state) };
         let reader = PrefetchingReader(Arc::new(shared));
+
         tokio::spawn(save_periodically(Arc::downgrade(&reader.0)));
         Ok(reader)
     }
 
+    /// The blocks that each earlier boot read, oldest boot first.
     async fn read_profiles(&self, name: &str) -> Option<Vec<Vec<u64>>> {
         let sealed = self.get_object(PROFILES, name, None).await.ok()?;
         let plain = self.cipher.open(name.as_bytes(), &sealed)?;
-        let words = plain.as_chunks::<8>().0.iter().take((EARLIER_BOOTS + 1) * (PROFILE_MAX + 1));
+
+        let words_max = (EARLIER_BOOTS + 1) * (PROFILE_MAX + 1);
+        let words = plain.as_chunks::<8>().0.iter().take(words_max);
         let blocks: Vec<u64> = words.map(|word| u64::from_le_bytes(*word)).collect();
         let boots = blocks.split(|block| *block == END_OF_BOOT).filter(|boot| !boot.is_empty());
         Some(boots.map(<[u64]>::to_vec).collect())
@@ -121,11 +129,13 @@ impl PrefetchingReader {
         if profile.len() < PROFILE_MIN || profile.len() == self.state().saved_length {
             return Ok(());
         }
+
+        let kept_boots = &earlier[earlier.len().saturating_sub(EARLIER_BOOTS)..];
         let mut plain = Vec::new();
-        for boot in earlier[earlier.len().saturating_sub(EARLIER_BOOTS)..].iter().chain([&profile])
-        {
+        for boot in kept_boots.iter().chain([&profile]) {
             plain.extend(boot.iter().chain([&END_OF_BOOT]).flat_map(|block| block.to_le_bytes()));
         }
+
         let sealed = namespace.cipher.seal(profile_name.as_bytes(), &[&plain])?;
         namespace.put_object(PROFILES, profile_name, sealed.into()).await?;
         self.state().saved_length = profile.len();
@@ -144,11 +154,13 @@ impl PrefetchingReader {
             && !is_cached()
     }
 
-    /// Learns from a read, and queues its predictions ahead of earlier ones.
+    /// Learns from a read, and queues its predictions ahead of earlier ones. If the read must fetch
+    /// a block itself, returns a guard that holds prefetches back.
     fn observe(&self, range: &Range<u64>) -> Option<DemandFetch<'_>> {
         let blocks = range.start / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
         let mut state = self.state();
-        let is_fetch = blocks.clone().any(|block| self.is_missing(block));
+        let must_fetch = blocks.clone().any(|block| self.is_missing(block));
+
         let is_wanted = |block: u64| !blocks.contains(&block) && self.is_missing(block);
         let predicted = state.model.observe(range.clone(), is_wanted);
         state.queue.retain(|block| !predicted.contains(block));
@@ -156,8 +168,12 @@ impl PrefetchingReader {
             state.queue.push_front(block);
         }
         state.queue.truncate(QUEUE_MAX);
-        state.demand_fetches += usize::from(is_fetch);
-        is_fetch.then(|| DemandFetch(self))
+
+        if !must_fetch {
+            return None;
+        }
+        state.demand_fetches += 1;
+        Some(DemandFetch(self))
     }
 
     fn start_prefetches(&self) {
@@ -169,8 +185,10 @@ impl PrefetchingReader {
             if !self.is_missing(block) {
                 continue;
             }
+
             state.prefetches += 1;
-            let (reader, (cell, _)) = (self.clone(), self.0.disk.cell(block));
+            let reader = self.clone();
+            let (cell, _) = self.0.disk.cell(block);
             tokio::spawn(async move {
                 // The read that needs the block tries again, and reports the error.
                 let _ = reader.0.disk.load_block(block, &cell).await;
@@ -198,7 +216,10 @@ impl BlockSource for PrefetchingReader {
         let range = checked_range(offset, length as u64, self.size())?;
         let fetch = self.observe(&range);
         self.start_prefetches();
+
         let data = self.0.disk.read_cached(range).await;
+
+        // The prefetches that this read held back can start now, even if it failed.
         drop(fetch);
         self.start_prefetches();
         data
