@@ -15,6 +15,9 @@ use crate::sync::Copier;
 use crate::verify::MapChecker;
 use crate::{Namespace, Result, Transfer};
 
+/// Damage to the chunks of a map node is found only once that node is repaired.
+const REPAIR_PASSES: usize = 2;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepairReport {
     /// The ids of the backups that are intact now.
@@ -36,26 +39,50 @@ impl Namespace {
         transfer: &Transfer,
     ) -> Result<RepairReport> {
         self.check_replica(source)?;
+
         let mut report = RepairReport::default();
         for id in ids {
-            let mut is_intact = self.is_intact(id, transfer).await?;
-            // An interrupted repair has left its packs unlocked.
-            if !is_intact || self.locked_until(id).await?.is_some_and(|end| end > SystemTime::now())
-            {
-                // Damage to the chunks of a map node is found only once that node is repaired.
-                for _ in 0..2 {
-                    let stored_bytes = self.repair_backup(source, id, transfer).await?;
-                    report.stored_bytes += stored_bytes;
-                    is_intact = self.is_intact(id, transfer).await?;
-                    if is_intact || stored_bytes == 0 {
-                        break;
-                    }
-                }
+            if self.verify_and_repair(source, id, transfer, &mut report.stored_bytes).await? {
+                report.intact.push(id.clone());
+            } else {
+                tracing::warn!(namespace = ?self, backup = %id, "cannot repair a backup");
+                report.damaged.push(id.clone());
             }
-            let list = if is_intact { &mut report.intact } else { &mut report.damaged };
-            list.push(id.clone());
         }
         Ok(report)
+    }
+
+    /// Repairs one backup if necessary, and returns whether it is intact now. Adds the size of the
+    /// new packs to `stored_bytes`.
+    async fn verify_and_repair(
+        &self,
+        source: &Self,
+        id: &str,
+        transfer: &Transfer,
+        stored_bytes: &mut u64,
+    ) -> Result<bool> {
+        if self.is_intact(id, transfer).await? {
+            // A locked backup still needs a pass: an interrupted repair leaves its packs unlocked.
+            let is_locked = self.locked_until(id).await?.is_some_and(|end| end > SystemTime::now());
+            if !is_locked {
+                return Ok(true);
+            }
+        }
+
+        tracing::info!(namespace = ?self, backup = id, from = ?source, "repairing a backup");
+        for _ in 0..REPAIR_PASSES {
+            let written_bytes = self.repair_backup(source, id, transfer).await?;
+            *stored_bytes += written_bytes;
+
+            if self.is_intact(id, transfer).await? {
+                tracing::info!(namespace = ?self, backup = id, "repaired a backup");
+                return Ok(true);
+            }
+            if written_bytes == 0 {
+                break;
+            }
+        }
+        Ok(false)
     }
 
     /// The ids of the backups that need a chunk from a pack in which damage was found earlier.
@@ -81,21 +108,23 @@ impl Namespace {
         Ok(suspects)
     }
 
-    /// Also flags the damaged packs of the backup, so that their chunks count as absent.
+    /// Verifies a backup. This flags its damaged packs, so that their chunks count as absent.
     async fn is_intact(&self, id: &str, transfer: &Transfer) -> Result<bool> {
         let report = readable(self.verify(id, transfer).await)?;
         Ok(report.is_some_and(|report| !report.affected_backups.contains(id)))
     }
 
-    /// Returns the size of the packs that it wrote.
+    /// Copies what a backup lacks from `source`, and returns the size of the packs that it wrote.
     async fn repair_backup(&self, source: &Self, id: &str, transfer: &Transfer) -> Result<u64> {
         let mut copier = Copier::start(source, self, transfer).await?;
         if let Some(nodes) = readable(self.nodes_of(id).await)? {
-            if !repair_nodes(&mut copier, nodes.clone()).await? {
+            let are_readable = repair_nodes(&mut copier, nodes.clone()).await?;
+            if !are_readable {
                 store_inline_nodes(&mut copier, id).await?;
                 repair_nodes(&mut copier, nodes).await?;
             }
         } else if let Some(backup) = readable(copier.read_backup(id).await)? {
+            // The backup object itself is lost. As in a commit, it is written after its chunks.
             repair_nodes(&mut copier, backup.maps.concat()).await?;
             copier.writer.session.check_lease().await?;
             self.put_object(BACKUPS, id, backup.object).await?;
@@ -107,6 +136,7 @@ impl Namespace {
         let until = optional(self.locked_until(id).await)?.flatten();
         let until = until.filter(|until| *until > SystemTime::now());
         self.lock_data(writer.take_packs_to_lock(), until).await?;
+
         writer.session.finish().await;
         Ok(writer.packs.stored_bytes)
     }
@@ -115,6 +145,7 @@ impl Namespace {
 /// Copies the nodes that the target lacks, and then their chunks. Returns whether all nodes could be
 /// read.
 async fn repair_nodes(copier: &mut Copier<'_>, nodes: Vec<MapNode>) -> Result<bool> {
+    // The nodes are flushed first, because the next step reads them from the target.
     let dedup = copier.writer.dedup.clone();
     let absent = dedup.find_absent(nodes.iter().filter_map(MapNode::id).collect()).await?;
     copy_intact_chunks(copier, &absent).await?;
@@ -149,7 +180,13 @@ async fn store_inline_nodes(copier: &mut Copier<'_>, id: &str) -> Result<()> {
 async fn copy_intact_chunks(copier: &mut Copier<'_>, ids: &[ChunkId]) -> Result<()> {
     for batch in ids.chunks(4 * BATCH) {
         let blobs = copier.reader.read_intact(batch, Form::Encoded).await?;
-        let intact = batch.iter().zip(blobs).filter_map(|(id, blob)| Some((*id, blob?))).collect();
+
+        let mut intact = Vec::new();
+        for (id, blob) in batch.iter().zip(blobs) {
+            if let Some(blob) = blob {
+                intact.push((*id, blob));
+            }
+        }
         copier.writer.store(intact).await?;
     }
     Ok(())

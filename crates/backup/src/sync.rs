@@ -35,33 +35,32 @@ impl Namespace {
         transfer: &Transfer,
     ) -> Result<SyncReport> {
         self.check_replica(target)?;
+
         let present: BTreeSet<String> = target.backup_ids().await?.into_iter().collect();
-        let wanted = |id: &String| !present.contains(id) && only.is_none_or(|ids| ids.contains(id));
+        let is_wanted =
+            |id: &String| !present.contains(id) && only.is_none_or(|ids| ids.contains(id));
+
         let listing = self.list().await?;
-        let damaged = listing.damaged.into_iter().filter(wanted).collect();
+        let damaged = listing.damaged.into_iter().filter(is_wanted).collect();
         let mut report = SyncReport { damaged, ..SyncReport::default() };
-        if !listing.backups.iter().any(|backup| wanted(&backup.id)) {
+        // Without work, no session is started and no index is loaded.
+        if !listing.backups.iter().any(|backup| is_wanted(&backup.id)) {
             return Ok(report);
         }
 
         let mut copier = Copier::start(self, target, transfer).await?;
-        // By source id: its latest backup in the target.
+        // The latest backup of each source id in the target. The next copy inherits its chunks.
         let mut parents: HashMap<String, String> = HashMap::new();
         for backup in listing.backups {
-            if wanted(&backup.id) {
-                match copier.copy_backup(&backup.id, parents.get(&backup.source_id)).await {
-                    Ok(created) => report.copied.extend(created.then(|| backup.id.clone())),
-                    Err(Error::NotFound(_) | Error::Damaged(_)) => {
-                        let exists = self.backup_ids().await?.contains(&backup.id);
-                        report.damaged.extend(exists.then_some(backup.id));
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                }
-            } else if !present.contains(&backup.id) {
-                continue;
+            let is_in_target = if is_wanted(&backup.id) {
+                let parent = parents.get(&backup.source_id);
+                copier.sync_backup(&backup.id, parent, &mut report).await?
+            } else {
+                present.contains(&backup.id)
+            };
+            if is_in_target {
+                parents.insert(backup.source_id, backup.id);
             }
-            parents.insert(backup.source_id, backup.id);
         }
 
         report.stored_bytes = copier.writer.packs.stored_bytes;
@@ -96,6 +95,7 @@ impl<'a> Copier<'a> {
             return Ok(backup);
         }
 
+        // Format 1 has no stored nodes, so their rows move into the backup object.
         for (disk, map) in backup.manifest.disks.iter_mut().zip(&mut backup.maps) {
             let all_rows: Vec<_> = read_nodes(map.clone(), &self.reader).try_collect().await?;
             disk.nodes = None;
@@ -111,22 +111,67 @@ impl<'a> Copier<'a> {
         Ok(backup)
     }
 
-    /// Returns false if the target has got the backup meanwhile. The nodes that it shares with
-    /// `parent`, a backup in the target, are not read.
+    /// Copies one backup, and adds the outcome to `report`. Returns whether the target has it now.
+    async fn sync_backup(
+        &mut self,
+        id: &str,
+        parent: Option<&String>,
+        report: &mut SyncReport,
+    ) -> Result<bool> {
+        tracing::info!(
+            backup = id,
+            from = ?self.source,
+            to = ?self.writer.namespace,
+            "copying a backup"
+        );
+
+        match self.copy_backup(id, parent).await {
+            Ok(created) => {
+                if created {
+                    tracing::info!(backup = id, to = ?self.writer.namespace, "copied a backup");
+                    report.copied.push(id.to_owned());
+                }
+                Ok(true)
+            }
+            Err(error @ (Error::NotFound(_) | Error::Damaged(_))) => {
+                // A backup that was deleted and pruned during the copy fails in the same way.
+                let source_ids = self.source.backup_ids().await?;
+                if source_ids.iter().any(|listed| listed == id) {
+                    tracing::warn!(backup = id, %error, "cannot copy a damaged backup");
+                    report.damaged.push(id.to_owned());
+                } else {
+                    tracing::info!(backup = id, "a backup was deleted while it was being copied");
+                }
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Copies a backup's chunks, and then commits it. Returns false if the target has got the
+    /// backup meanwhile. The nodes shared with `parent`, a backup in the target, are not read.
     async fn copy_backup(&mut self, id: &str, parent: Option<&String>) -> Result<bool> {
         let backup = self.read_backup(id).await?;
         let mut nodes = backup.maps.concat();
-        let inherited = match parent.filter(|_| nodes.iter().any(|node| node.id().is_some())) {
-            Some(parent) => self.take_shared_nodes(parent, &mut nodes).await?,
-            None => None,
-        };
+
+        // Only stored nodes, which have an id, can be shared.
+        let mut inherited = Vec::new();
+        if let Some(parent) = parent
+            && nodes.iter().any(|node| node.id().is_some())
+            && let Some(shared) = self.take_shared_nodes(parent, &mut nodes).await?
+        {
+            inherited.push(shared);
+        }
         self.copy_nodes(nodes).await?;
 
+        // The pin precedes the commit, so that the copy is never unprotected.
         if self.source.is_pinned(id).await? {
             self.writer.namespace.set_pinned(id, true).await?;
         }
-        match self.writer.commit(id, backup.object.clone(), Vec::from_iter(inherited)).await {
-            Err(Error::ParentUnusable { .. }) => {
+
+        match self.writer.commit(id, backup.object.clone(), inherited).await {
+            Err(reason @ Error::ParentUnusable { .. }) => {
+                tracing::info!(backup = id, %reason, "copying a backup again without a base");
                 self.copy_nodes(backup.maps.concat()).await?;
                 self.writer.commit(id, backup.object, Vec::new()).await
             }
@@ -134,6 +179,7 @@ impl<'a> Copier<'a> {
         }
     }
 
+    /// Moves the nodes that `parent` has too out of `nodes`. Returns `None` if it is unreadable.
     async fn take_shared_nodes(
         &self,
         parent: &str,
@@ -179,13 +225,15 @@ struct CopyBatch {
 impl CopyBatch {
     /// Returns at least one batch, which may be empty.
     fn split(node: &MapNode, ids: &[ChunkId]) -> Vec<Self> {
-        let mut left = node.bytes().end - node.bytes().start;
+        let mut bytes_left = node.bytes().end - node.bytes().start;
         let mut groups = ids.chunks(BATCH);
+        let batch_count = groups.len().max(1) as u64;
 
+        // Dividing what is left makes the shares add up exactly.
         let mut batches = Vec::new();
-        for remaining in (1..=groups.len().max(1) as u64).rev() {
-            let progress_bytes = left / remaining;
-            left -= progress_bytes;
+        for batches_left in (1..=batch_count).rev() {
+            let progress_bytes = bytes_left / batches_left;
+            bytes_left -= progress_bytes;
             batches.push(Self { ids: groups.next().unwrap_or_default().to_vec(), progress_bytes });
         }
         batches

@@ -62,6 +62,7 @@ impl Namespace {
     /// Reads all data of one backup. If it finds damage, it also names the other backups that
     /// this damage affects. Later backups do not use the damaged packs.
     pub async fn verify(&self, id: &str, transfer: &Transfer) -> Result<VerifyReport> {
+        // `check_backup` reports a damaged backup object below.
         let nodes = match self.nodes_of(id).await {
             Err(Error::Damaged(_)) => None,
             other => Some(other?),
@@ -74,10 +75,14 @@ impl Namespace {
             return Ok(VerifyReport { checked_backups: 1, ..verifier.report });
         }
 
+        // Only a scan finds every other copy. Backups are listed first, so it has all their packs.
+        tracing::debug!(backup = id, "scanning all packs to verify a backup");
         let mut others = self.backup_ids().await?;
         others.retain(|other| other != id);
         let mut checker = verifier.check_packs(Some(&nodes.unwrap_or_default())).await?;
         verifier.check_backup(&mut checker, id).await?;
+
+        // Backups share packs, so the damage may affect others.
         if !verifier.report.is_clean() {
             for other in &others {
                 verifier.check_backup(&mut checker, other).await?;
@@ -103,6 +108,7 @@ impl Namespace {
             let (journal, intact) =
                 tokio::task::spawn_blocking(move || Journal::open(&path)).await?;
             verifier.journal = journal;
+            tracing::debug!(intact_packs = intact.len(), "opened the journal of a scrub");
             verifier.checked.extend(intact.into_iter().map(|name| (name, None)));
         }
 
@@ -130,9 +136,13 @@ impl<'a> Verifier<'a> {
     /// Whether one usable copy of each chunk is in an intact pack. This needs no scan.
     async fn check_preferred_copies(&mut self, nodes: &[MapNode]) -> Result<bool> {
         let dedup = Deduplicator::open(self.namespace).await?;
-        Ok(dedup.has_all(nodes.to_vec()).await?
-            && self.read_packs(dedup.take_reused_packs().into_iter().collect()).await?
-            && self.report.is_clean())
+        if !dedup.has_all(nodes.to_vec()).await? {
+            return Ok(false);
+        }
+
+        let packs = dedup.take_reused_packs().into_iter().collect();
+        let all_exist = self.read_packs(packs).await?;
+        Ok(all_exist && self.report.is_clean())
     }
 
     /// Checks the packs that hold the chunks of `nodes`, or all. Follows chunks that prune moves.
@@ -145,6 +155,7 @@ impl<'a> Verifier<'a> {
             let mut packs = Vec::new();
             for (pack, state) in scan.packs {
                 let is_wanted = nodes.is_none() || used.contains(&pack);
+                // A chunk that is in no table may be in a pack whose table is unreadable.
                 if state == PackState::Unreadable && (is_wanted || has_missing) {
                     self.report_damaged(&pack);
                 } else if is_wanted && !self.checked.contains_key(&pack.name) {
@@ -159,10 +170,14 @@ impl<'a> Verifier<'a> {
     }
 
     fn report_damaged(&mut self, pack: &PackRef) {
-        self.report.damaged_objects.insert(format!("{PACKS}/{}", relative_path(&pack.name)));
+        let path = format!("{PACKS}/{}", relative_path(&pack.name));
+        if self.report.damaged_objects.insert(path) {
+            tracing::warn!(namespace = ?self.namespace, pack = %pack.name, "found a damaged pack");
+        }
     }
 
-    /// Returns false if a pack has been deleted since it was listed.
+    /// Reads these packs in full, and records their damage. Returns false if one has been deleted
+    /// since it was listed; prune may have moved its chunks.
     async fn read_packs(&mut self, packs: Vec<PackRef>) -> Result<bool> {
         self.transfer.progress.add_total(packs.iter().map(|pack| pack.size).sum());
 
@@ -171,30 +186,35 @@ impl<'a> Verifier<'a> {
         let mut results = stream::iter(packs)
             .map(|pack| async move { (read_pack(namespace, &pack.name).await, pack) })
             .buffer_unordered(PARALLEL_PACKS);
-        let mut complete = true;
+
+        let mut all_exist = true;
         while let Some((result, pack)) = results.next().await {
             self.transfer.progress.add_done(pack.size);
             let damage = match result {
                 Err(Error::NotFound(_)) => {
-                    complete = false;
+                    all_exist = false;
                     continue;
                 }
                 Err(Error::Damaged(_)) => Some(Damage::Everything),
                 other => other?,
             };
+
+            // Only intact packs enter the journal, so a resumed scrub reports the damage again.
             if damage.is_some() {
                 flag_damaged(namespace, &pack.name).await;
                 self.report_damaged(&pack);
             } else {
                 self.journal.add(&pack.name);
             }
+
             self.checked.insert(pack.name, damage);
             self.report.checked_bytes += pack.size;
             throttle.admit(pack.size).await;
         }
-        Ok(complete)
+        Ok(all_exist)
     }
 
+    /// Reports whether a backup can be restored, given the damage that has been found so far.
     async fn check_backup(&mut self, checker: &mut MapChecker, id: &str) -> Result<()> {
         let is_restorable = match self.namespace.nodes_of(id).await {
             Ok(nodes) => checker.has_all(nodes, |copy| self.is_intact(copy)).await?,
@@ -208,6 +228,8 @@ impl<'a> Verifier<'a> {
 
         self.report.checked_backups += 1;
         if !is_restorable {
+            tracing::warn!(namespace = ?self.namespace, backup = id, "found a damaged backup");
+            // The flag is for the whole namespace, so it is written once.
             if self.report.affected_backups.is_empty() {
                 flag_missing_chunks(self.namespace).await;
             }
@@ -216,6 +238,7 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
+    /// A copy in a pack that has not been read counts as intact.
     fn is_intact(&self, copy: &ChunkCopy) -> bool {
         match self.checked.get(&copy.pack.name) {
             Some(Some(Damage::Everything)) => false,
@@ -269,7 +292,8 @@ impl MapChecker {
         while let Some((chunks, node)) = located.next().await {
             let chunks = match chunks? {
                 Some(chunks) => chunks,
-                None => self.index.locate(Vec::from_iter(node.id())).await?,
+                // The node is unreadable, so only the packs of its own chunk can be checked.
+                None => self.index.locate(node.id().into_iter().collect()).await?,
             };
             has_missing |= chunks.iter().any(Vec::is_empty);
             packs.extend(chunks.into_iter().flatten().map(|copy| copy.pack));
@@ -297,10 +321,15 @@ fn find_damage(cipher: &Cipher, pack: &PackRef, data: &[u8]) -> Result<Option<Da
     let rows =
         pack.table_offset().and_then(|offset| pack.decode_table(cipher, &data[offset as usize..]));
     let Some(rows) = rows else { return Ok(Some(Damage::Everything)) };
+
     let mut decoder = Decoder::new(cipher)?;
-    let damaged = rows.iter().filter(|row| {
-        !decoder.is_intact(&row.id, &data[row.offset as usize..][..row.length as usize])
-    });
-    let offsets: BTreeSet<u32> = damaged.map(|row| row.offset).collect();
-    Ok((!offsets.is_empty()).then_some(Damage::Chunks(offsets)))
+    let mut offsets = BTreeSet::new();
+    for row in rows {
+        // `decode_table` has checked that the rows are within the pack.
+        let blob = &data[row.offset as usize..][..row.length as usize];
+        if !decoder.is_intact(&row.id, blob) {
+            offsets.insert(row.offset);
+        }
+    }
+    Ok(if offsets.is_empty() { None } else { Some(Damage::Chunks(offsets)) })
 }
