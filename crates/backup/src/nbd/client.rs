@@ -48,18 +48,25 @@ impl NbdClient {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let name = export.to_owned();
+        let bitmap_query = bitmap.map(|bitmap| format!("qemu:dirty-bitmap:{bitmap}"));
         let mut contexts = vec![BASE_ALLOCATION.to_owned(), ALLOCATION_DEPTH.to_owned()];
-        contexts.extend(bitmap.map(|bitmap| format!("qemu:dirty-bitmap:{bitmap}")));
+        contexts.extend(bitmap_query.clone());
+
         let export =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, negotiate(&mut stream, &name, &contexts))
                 .await
                 .map_err(|_| failure(&name, "the handshake timed out"))?
                 .map_err(|error| failure(&name, error))?;
-        let bitmap_context = contexts.get(2).and_then(|name| export.contexts.get(name)).copied();
+        let bitmap_context = bitmap_query.and_then(|query| export.contexts.get(&query).copied());
+
+        // The task starts even if the bitmap is missing, so that it disconnects cleanly.
         let outstanding = Arc::new(Outstanding::default());
         let (requests, queue) = mpsc::unbounded_channel();
         tokio::spawn(run_connection(stream, queue, outstanding.clone()));
-        if let (Some(bitmap), None) = (bitmap, bitmap_context) {
+
+        if let Some(bitmap) = bitmap
+            && bitmap_context.is_none()
+        {
             let what = format!("dirty bitmap \"{bitmap}\" of NBD export \"{name}\"");
             return Err(Error::NotFound(what));
         }
@@ -115,6 +122,8 @@ impl NbdClient {
         Ok(())
     }
 
+    /// The parts of `range` whose block status in a metadata context has flags that `select`
+    /// accepts.
     async fn select_ranges(
         &self,
         context: u32,
@@ -126,10 +135,13 @@ impl NbdClient {
         while at < end {
             let length = (end - at).min(STATUS_LENGTH_MAX);
             let mut reply = self.request(command::BLOCK_STATUS, at, length).await?;
+
+            // An empty status would not advance the loop.
             let extents = reply.extents.remove(&context).unwrap_or_default();
             if extents.is_empty() || extents.iter().any(|(length, _)| *length == 0) {
                 return Err(failure(&self.name, "the server sent an empty block status"));
             }
+
             // A reply may cover less than the request, and its last extent may cover more.
             for (length, flags) in extents {
                 let next = at + u64::from(length);
@@ -142,10 +154,12 @@ impl NbdClient {
         Ok(selected)
     }
 
+    /// Widens a range to whole blocks, within the export.
     fn align(&self, range: &Range<u64>) -> Range<u64> {
         let Export { block_min, size, .. } = self.export;
-        range.start - range.start % block_min
-            ..range.end.min(size).next_multiple_of(block_min).min(size)
+        let start = range.start - range.start % block_min;
+        let end = range.end.min(size).next_multiple_of(block_min).min(size);
+        start..end
     }
 
     async fn request(&self, command: u16, offset: u64, length: u64) -> Result<Reply> {
@@ -163,6 +177,7 @@ impl NbdClient {
         let reply = self.outstanding.register(&mut request);
         // If the connection has closed, `reply` fails.
         let _ = self.requests.send((request, payload));
+
         let outcome =
             reply.await.unwrap_or_else(|_| Err(Failure::other(self.outstanding.close_reason())));
         outcome.map_err(|why| match why.number {
@@ -180,16 +195,19 @@ impl BlockSource for NbdClient {
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
         let Range { start, end } = self.align(&checked_range(offset, length as u64, self.size())?);
+
         let mut data = Vec::new();
         for at in (start..end).step_by(self.export.payload_max as usize) {
             let piece =
                 self.request(command::READ, at, self.export.payload_max.min(end - at)).await?;
+            // Most reads are one piece, which is not copied.
             if data.is_empty() {
                 data = piece.data;
             } else {
                 data.extend_from_slice(&piece.data);
             }
         }
+
         let skip = (offset - start) as usize;
         Ok(Bytes::from(data).slice(skip..skip + length))
     }
@@ -247,10 +265,13 @@ async fn run_connection(
             writer.write_all(&request.encode()).await?;
             send(&mut writer, &payload).await?;
         }
+
+        // The queue ends when the client is dropped.
         let disconnect = Request { command: command::DISCONNECT, ..Request::default() };
         send(&mut writer, &disconnect.encode()).await?;
         writer.shutdown().await
     };
+
     let result = tokio::select! {
         result = transmit => result,
         result = outstanding.receive(BufReader::new(reader)) => result,

@@ -11,6 +11,9 @@ use super::protocol::{
     option, put_sized, read_sized, reply, send, violation,
 };
 
+/// Bounds the memory that the answer to one option can take.
+const REPLIES_MAX: usize = 256;
+
 /// The negotiated properties of an export.
 #[derive(Debug)]
 pub struct Export {
@@ -25,6 +28,7 @@ pub struct Export {
 /// The replies to an option by type, or the server's reason for refusing it.
 type Replies = Result<Vec<(u32, Vec<u8>)>, String>;
 
+/// Opens the export `name`, with those of the metadata `contexts` that the server offers.
 pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     name: &str,
@@ -35,32 +39,53 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
     ensure(stream.read_u16().await? & handshake::FIXED_NEWSTYLE != 0, "no fixed newstyle")?;
     send(stream, &u32::from(handshake::FIXED_NEWSTYLE).to_be_bytes()).await?;
 
-    let mut granted = BTreeMap::new();
-    if exchange(stream, option::STRUCTURED_REPLY, &[]).await?.is_ok() {
-        let mut query = Vec::new();
-        put_sized(&mut query, name.as_bytes());
-        query.put_u32(contexts.len() as u32);
-        for context in contexts {
-            put_sized(&mut query, context.as_bytes());
-        }
-        let replies = exchange(stream, option::SET_META_CONTEXT, &query).await?;
-        for (kind, data) in replies.unwrap_or_default() {
-            ensure(kind == reply::META_CONTEXT && data.len() >= 4, "bad metadata context")?;
-            granted.insert(String::from_utf8_lossy(&data[4..]).into_owned(), (&data[..]).get_u32());
-        }
-    }
+    // The protocol allows metadata contexts only with structured replies.
+    let granted = if request_option(stream, option::STRUCTURED_REPLY, &[]).await?.is_ok() {
+        select_contexts(stream, name, contexts).await?
+    } else {
+        BTreeMap::new()
+    };
 
+    // The name is followed by a list of one information request.
     let mut go = Vec::new();
     put_sized(&mut go, name.as_bytes());
     go.put_u16(1);
     go.put_u16(info::BLOCK_SIZE);
-    let replies = exchange(stream, option::GO, &go).await?;
+
+    let replies = request_option(stream, option::GO, &go).await?;
     let replies = replies.map_err(|why| io::Error::other(format!("the server refused: {why}")))?;
     parse_export(&replies, granted)
 }
 
+/// Asks for metadata contexts, and returns the ids of the granted ones. A refusal grants none.
+async fn select_contexts<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    name: &str,
+    contexts: &[String],
+) -> io::Result<BTreeMap<String, u32>> {
+    let mut query = Vec::new();
+    put_sized(&mut query, name.as_bytes());
+    query.put_u32(contexts.len() as u32);
+    for context in contexts {
+        put_sized(&mut query, context.as_bytes());
+    }
+    let replies = request_option(stream, option::SET_META_CONTEXT, &query).await?;
+
+    let mut granted = BTreeMap::new();
+    for (kind, data) in replies.unwrap_or_default() {
+        ensure(kind == reply::META_CONTEXT && data.len() >= 4, "bad metadata context")?;
+        let mut data = &data[..];
+        let id = data.get_u32();
+        granted.insert(String::from_utf8_lossy(data).into_owned(), id);
+    }
+    Ok(granted)
+}
+
+/// Reads the export's size and its optional block sizes from the replies to `NBD_OPT_GO`.
 fn parse_export(replies: &[(u32, Vec<u8>)], contexts: BTreeMap<String, u32>) -> io::Result<Export> {
-    let (mut size, mut block_min, mut payload_max) = (None, 1, PAYLOAD_MAX);
+    let mut size = None;
+    let mut block_min = 1;
+    let mut payload_max = PAYLOAD_MAX;
     for (_, data) in replies.iter().filter(|(kind, _)| *kind == reply::INFO) {
         let mut data = &data[..];
         match data.try_get_u16()? {
@@ -73,6 +98,8 @@ fn parse_export(replies: &[(u32, Vec<u8>)], contexts: BTreeMap<String, u32>) -> 
             _ => {}
         }
     }
+
+    // The client aligns offsets with these values, which must not divide by zero or overflow.
     ensure(block_min.is_power_of_two() && block_min <= payload_max, "bad block sizes")?;
     let size = size.filter(|size| i64::try_from(*size).is_ok());
     Ok(Export {
@@ -83,7 +110,8 @@ fn parse_export(replies: &[(u32, Vec<u8>)], contexts: BTreeMap<String, u32>) -> 
     })
 }
 
-async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+/// Sends an option, and collects its replies until the server acknowledges or refuses it.
+async fn request_option<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     option: u32,
     data: &[u8],
@@ -93,12 +121,14 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     message.put_u32(option);
     put_sized(&mut message, data);
     send(stream, &message).await?;
+
     let mut replies = Vec::new();
     loop {
         ensure(stream.read_u64().await? == OPTION_REPLY_MAGIC, "bad option reply magic")?;
         ensure(stream.read_u32().await? == option, "reply to another option")?;
         let kind = stream.read_u32().await?;
         let data = read_sized(stream, OPTION_MAX).await?;
+
         if kind == reply::ACK {
             return Ok(Ok(replies));
         }
@@ -106,7 +136,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
             let text = String::from_utf8_lossy(&data);
             return Ok(Err(format!("{text} (error {})", kind - reply::ERROR)));
         }
-        ensure(replies.len() < 256, "too many option replies")?;
+
+        ensure(replies.len() < REPLIES_MAX, "too many option replies")?;
         replies.push((kind, data));
     }
 }

@@ -68,16 +68,25 @@ async fn retry_during_outage<T, F: Future<Output = Result<T>>>(read: impl Fn() -
     let deadline = Instant::now() + OUTAGE_MAX;
     loop {
         match read().await {
-            Err(
-                Error::Unreachable(_)
-                | Error::Rejected(_)
-                | Error::Storage(_)
-                | Error::NotRepository(_)
-                | Error::OtherRepository(_),
-            ) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
+            Err(error) if is_outage(&error) && Instant::now() < deadline => {
+                tracing::debug!(%error, "retrying a read from a backup");
+                sleep(RETRY_DELAY).await;
+            }
             result => return result,
         }
     }
+}
+
+/// Whether the error may end when the repository's server or mount returns.
+fn is_outage(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unreachable(_)
+            | Error::Rejected(_)
+            | Error::Storage(_)
+            | Error::NotRepository(_)
+            | Error::OtherRepository(_)
+    )
 }
 
 /// Serves `disk` as the default export until no connection has been open for `idle`.

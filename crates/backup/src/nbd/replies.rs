@@ -39,6 +39,14 @@ impl Failure {
         Self { number: None, text: text.into() }
     }
 
+    /// Parses the payload of an error chunk.
+    fn from_chunk(mut payload: &[u8]) -> io::Result<Self> {
+        let number = payload.try_get_u32()?;
+        let length = payload.try_get_u16()?;
+        let text = payload.get(..usize::from(length)).ok_or_else(|| violation("bad error"))?;
+        Ok(Self::reported(number, &String::from_utf8_lossy(text)))
+    }
+
     fn reported(number: u32, text: &str) -> Self {
         let text = format!("the server reported error {number} {text}");
         Self { number: Some(number), text: text.trim_end().to_owned() }
@@ -75,9 +83,12 @@ impl Outstanding {
         if request.command == command::READ {
             reply.data = vec![0; request.length as usize];
         }
+
         let mut state = self.lock();
         state.next_cookie += 1;
         request.cookie = state.next_cookie;
+
+        // On a closed connection `done` is dropped, which fails the receiver.
         if state.closed.is_none() {
             let pending =
                 Pending { request: *request, reply, covered: Vec::new(), error: None, done };
@@ -101,13 +112,16 @@ impl Outstanding {
         loop {
             let magic = stream.read_u32().await?;
             ensure(matches!(magic, SIMPLE_REPLY_MAGIC | STRUCTURED_REPLY_MAGIC), "bad magic")?;
-            // The error of a simple reply, or the flags and type of a chunk.
+            // A simple reply has its error here. A chunk has 16 bits of flags, then its type.
             let word = stream.read_u32().await?;
             let cookie = stream.read_u64().await?;
+
+            // The request leaves the map, so that no lock is held while its payload is read.
             let pending = self.lock().pending.remove(&cookie);
             let mut pending = pending.ok_or_else(|| violation("reply to no request"))?;
-            let simple = magic == SIMPLE_REPLY_MAGIC;
-            let received = if simple {
+
+            let is_simple = magic == SIMPLE_REPLY_MAGIC;
+            let received = if is_simple {
                 pending.read_simple(&mut stream, word).await
             } else {
                 pending.read_chunk(&mut stream, word as u16).await
@@ -117,7 +131,9 @@ impl Outstanding {
                 self.close(&error);
                 return Err(error);
             }
-            if simple || (word >> 16) as u16 & chunk::FLAG_DONE != 0 {
+
+            let chunk_flags = (word >> 16) as u16;
+            if is_simple || (chunk_flags & chunk::FLAG_DONE) != 0 {
                 pending.complete();
             } else {
                 self.lock().pending.insert(cookie, pending);
@@ -145,66 +161,88 @@ impl Pending {
         Ok(())
     }
 
+    /// Reads the length and payload of one chunk of a structured reply, and adds it to the reply.
     async fn read_chunk(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         kind: u16,
     ) -> io::Result<()> {
+        // Data goes straight to the reply's buffer. Its length includes the 8 bytes of the offset.
         if kind == chunk::OFFSET_DATA {
             let length = stream.read_u32().await?.saturating_sub(8);
-            let range = self.cover(stream.read_u64().await?, length)?;
+            let offset = stream.read_u64().await?;
+            let range = self.record_content(offset, length)?;
             stream.read_exact(&mut self.reply.data[range]).await?;
             return Ok(());
         }
+
         let payload = read_sized(stream, PAYLOAD_MAX).await?;
         let mut payload = &payload[..];
         match kind {
             chunk::NONE => ensure(payload.is_empty(), "payload in an empty chunk")?,
             chunk::OFFSET_HOLE => {
-                self.cover(payload.try_get_u64()?, payload.try_get_u32()?)?;
+                // The buffer starts as zeros, so a hole is only recorded.
+                let offset = payload.try_get_u64()?;
+                let length = payload.try_get_u32()?;
+                self.record_content(offset, length)?;
             }
-            chunk::BLOCK_STATUS => {
-                ensure(self.reply.extents.len() < CONTEXTS_MAX, "too many contexts")?;
-                let context = payload.try_get_u32()?;
-                let mut extents = Vec::new();
-                while !payload.is_empty() {
-                    extents.push((payload.try_get_u32()?, payload.try_get_u32()?));
-                }
-                ensure(self.reply.extents.insert(context, extents).is_none(), "repeated context")?;
-            }
-            _ if kind & chunk::ERROR_BIT != 0 => {
-                let (error, length) = (payload.try_get_u32()?, payload.try_get_u16()?);
-                let text =
-                    payload.get(..usize::from(length)).ok_or_else(|| violation("bad error"))?;
-                let text = String::from_utf8_lossy(text);
-                self.error = Some(Failure::reported(error, &text));
-            }
+            chunk::BLOCK_STATUS => self.add_block_status(payload)?,
+            _ if kind & chunk::ERROR_BIT != 0 => self.error = Some(Failure::from_chunk(payload)?),
             _ => return Err(violation("unknown chunk type")),
         }
         Ok(())
     }
 
+    /// Records the extents of one metadata context.
+    fn add_block_status(&mut self, mut payload: &[u8]) -> io::Result<()> {
+        ensure(self.reply.extents.len() < CONTEXTS_MAX, "too many contexts")?;
+        let context = payload.try_get_u32()?;
+
+        let mut extents = Vec::new();
+        while !payload.is_empty() {
+            let length = payload.try_get_u32()?;
+            let flags = payload.try_get_u32()?;
+            extents.push((length, flags));
+        }
+        ensure(self.reply.extents.insert(context, extents).is_none(), "repeated context")
+    }
+
     /// Records a content chunk, and returns its place in the buffer.
-    fn cover(&mut self, offset: u64, length: u32) -> io::Result<Range<usize>> {
-        let start = offset.checked_sub(self.request.offset).map(|start| start as usize);
-        let range = start
-            .map(|start| start..start.saturating_add(length as usize))
-            .filter(|range| !range.is_empty() && range.end <= self.reply.data.len())
-            .ok_or_else(|| violation("data outside the request"))?;
+    fn record_content(&mut self, offset: u64, length: u32) -> io::Result<Range<usize>> {
+        let outside = || violation("data outside the request");
+        let start = offset.checked_sub(self.request.offset).ok_or_else(outside)? as usize;
+        let range = start..start.saturating_add(length as usize);
+        if range.is_empty() || range.end > self.reply.data.len() {
+            return Err(outside());
+        }
+
         ensure(self.covered.len() < self.reply.data.len().min(CHUNKS_MAX), "too many chunks")?;
         self.covered.push(range.clone());
         Ok(range)
     }
 
-    fn complete(mut self) {
+    /// Whether the server has sent each byte exactly once. A gap would be taken for zeros.
+    fn check_coverage(&mut self) -> bool {
         self.covered.sort_unstable_by_key(|range| range.start);
-        let end =
-            self.covered.iter().try_fold(0, |at, part| (part.start == at).then_some(part.end));
+
+        let mut end = 0;
+        for part in &self.covered {
+            if part.start != end {
+                return false;
+            }
+            end = part.end;
+        }
+        end == self.reply.data.len()
+    }
+
+    fn complete(mut self) {
+        let is_covered = self.check_coverage();
         let outcome = match self.error {
             Some(error) => Err(error),
-            None if end == Some(self.reply.data.len()) => Ok(self.reply),
+            None if is_covered => Ok(self.reply),
             None => Err(Failure::other("the server's reply has gaps or overlaps")),
         };
+
         // The caller may have been cancelled.
         let _ = self.done.send(outcome);
     }

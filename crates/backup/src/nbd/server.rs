@@ -36,7 +36,9 @@ pub async fn serve_unix(
     loop {
         let (stream, _) = listener.accept().await.map_err(|error| failure(name, &error))?;
         while connections.try_join_next().is_some() {}
-        let (name, disk) = (name.to_owned(), disk.clone());
+
+        let name = name.to_owned();
+        let disk = disk.clone();
         connections.spawn(async move {
             if let Err(error) = serve(stream, &name, disk).await {
                 tracing::warn!(%error, "an NBD connection failed");
@@ -55,6 +57,8 @@ where
         Ok(Some(features)) => transmit(stream, features, disk).await,
         other => other.map(drop),
     };
+
+    // A client may close the socket without a disconnect request.
     match result {
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(failure(name, &error)),
         _ => Ok(()),
@@ -65,34 +69,47 @@ fn failure(name: &str, error: &io::Error) -> Error {
     Error::Disk(format!("serving NBD export \"{name}\": {error}"))
 }
 
+/// Runs the transmission phase: answers requests concurrently until the client disconnects.
 async fn transmit<S>(stream: S, features: Features, disk: Arc<dyn BlockSource>) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
 {
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, writer) = (BufReader::new(reader), Arc::new(Mutex::new(writer)));
+    let mut reader = BufReader::new(reader);
+    let writer = Arc::new(Mutex::new(writer));
     let budget = Arc::new(Semaphore::new(PAYLOAD_MAX as usize));
     let mut handlers = JoinSet::<io::Result<()>>::new();
+
     loop {
         let request = Request::read(&mut reader).await?;
+
+        // A reply that could not be sent ends the connection.
         while let Some(handled) = handlers.try_join_next() {
             handled??;
         }
+
+        // The protocol requires the outstanding requests to be answered first.
         if request.command == command::DISCONNECT {
             while let Some(handled) = handlers.join_next().await {
                 handled??;
             }
             return Ok(());
         }
+
+        // A write is refused, but the next request comes only after its payload.
         if request.command == command::WRITE {
             ensure(request.length <= PAYLOAD_MAX, "oversized write")?;
             let mut payload = (&mut reader).take(request.length.into());
             tokio::io::copy(&mut payload, &mut tokio::io::sink()).await?;
         }
+
+        // The permit is held until the reply is sent, which bounds the memory of a slow client.
         let bytes = if request.command == command::READ { request.length } else { 0 };
         let permit = budget.clone().acquire_many_owned(bytes.clamp(REQUEST_COST_MIN, PAYLOAD_MAX));
         let permit = permit.await.map_err(io::Error::other)?;
-        let (disk, writer) = (disk.clone(), writer.clone());
+
+        let disk = disk.clone();
+        let writer = writer.clone();
         handlers.spawn(async move {
             let (header, payload) = respond(&*disk, features, request).await;
             let mut writer = writer.lock().await;
@@ -131,6 +148,7 @@ async fn respond(
         let hole = [&request.offset.to_be_bytes()[..], &request.length.to_be_bytes()].concat();
         return (chunk_header(chunk::OFFSET_HOLE, request, hole.len()), vec![hole.into()]);
     }
+
     let result = execute(disk, features, request).await;
     let length = result.as_ref().map(|parts| parts.iter().map(Bytes::len).sum());
     let header = reply_header(features, request, length);
@@ -138,15 +156,18 @@ async fn respond(
 }
 
 async fn is_read_of_hole(disk: &dyn BlockSource, request: Request) -> bool {
-    let Request { offset, length, flags, .. } = request;
+    let Request { offset, length, .. } = request;
     let Ok(range) = checked_range(offset, length.into(), disk.size()) else { return false };
-    request.command == command::READ
-        && flags == 0
-        && (1..=PAYLOAD_MAX).contains(&length)
-        && disk.allocated(range).await.is_ok_and(|extents| extents.is_empty())
+    is_valid_read(request) && disk.allocated(range).await.is_ok_and(|extents| extents.is_empty())
 }
 
-/// Returns the reply's payload, or an NBD error value.
+fn is_valid_read(request: Request) -> bool {
+    request.command == command::READ
+        && request.flags == 0
+        && (1..=PAYLOAD_MAX).contains(&request.length)
+}
+
+/// Runs a request. Returns the reply's payload, or an NBD error value.
 async fn execute(
     disk: &dyn BlockSource,
     features: Features,
@@ -154,24 +175,27 @@ async fn execute(
 ) -> Result<Vec<Bytes>, u32> {
     let Request { offset, length, flags, .. } = request;
     let range = checked_range(offset, length.into(), disk.size()).map_err(|_| EINVAL);
+    let has_only_status_flags = (flags & !command::FLAG_REQ_ONE) == 0;
+
     let result = match request.command {
         command::WRITE | command::TRIM | command::WRITE_ZEROES => return Err(EPERM),
-        command::READ if flags == 0 && (1..=PAYLOAD_MAX).contains(&length) => {
+        command::READ if is_valid_read(request) => {
             disk.read_parts(range?.start, length as usize).await
         }
-        command::BLOCK_STATUS
-            if features.allocation && length > 0 && flags & !command::FLAG_REQ_ONE == 0 =>
-        {
-            block_status(disk, range?, flags != 0).await.map(|extents| vec![extents])
+        command::BLOCK_STATUS if features.allocation && length > 0 && has_only_status_flags => {
+            let only_one = (flags & command::FLAG_REQ_ONE) != 0;
+            block_status(disk, range?, only_one).await.map(|extents| vec![extents])
         }
         _ => return Err(EINVAL),
     };
+
     result.map_err(|error| {
         tracing::warn!(%error, offset, length, "an NBD request failed");
         EIO
     })
 }
 
+/// The payload of a block status reply: the context's id, then each extent's length and flags.
 async fn block_status(
     disk: &dyn BlockSource,
     range: std::ops::Range<u64>,
@@ -179,19 +203,22 @@ async fn block_status(
 ) -> Result<Bytes> {
     let mut payload = ALLOCATION_CONTEXT.to_be_bytes().to_vec();
     let mut at = range.start;
-    let mut describe = |end: u64, flags: u32| {
+    let mut add_extent_until = |end: u64, flags: u32| {
         if end > at {
             payload.put_u32((end - at) as u32);
             payload.put_u32(flags);
             at = end;
         }
     };
+
     for extent in disk.allocated(range.clone()).await? {
-        describe(extent.start, STATE_HOLE | STATE_ZERO);
-        describe(extent.end, 0);
+        add_extent_until(extent.start, STATE_HOLE | STATE_ZERO);
+        add_extent_until(extent.end, 0);
     }
-    describe(range.end, STATE_HOLE | STATE_ZERO);
+    add_extent_until(range.end, STATE_HOLE | STATE_ZERO);
+
     if only_one {
+        // The context's id takes 4 bytes, and the first extent 8.
         payload.truncate(12);
     }
     Ok(payload.into())
@@ -206,6 +233,7 @@ fn reply_header(features: Features, request: Request, result: Result<usize, &u32
         header.put_u64(request.cookie);
         return header;
     }
+
     let (kind, prefix) = match result {
         // The error value, and a message of length zero.
         Err(error) => (chunk::ERROR, [&error.to_be_bytes()[..], &[0, 0]].concat()),
