@@ -94,6 +94,7 @@ impl Log {
 }
 
 impl RaftLogReader<TypeConfig> for Log {
+    /// Returns the entries of a range: the older ones from disk, and the newer from the cache.
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -108,10 +109,12 @@ impl RaftLogReader<TypeConfig> for Log {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
+
         let index::Found { on_disk, in_memory } = self.index().find(start, end);
         if on_disk.is_empty() {
             return Ok(in_memory);
         }
+
         let disk = self.disk.clone();
         let read = tokio::task::spawn_blocking(move || recover::read_entries(&*disk, &on_disk));
         let read = read.await.map_err(|error| StorageIOError::read_logs(&error))?;
@@ -127,13 +130,15 @@ impl RaftLogReader<TypeConfig> for Log {
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
         let mut entries = self.try_get_log_entries(start..end).await?;
+
+        // The entry that crosses the limit is included, so a large one is never stuck.
         let mut bytes = 0;
-        let fits = entries.iter().take_while(|entry| {
-            let fits = bytes <= MESSAGE_BYTES;
-            bytes += entry_bytes(entry);
-            fits
-        });
-        let count = fits.count();
+        let mut count = 0;
+        while count < entries.len() && bytes <= MESSAGE_BYTES {
+            bytes += entry_bytes(&entries[count]);
+            count += 1;
+        }
+
         entries.truncate(count);
         Ok(entries)
     }
@@ -171,6 +176,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         let vote = *vote;
         let saved = self.run_command(|done| Command::Vote { vote, done }).await;
         saved.map_err(|error| StorageIOError::write_vote(&error))?;
+
+        // Leadership is confirmed from this field, so it only ever holds a durable vote.
         self.index().vote = Some(vote);
         Ok(())
     }
@@ -190,6 +197,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         Ok(self.index().committed)
     }
 
+    /// Queues entries for the writer. `callback` is called once they are durable, or at once if
+    /// this member replicates them as the leader.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -199,12 +208,14 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        // `save_committed` leaves the commit index to be written here.
         let mut frames = Vec::new();
-        let committed = self.index().newly_committed();
+        let committed = self.index().take_unwritten_commit();
         if let Some(committed) = committed {
             let payload = encode(&committed).map_err(|error| StorageIOError::write_logs(&error))?;
             frames.push(Frame { kind: Kind::Committed, index: committed.index, payload });
         }
+
         let entries: Vec<Entry> = entries.into_iter().collect();
         let is_replicating = self.index().is_replicating(&entries);
         for entry in &entries {
@@ -213,30 +224,36 @@ impl RaftLogStorage<TypeConfig> for Log {
             written.map_err(|error| StorageIOError::write_logs(&error))?;
             frames.push(Frame { kind: Kind::Entry, index: entry.log_id.index, payload });
         }
-        self.index().remember(entries);
-        let (now, later) =
-            if is_replicating { (Some(callback), None) } else { (None, Some(callback)) };
-        let sent = self.writer.send(Command::Append { frames, callback: later });
-        sent.map_err(|error| StorageIOError::write_logs(&error))?;
-        if let Some(callback) = now {
+
+        // Openraft may read the entries as soon as this returns, before they are on the disk.
+        self.index().cache_entries(entries);
+
+        let send = |callback| self.writer.send(Command::Append { frames, callback });
+        if is_replicating {
+            send(None).map_err(|error| StorageIOError::write_logs(&error))?;
             // Acknowledge early, so that followers write in parallel: see `durable`.
             callback.log_io_completed(Ok(()));
+        } else {
+            send(Some(callback)).map_err(|error| StorageIOError::write_logs(&error))?;
         }
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let cut = self.run_command(|done| Command::Truncate { from: log_id.index, done }).await;
-        Ok(cut.map_err(|error| StorageIOError::write_logs(&error))?)
+        let truncated =
+            self.run_command(|done| Command::Truncate { from: log_id.index, done }).await;
+        Ok(truncated.map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        // The entries must stay until a snapshot replaces them; see `with_purge_limit`.
         if let Some(purge_limit) = &mut self.purge_limit {
             let replaced =
                 purge_limit.wait_for(|purge_limit| *purge_limit >= Some(log_id)).await.map(drop);
-            let lacking = io::Error::other("the leader's snapshot could not be installed");
-            replaced.map_err(|_| StorageIOError::write_snapshot(None, &lacking))?;
+            let not_installed = io::Error::other("the leader's snapshot could not be installed");
+            replaced.map_err(|_| StorageIOError::write_snapshot(None, &not_installed))?;
         }
+
         let purged = self.run_command(|done| Command::Purge { upto: log_id, done }).await;
         Ok(purged.map_err(|error| StorageIOError::write_logs(&error))?)
     }

@@ -66,6 +66,7 @@ impl Frame {
         out.extend(durable.to_le_bytes());
         out.extend([self.kind as u8, FORMAT, 0, 0]);
         out.extend(crc32fast::hash(&out[start..]).to_le_bytes());
+
         out.extend(&self.payload);
         out.resize(start + self.size(), 0);
     }
@@ -80,19 +81,22 @@ impl Header {
     /// Parses a header; `None` if the bytes are not a valid one.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.first_chunk()?;
-        let word =
+        let u32_at =
             |offset: usize| bytes[offset..].first_chunk().map(|word| u32::from_le_bytes(*word));
+        if u32_at(28)? != crc32fast::hash(&bytes[..28]) {
+            return None;
+        }
+
         let index = u64::from_le_bytes(*bytes[8..].first_chunk()?);
-        let header = Self {
-            payload_crc: word(0)?,
-            len: word(4)?,
+        Some(Self {
+            payload_crc: u32_at(0)?,
+            len: u32_at(4)?,
             index,
-            segment: word(16)?,
-            durable: word(20)?,
+            segment: u32_at(16)?,
+            durable: u32_at(20)?,
             kind: bytes[24],
             format: bytes[25],
-        };
-        (word(28)? == crc32fast::hash(&bytes[..28])).then_some(header)
+        })
     }
 
     pub fn kind(&self) -> Option<Kind> {

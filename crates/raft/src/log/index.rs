@@ -115,7 +115,12 @@ impl Index {
     /// Whether these entries are transactions that this member replicates to other voters as
     /// leader.
     pub fn is_replicating(&self, entries: &[Entry]) -> bool {
-        let Some(vote) = self.leading().filter(|_| self.has_others) else { return false };
+        if !self.has_others {
+            return false;
+        }
+        let Some(vote) = self.leading() else { return false };
+
+        // Membership entries do not count, because they take effect as soon as they are written.
         entries.iter().all(|entry| {
             let is_own = entry.log_id.leader_id == vote.leader_id;
             is_own && matches!(entry.payload, EntryPayload::Normal(_))
@@ -127,27 +132,34 @@ impl Index {
         self.vote.filter(|vote| vote.committed && vote.leader_id.node_id == self.node)
     }
 
+    /// The log index after the last durable entry.
+    fn durable_end(&self) -> u64 {
+        self.first + self.locations.len() as u64
+    }
+
     /// Whether the entry is appended but not yet durable.
     pub fn is_pending(&self, index: u64) -> bool {
-        let durable = self.first + self.locations.len() as u64;
-        index >= durable && self.recent.back().is_some_and(|last| last.log_id.index >= durable)
+        let durable_end = self.durable_end();
+        let has_pending = self.recent.back().is_some_and(|last| last.log_id.index >= durable_end);
+        has_pending && index >= durable_end
     }
 
     /// The committed log id, if no frame carries it yet.
-    pub fn newly_committed(&mut self) -> Option<LogId> {
-        let newly = self.committed.filter(|_| self.committed > self.written_committed);
+    pub fn take_unwritten_commit(&mut self) -> Option<LogId> {
+        let is_unwritten = self.committed > self.written_committed;
         self.written_committed = self.committed;
-        newly
+        if is_unwritten { self.committed } else { None }
     }
 
+    /// The entries in `start..end`. Those that are both cached and on disk come from the cache.
     pub fn find(&self, start: u64, end: u64) -> Found {
-        let recent = self.recent.front().map_or(u64::MAX, |entry| entry.log_id.index);
-        let durable = self.first + self.locations.len() as u64;
-        let on_disk = start.max(self.first)..end.min(recent).min(durable);
-        let locations = on_disk.filter_map(|index| self.location(index));
-        let entries = self.recent.iter();
-        let inside = entries.filter(|entry| (start..end).contains(&entry.log_id.index));
-        Found { on_disk: locations.collect(), in_memory: inside.cloned().collect() }
+        let first_cached = self.recent.front().map_or(u64::MAX, |entry| entry.log_id.index);
+        let disk_start = start.max(self.first);
+        let disk_end = end.min(first_cached).min(self.durable_end());
+        let on_disk = (disk_start..disk_end).filter_map(|index| self.location(index)).collect();
+
+        let cached = self.recent.iter().filter(|entry| (start..end).contains(&entry.log_id.index));
+        Found { on_disk, in_memory: cached.cloned().collect() }
     }
 
     pub fn location(&self, index: u64) -> Option<EntryLocation> {
@@ -156,14 +168,17 @@ impl Index {
     }
 
     /// Caches entries that are about to be written, and evicts older durable ones.
-    pub fn remember(&mut self, entries: Vec<Entry>) {
-        let durable = self.first + self.locations.len() as u64;
+    pub fn cache_entries(&mut self, entries: Vec<Entry>) {
+        // An entry that is not durable yet can be read from nowhere else, so it stays.
+        let durable_end = self.durable_end();
         let mut txns: usize = self.recent.iter().map(txn_count).sum();
         while (self.recent.len() + entries.len() > KEEP || txns > KEEP_TXNS)
-            && let Some(evicted) = self.recent.pop_front_if(|entry| entry.log_id.index < durable)
+            && let Some(evicted) =
+                self.recent.pop_front_if(|entry| entry.log_id.index < durable_end)
         {
             txns -= txn_count(&evicted);
         }
+
         if let Some(last) = entries.last() {
             self.last = Some(last.log_id);
         }
@@ -172,7 +187,9 @@ impl Index {
 
     /// Records that the entries from `first` on are durable at these locations.
     pub fn mark_durable(&mut self, first: Option<u64>, locations: Vec<EntryLocation>) {
-        if let Some(first) = first.filter(|_| self.locations.is_empty()) {
+        if let Some(first) = first
+            && self.locations.is_empty()
+        {
             self.first = first;
         }
         self.locations.extend(locations);
@@ -192,9 +209,11 @@ impl Index {
         if self.purged >= Some(upto) {
             return;
         }
+
         self.recent.retain(|entry| entry.log_id.index > upto.index);
         let removed = usize::try_from(upto.index + 1 - self.first).unwrap_or(usize::MAX);
         self.locations.drain(..removed.min(self.locations.len()));
+
         self.first = upto.index + 1;
         self.purged = Some(upto);
         self.last = self.last.max(Some(upto));

@@ -68,16 +68,20 @@ impl Meta {
             offset: 0,
             why: "checksum".to_owned(),
         };
+
         let text = std::str::from_utf8(bytes).map_err(|_| damaged())?;
         let (crc, json) = text.split_once(' ').ok_or_else(damaged)?;
         if crc != checksum(json) {
             return Err(damaged());
         }
+
+        // The format is checked first, so that a newer file is not reported as damaged.
         let Version { format, version } = serde_json::from_str(json).map_err(|_| damaged())?;
         if !(OLDEST..=FORMAT).contains(&format) {
             let file = display_path.to_owned();
             return Err(OpenError::Format { file, found: format, known: FORMAT, version });
         }
+
         serde_json::from_str(json).map_err(|_| damaged())
     }
 
@@ -89,7 +93,8 @@ impl Meta {
     /// Converts an older store to the current format. So far, only `meta` differs between formats.
     pub fn convert(&mut self, disk: &dyn Disk) -> io::Result<()> {
         tracing::info!(from = self.format, to = FORMAT, "converting the store");
-        (self.format, self.version) = (FORMAT, VERSION.to_owned());
+        self.format = FORMAT;
+        VERSION.clone_into(&mut self.version);
         self.write(disk)
     }
 
@@ -98,6 +103,7 @@ impl Meta {
         let file = disk.create(TEMPORARY)?;
         file.write_at(format!("{} {json}", checksum(&json)).as_bytes(), 0)?;
         file.sync()?;
+
         disk.rename(TEMPORARY, META)?;
         disk.sync_names()
     }

@@ -32,27 +32,37 @@ pub fn recover(
 ) -> Result<Recovered, OpenError> {
     let names = disk.list().map_err(|error| OpenError::io(disk.path(""), error))?;
     let segments: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
+
     let Some(meta) = Meta::read(disk)? else {
+        // A store that has only lost `meta` must not be replaced by an empty one.
         if has_snapshot || segments.iter().any(|number| !is_unused(disk, *number)) {
             return Err(OpenError::Missing { file: disk.path(META) });
         }
         return create(disk, options).map_err(|error| OpenError::io(disk.path(META), error));
     };
+
     let mut reader =
         LogReader { disk, meta, locations: VecDeque::new(), next: None, committed: None };
-    let active = reader.segments()?;
+    let active = reader.read_segments()?;
+
+    // A segment gets entries only after `meta` lists it. So a crash can leave an unused one beyond
+    // the active segment, but one with entries proves that `meta` is stale.
     for number in segments.iter().copied().filter(|number| *number > active.number) {
         if !is_unused(disk, number) {
             let why = format!("older than {}", segment_name(number));
             return Err(OpenError::Damaged { file: disk.path(META), offset: 0, why });
         }
     }
-    let mut index = reader.index()?;
+
+    let mut index = reader.build_index()?;
     index.resume(options.node, reader.meta.vote);
+
+    // Finish a purge that was interrupted after it had written `meta`.
     for number in segments.into_iter().filter(|number| *number < reader.meta.first) {
         let removed = disk.remove(&segment_name(number));
         removed.map_err(|error| OpenError::io(disk.path(&segment_name(number)), error))?;
     }
+
     Ok(Recovered { meta: reader.meta, index, active })
 }
 
@@ -69,6 +79,7 @@ fn is_unused(disk: &dyn Disk, number: u32) -> bool {
 }
 
 fn create(disk: &dyn Disk, options: &Options) -> io::Result<Recovered> {
+    tracing::info!(dir = %disk.path(""), "creating an empty store");
     initialize_log(disk, options, Meta::new())
 }
 
@@ -88,7 +99,10 @@ fn initialize_log(disk: &dyn Disk, options: &Options, meta: Meta) -> io::Result<
     let file = create_zeroed(disk, &name, options.segment_bytes)?;
     let active = Segment::initialize(file, meta.active, options.segment_bytes)?;
     disk.sync_names()?;
+
+    // `meta` comes last: once it exists, a missing segment counts as data loss.
     meta.write(disk)?;
+
     let mut index = Index::default();
     index.resume(options.node, meta.vote);
     Ok(Recovered { meta, index, active })
@@ -105,7 +119,7 @@ struct LogReader<'a> {
 
 impl LogReader<'_> {
     /// Reads all segments; returns the last one, ready to be written.
-    fn segments(&mut self) -> Result<Segment, OpenError> {
+    fn read_segments(&mut self) -> Result<Segment, OpenError> {
         let mut number = self.meta.first;
         loop {
             let is_last = number >= self.meta.active;
@@ -113,13 +127,16 @@ impl LogReader<'_> {
             let found = scan(&bytes, number, is_last)
                 .map_err(|fault| self.to_open_error(number, &fault))?;
             self.check_start(number, &bytes, &found)?;
+
             for frame in &found.frames {
                 self.apply_frame(number, frame, &bytes)?;
             }
+
             if is_last {
                 if found.torn {
+                    tracing::info!(segment = number, offset = found.end, "discarding a torn write");
                     let file_error = |error| OpenError::io(self.path(number), error);
-                    clear(&*file, &bytes, found.end).map_err(file_error)?;
+                    zero_torn_write(&*file, &bytes, found.end).map_err(file_error)?;
                 }
                 return Ok(Segment { file, number, end: found.end, bytes: bytes.len() as u64 });
             }
@@ -138,11 +155,13 @@ impl LogReader<'_> {
         Ok((file, bytes))
     }
 
+    /// Checks that the segment still has the size that its start frame records.
     fn check_start(&self, number: u32, bytes: &[u8], found: &Scan) -> Result<(), OpenError> {
         let first = found.frames.first().filter(|frame| frame.kind == Kind::Start);
         let start = first
             .and_then(|first| serde_json::from_slice::<Start>(&bytes[first.payload.clone()]).ok());
         let Some(start) = start else { return Err(self.damaged(number, 0, "no start frame")) };
+
         if start.bytes != bytes.len() as u64 {
             let why = format!("the file should have {} bytes", start.bytes);
             return Err(self.damaged(number, bytes.len(), &why));
@@ -150,48 +169,54 @@ impl LogReader<'_> {
         Ok(())
     }
 
+    /// Replays one frame of segment `number`, whose whole content is `bytes`.
     fn apply_frame(
         &mut self,
         number: u32,
         frame: &scan::Found,
         bytes: &[u8],
     ) -> Result<(), OpenError> {
-        let byte_offset = frame.payload.start;
         match frame.kind {
             Kind::Start => {}
-            Kind::Entry => {
-                let purged_next = self.meta.purged.map_or(0, |purged| purged.index + 1);
-                // A received snapshot purges beyond the last entry, and the log continues after it.
-                let skipped_ahead = frame.index <= purged_next && self.next < Some(frame.index);
-                if !skipped_ahead && self.next != Some(frame.index) {
-                    return Err(self.damaged(number, byte_offset, "entries are missing before it"));
-                }
-                self.next = Some(frame.index + 1);
-                if frame.index >= purged_next {
-                    // Segments are far below 4 GiB.
-                    let [offset, len] = [byte_offset, frame.payload.len()]
-                        .map(|n| u32::try_from(n).unwrap_or(u32::MAX));
-                    self.locations.push_back(EntryLocation { segment: number, offset, len });
-                }
-            }
+            Kind::Entry => self.add_entry(number, frame)?,
             Kind::Committed => {
-                let committed = serde_json::from_slice(&bytes[frame.payload.clone()]);
-                let committed =
-                    committed.map_err(|_| self.damaged(number, byte_offset, "no log id"))?;
+                let committed = serde_json::from_slice(&bytes[frame.payload.clone()])
+                    .map_err(|_| self.damaged(number, frame.payload.start, "no log id"))?;
                 self.committed = Some(committed);
             }
-            Kind::Truncate => {
-                let next = self.next.unwrap_or(frame.index);
-                let removed =
-                    usize::try_from(next.saturating_sub(frame.index)).unwrap_or(usize::MAX);
-                self.locations.truncate(self.locations.len().saturating_sub(removed));
-                self.next = Some(next.min(frame.index));
-            }
+            Kind::Truncate => self.truncate(frame.index),
         }
         Ok(())
     }
 
-    fn index(&mut self) -> Result<Index, OpenError> {
+    /// Checks that an entry leaves no gap, and records its location unless it has been purged.
+    fn add_entry(&mut self, number: u32, frame: &scan::Found) -> Result<(), OpenError> {
+        let first_unpurged = self.meta.purged.map_or(0, |purged| purged.index + 1);
+        // A received snapshot purges beyond the last entry, and the log continues after it.
+        let skips_only_purged = frame.index <= first_unpurged && self.next < Some(frame.index);
+        if !skips_only_purged && self.next != Some(frame.index) {
+            return Err(self.damaged(number, frame.payload.start, "entries are missing before it"));
+        }
+        self.next = Some(frame.index + 1);
+
+        if frame.index >= first_unpurged {
+            // Segments are far below 4 GiB.
+            let offset = u32::try_from(frame.payload.start).unwrap_or(u32::MAX);
+            let len = u32::try_from(frame.payload.len()).unwrap_or(u32::MAX);
+            self.locations.push_back(EntryLocation { segment: number, offset, len });
+        }
+        Ok(())
+    }
+
+    /// Discards the entries from log index `from` on.
+    fn truncate(&mut self, from: u64) {
+        let next = self.next.unwrap_or(from);
+        let removed = usize::try_from(next.saturating_sub(from)).unwrap_or(usize::MAX);
+        self.locations.truncate(self.locations.len().saturating_sub(removed));
+        self.next = Some(next.min(from));
+    }
+
+    fn build_index(&mut self) -> Result<Index, OpenError> {
         let locations = std::mem::take(&mut self.locations);
         let last = match locations.back() {
             None => None,
@@ -201,7 +226,8 @@ impl LogReader<'_> {
                 entries.last().map(|entry| entry.log_id)
             }
         };
-        let committed = self.committed.filter(|_| self.committed <= last);
+
+        let committed = if self.committed <= last { self.committed } else { None };
         Ok(Index::recovered(self.meta.purged, last, committed, locations))
     }
 
@@ -224,7 +250,7 @@ impl LogReader<'_> {
 }
 
 /// Durably zeroes a torn write before that area is reused.
-fn clear(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
+fn zero_torn_write(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(from, |last| last + 1);
     file.write_at(&vec![0; used.saturating_sub(from)], from as u64)?;
     file.sync()
@@ -239,6 +265,7 @@ pub fn read_entries(disk: &dyn Disk, locations: &[EntryLocation]) -> io::Result<
             Some((segment, file)) if *segment == location.segment => file.clone(),
             _ => disk.open(&segment_name(location.segment))?,
         };
+
         let mut payload = vec![0; location.len as usize];
         file.read_at(&mut payload, location.offset.into())?;
         entries.push(serde_json::from_slice(&payload)?);

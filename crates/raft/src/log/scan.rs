@@ -32,45 +32,49 @@ pub enum Fault {
 pub fn scan(bytes: &[u8], number: u32, is_last: bool) -> Result<Scan, Fault> {
     let mut scan = Scan::default();
     loop {
-        match frame_at(bytes, scan.end, number) {
-            Ok(found) => {
-                if found.format != FORMAT {
-                    return Err(Fault::Format { found: found.format });
-                }
-                let Some(kind) = found.kind() else {
-                    return Err(Fault::Damaged { offset: scan.end, why: "unknown kind of frame" });
-                };
-                let payload = scan.end + HEADER..scan.end + HEADER + found.len as usize;
-                scan.end += frame::size(found.len as usize);
-                scan.frames.push(Found { kind, index: found.index, payload });
-            }
-            Err(bad) => {
-                scan.torn = is_torn(bytes, scan.end, &bad, number, is_last)?;
+        let header = match frame_at(bytes, scan.end, number) {
+            Ok(header) => header,
+            Err(invalid) => {
+                scan.torn = is_torn(bytes, scan.end, &invalid, number, is_last)?;
                 return Ok(scan);
             }
+        };
+
+        if header.format != FORMAT {
+            return Err(Fault::Format { found: header.format });
         }
+        let Some(kind) = header.kind() else {
+            return Err(Fault::Damaged { offset: scan.end, why: "unknown kind of frame" });
+        };
+
+        let payload_start = scan.end + HEADER;
+        let payload = payload_start..payload_start + header.len as usize;
+        scan.end += frame::size(header.len as usize);
+        scan.frames.push(Found { kind, index: header.index, payload });
     }
 }
 
 /// Why there is no valid frame at an offset.
-struct Bad {
+struct InvalidFrame {
     why: &'static str,
     /// The invalid bytes: the header, or else the payload.
     extent: Range<usize>,
 }
 
-fn frame_at(bytes: &[u8], offset: usize, number: u32) -> Result<Header, Bad> {
+/// The header of the frame at `offset`, if the frame is intact and belongs to segment `number`.
+fn frame_at(bytes: &[u8], offset: usize, number: u32) -> Result<Header, InvalidFrame> {
     let body = offset + HEADER;
-    let bad_header = |why| Bad { why, extent: offset..body.min(bytes.len()) };
+    let bad_header = |why| InvalidFrame { why, extent: offset..body.min(bytes.len()) };
     let rest = bytes.get(offset..).unwrap_or_default();
     let header = Header::read(rest).ok_or_else(|| bad_header("checksum of a header"))?;
     if header.segment != number {
         return Err(bad_header("a frame of another segment"));
     }
+
     let end = body + header.len as usize;
     let payload = bytes.get(body..end).ok_or_else(|| bad_header("a frame that is too long"))?;
     if crc32fast::hash(payload) != header.payload_crc {
-        return Err(Bad { why: "checksum", extent: body..end });
+        return Err(InvalidFrame { why: "checksum", extent: body..end });
     }
     Ok(header)
 }
@@ -79,7 +83,7 @@ fn frame_at(bytes: &[u8], offset: usize, number: u32) -> Result<Header, Bad> {
 fn is_torn(
     bytes: &[u8],
     offset: usize,
-    bad: &Bad,
+    invalid: &InvalidFrame,
     number: u32,
     is_last: bool,
 ) -> Result<bool, Fault> {
@@ -87,9 +91,12 @@ fn is_torn(
     if is_zero(rest) {
         return Ok(false);
     }
-    let damaged = Fault::Damaged { offset, why: bad.why };
-    if !is_last || was_durable(bytes, offset, number) || !has_hole(bytes, &bad.extent) {
-        return Err(damaged);
+
+    // A torn write is discarded, so anything that may have been acknowledged must count as damage.
+    let is_unfinished_write =
+        is_last && !was_durable(bytes, offset, number) && has_hole(bytes, &invalid.extent);
+    if !is_unfinished_write {
+        return Err(Fault::Damaged { offset, why: invalid.why });
     }
     Ok(true)
 }
@@ -107,17 +114,22 @@ fn was_durable(bytes: &[u8], byte_offset: usize, number: u32) -> bool {
 fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
     /// Fewer zeros than these at the end of a sector may be a flipped byte.
     const MIN_ZERO_RUN: usize = 8;
+
     let mut start = extent.start;
     while start < extent.end {
         let sector_end = (start / SECTOR + 1) * SECTOR;
         let sector = &bytes[start..sector_end.min(bytes.len())];
         let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count();
+
         // Zeros after the extent's end prove nothing about it.
-        let trailing = (start + sector.len()).saturating_sub(extent.end);
-        let inside = zeros.saturating_sub(trailing);
-        let whole = start.is_multiple_of(SECTOR) && zeros == sector.len();
+        let bytes_after_extent = (start + sector.len()).saturating_sub(extent.end);
+        let zeros_in_extent = zeros.saturating_sub(bytes_after_extent);
+
+        let sector_is_zero = start.is_multiple_of(SECTOR) && zeros == sector.len();
         let rest_is_zero = || is_zero(&bytes[extent.end.min(bytes.len())..]);
-        if inside >= MIN_ZERO_RUN || (inside > 0 && (whole || rest_is_zero())) {
+        if zeros_in_extent >= MIN_ZERO_RUN
+            || (zeros_in_extent > 0 && (sector_is_zero || rest_is_zero()))
+        {
             return true;
         }
         start = sector_end;

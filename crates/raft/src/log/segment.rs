@@ -62,6 +62,8 @@ impl Segment {
             }
             frame.write(buffer, self.number, start);
         }
+
+        // Later frames declare everything before `end` durable, so it advances only after the sync.
         self.file.write_at(buffer, self.end as u64)?;
         self.file.sync()?;
         self.end += buffer.len();

@@ -15,7 +15,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use super::frame::{Frame, Kind};
-use super::index::{Index};
+use super::index::Index;
 use super::meta::Meta;
 use super::recover::{Recovered, read_entries};
 use super::segment::{Segment, Start};
@@ -78,11 +78,15 @@ impl Writer {
             buffer: Vec::new(),
             failed: Box::new(failed),
         };
+
+        // A single-threaded runtime blocks on the disk, which saves each commit two thread
+        // switches.
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let (sender, commands) = mpsc::unbounded_channel();
             tokio::spawn(writer.run_as_task(commands));
             return Ok((Self::Task(sender), index, None));
         }
+
         let (sender, commands) = channel();
         let spawned = std::thread::Builder::new()
             .name("store-log".to_owned())
@@ -132,28 +136,32 @@ impl WriterState {
     fn execute(&mut self, command: Command) {
         match command {
             Command::Append { frames, callback } => {
-                let written = self.guarded(|log| log.append(&frames));
+                let written = self.run_unless_failed(|log| log.append(&frames));
                 if let Some(callback) = callback {
                     callback.log_io_completed(written);
                 }
             }
             Command::Vote { vote, done } => {
-                let _ = done.send(self.guarded(|log| log.save_vote(vote)));
+                let _ = done.send(self.run_unless_failed(|log| log.save_vote(vote)));
             }
             Command::Truncate { from, done } => {
-                let _ = done.send(self.guarded(|log| log.truncate(from)));
+                let _ = done.send(self.run_unless_failed(|log| log.truncate(from)));
             }
             Command::Purge { upto, done } => {
-                let _ = done.send(self.guarded(|log| log.purge(upto)));
+                let _ = done.send(self.run_unless_failed(|log| log.purge(upto)));
             }
         }
     }
 
     /// Refuses work after a failure, and remembers the first one.
-    fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
+    fn run_unless_failed(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
         if let Some(why) = self.index.lock().failure() {
             return Err(io::Error::other(why.to_owned()));
         }
+
         work(self).inspect_err(|error| {
             let file = self.disk.path(&segment_name(self.active.number));
             let why = format!("the store cannot write its log {file}: {error}");
@@ -165,27 +173,31 @@ impl WriterState {
     fn append(&mut self, frames: &[Frame]) -> io::Result<()> {
         let size = frames.iter().map(Frame::size).sum();
         if !self.active.has_space(size) {
-            self.roll(size)?;
+            self.start_next_segment(size)?;
         }
+
         let locations = self.active.write(frames, &mut self.buffer)?;
-        let entries = frames.iter().filter(|frame| frame.kind == Kind::Entry);
-        let first = entries.map(|frame| frame.index).next();
+        let first = frames.iter().find(|frame| frame.kind == Kind::Entry).map(|frame| frame.index);
         self.index.lock().mark_durable(first, locations);
+
         // One large batch must not keep its buffer allocated forever.
         self.buffer.shrink_to(1 << 20);
         Ok(())
     }
 
     /// Starts the next segment, with space for at least `size` bytes.
-    fn roll(&mut self, size: usize) -> io::Result<()> {
+    fn start_next_segment(&mut self, size: usize) -> io::Result<()> {
         let number = self.active.number + 1;
         let needed = size + Start::frame(u64::MAX)?.size();
         let (file, bytes) = self.space.next_segment(needed as u64)?;
         let next = Segment::initialize(file, number, bytes)?;
         self.space.name_segment(&segment_name(number))?;
+
+        // Recovery requires that `meta` lists only segments that exist, and all that have entries.
         self.meta.active = number;
         self.write_meta()?;
         self.active = next;
+        tracing::debug!(segment = number, bytes, "started a new log segment");
         Ok(())
     }
 
@@ -204,6 +216,7 @@ impl WriterState {
         }
     }
 
+    /// Discards the entries from `from` on, by appending a frame that says so.
     fn truncate(&mut self, from: u64) -> io::Result<()> {
         let before = from.checked_sub(1).and_then(|before| self.index.lock().location(before));
         let last = match before {
@@ -212,17 +225,23 @@ impl WriterState {
                 read_entries(&*self.disk, &[location])?.last().map(|entry| entry.log_id)
             }
         };
+
         self.append(&[Frame { kind: Kind::Truncate, index: from, payload: b"{}".to_vec() }])?;
         self.index.lock().truncate(from, last);
+        tracing::info!(from, "discarded log entries that conflict with the leader's");
         Ok(())
     }
 
+    /// Forgets the entries up to and including `upto`, and deletes the segments that hold no
+    /// others.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let oldest = {
             let mut index = self.index.lock();
             index.purge(upto);
             index.oldest_segment().unwrap_or(self.active.number)
         };
+
+        // `meta` is written first: after a crash, it must not list a segment that is gone.
         let removed = self.meta.first..oldest;
         self.meta.purged = self.meta.purged.max(Some(upto));
         self.meta.first = oldest;
@@ -230,6 +249,8 @@ impl WriterState {
         for number in removed {
             self.disk.remove(&segment_name(number))?;
         }
+        tracing::debug!(upto = upto.index, "purged the log");
+
         self.space.refresh();
         Ok(())
     }
