@@ -33,20 +33,22 @@ pub fn write(
 ) -> io::Result<()> {
     let mut writer = ChunkWriter { chunk: vec![0; HEADER], sink };
     writer.put(head)?;
-    writer.close()?;
+    writer.finish_chunk()?;
+
     let mut items = 0;
     for item in state.dump() {
         writer.put(&item)?;
         items += 1;
         if writer.chunk.len() >= CHUNK {
-            writer.close()?;
+            writer.finish_chunk()?;
         }
     }
     if writer.chunk.len() > HEADER {
-        writer.close()?;
+        writer.finish_chunk()?;
     }
+
     writer.put(&End { items })?;
-    writer.close()
+    writer.finish_chunk()
 }
 
 struct ChunkWriter<'a> {
@@ -60,11 +62,12 @@ impl ChunkWriter<'_> {
         Ok(serde_json::to_writer(&mut self.chunk, value)?)
     }
 
-    fn close(&mut self) -> io::Result<()> {
+    fn finish_chunk(&mut self) -> io::Result<()> {
         let len = u32::try_from(self.chunk.len() - HEADER).map_err(io::Error::other)?;
         self.chunk[4..HEADER].copy_from_slice(&len.to_le_bytes());
         let crc = crc32fast::hash(&self.chunk[4..]);
         self.chunk[..4].copy_from_slice(&crc.to_le_bytes());
+
         (self.sink)(&self.chunk)?;
         self.chunk.truncate(HEADER);
         Ok(())
@@ -97,7 +100,7 @@ impl<'a> Reader<'a> {
 
     /// The first chunk's payload; see [`Reader::parse`].
     pub fn head(&mut self) -> Result<Vec<u8>, Fault> {
-        self.chunk()
+        self.read_chunk()
     }
 
     pub fn parse<T: DeserializeOwned>(&self, payload: &[u8]) -> Result<T, Fault> {
@@ -108,20 +111,29 @@ impl<'a> Reader<'a> {
     pub fn state(self, revision: u64) -> Result<State, Fault> {
         let mut items = Items { reader: self, count: 0, failure: None, done: false };
         let state = State::load(revision, items.by_ref().flatten());
-        items.failure.map_or(Ok(state), Err)
+        match items.failure {
+            Some(fault) => Err(fault),
+            None => Ok(state),
+        }
     }
 
-    fn chunk(&mut self) -> Result<Vec<u8>, Fault> {
+    /// Reads the next chunk's payload and verifies its checksum.
+    fn read_chunk(&mut self) -> Result<Vec<u8>, Fault> {
         let header = self.read(HEADER)?;
-        let [crc, len] = [0, 4].map(|offset| {
+        let u32_at = |offset: usize| {
             header[offset..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word))
-        });
+        };
+        let crc = u32_at(0);
+        let len = u32_at(4);
+
+        // The length is not verified yet, so it is bounded before a buffer is allocated for it.
         let start = self.offset;
         self.offset += HEADER as u64;
         if self.offset + u64::from(len) > self.len {
             return Err(self.damaged("a chunk is truncated"));
         }
         let payload = self.read(len as usize)?;
+
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&header[4..]);
         hasher.update(&payload);
@@ -129,6 +141,7 @@ impl<'a> Reader<'a> {
             self.offset = start;
             return Err(self.damaged("checksum"));
         }
+
         self.offset += u64::from(len);
         Ok(payload)
     }
@@ -156,14 +169,16 @@ struct Items<'a> {
 }
 
 impl Items<'_> {
+    /// The items of the next chunk; `None` if it is the trailer.
     fn next_chunk(&mut self) -> Result<Option<Vec<Item>>, Fault> {
-        let payload = self.reader.chunk()?;
+        let payload = self.reader.read_chunk()?;
         if let Ok(End { items }) = serde_json::from_slice(&payload) {
             if items != self.count || self.reader.offset != self.reader.len {
                 return Err(self.reader.damaged("the trailer does not match the content"));
             }
             return Ok(None);
         }
+
         let items: Result<Vec<Item>, _> =
             serde_json::Deserializer::from_slice(&payload).into_iter().collect();
         let items = items.map_err(|error| self.reader.damaged(&error.to_string()))?;
@@ -179,6 +194,7 @@ impl Iterator for Items<'_> {
         if self.done {
             return None;
         }
+
         let next = self.next_chunk();
         self.done = !matches!(next, Ok(Some(_)));
         next.unwrap_or_else(|failure| {

@@ -94,6 +94,7 @@ impl Machine {
         };
         let applied = meta.as_ref().and_then(|meta| meta.last_log_id);
         let membership = meta.as_ref().map(|meta| meta.last_membership.clone());
+
         let shared = Arc::new(Shared {
             disk,
             space,
@@ -106,6 +107,7 @@ impl Machine {
             building: tokio::sync::Mutex::default(),
             stopping: AtomicBool::new(false),
         });
+
         let machine = Self {
             shared: shared.clone(),
             log,
@@ -126,26 +128,33 @@ impl Machine {
         self.purge_limit.subscribe()
     }
 
-    fn apply_batch(state: &mut State, batch: &Batch, touched: &mut Vec<AppliedTxn>) -> Outcomes {
+    fn apply_batch(
+        state: &mut State,
+        batch: &Batch,
+        applied_txns: &mut Vec<AppliedTxn>,
+    ) -> Outcomes {
         let apply = |txn| {
-            touched.push(state.apply(txn)?);
+            applied_txns.push(state.apply(txn)?);
             Ok(state.revision())
         };
         Outcomes(batch.txns.iter().map(|proposal| &proposal.txn).map(apply).collect())
     }
 
+    /// Applies entries to `state`, and returns their outcomes in order. The transactions that
+    /// succeed are added to `applied_txns`, for the watches.
     #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     fn apply_entries(
         &mut self,
         state: &mut State,
         entries: Vec<Entry>,
-        touched: &mut Vec<AppliedTxn>,
+        applied_txns: &mut Vec<AppliedTxn>,
     ) -> Result<Vec<Outcomes>, StorageError> {
         let mut outcomes = Vec::new();
         for entry in entries {
             self.applied = Some(entry.log_id);
             self.entries += 1;
-            outcomes.push(match entry.payload {
+
+            let outcome = match entry.payload {
                 EntryPayload::Blank => Outcomes::default(),
                 EntryPayload::Membership(membership) => {
                     self.membership = Membership::new(Some(entry.log_id), membership);
@@ -155,9 +164,10 @@ impl Machine {
                     check_version(state)
                         .map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
                     self.bytes += batch.bytes();
-                    Self::apply_batch(state, &batch, touched)
+                    Self::apply_batch(state, &batch, applied_txns)
                 }
-            });
+            };
+            outcomes.push(outcome);
         }
         Ok(outcomes)
     }
@@ -177,6 +187,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((self.applied, self.membership.clone()))
     }
 
+    /// Applies committed entries, and publishes the new state to readers and then to watches.
     #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
     where
@@ -184,29 +195,39 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+
+        // A leader acknowledges its entries before they are on its disk. A crash must not undo what
+        // a reader has already seen.
         if let Some(last) = entries.last() {
             let durable = self.log.wait_durable(last.log_id.index).await;
             durable.map_err(|error| StorageIOError::write_logs(&error))?;
         }
+
+        // Readers wait while the state changes in place, so large entries change a copy. Either
+        // way, `published` then holds the lock on the new state.
         let shared = self.shared.clone();
-        let mut touched = Vec::new();
+        let bytes: usize = entries.iter().map(entry_size_hint).sum();
+        let mut applied_txns = Vec::new();
         let outcomes;
         let mut published;
-        if entries.iter().map(entry_size_hint).sum::<usize>() <= IN_PLACE_BYTES_MAX {
+        if bytes <= IN_PLACE_BYTES_MAX {
             published = shared.state.lock();
-            let apply = || self.apply_entries(Arc::make_mut(&mut published), entries, &mut touched);
+            let apply =
+                || self.apply_entries(Arc::make_mut(&mut published), entries, &mut applied_txns);
             // After a panic, readers would see half of a transaction.
             outcomes =
                 catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|_| std::process::abort())?;
         } else {
             let mut state = State::clone(&shared.state());
-            outcomes = self.apply_entries(&mut state, entries, &mut touched)?;
+            outcomes = self.apply_entries(&mut state, entries, &mut applied_txns)?;
             published = shared.state.lock();
             *published = Arc::new(state);
         }
         *shared.applied.lock() = self.applied;
         drop(published);
-        shared.hub.publish(touched);
+
+        // This comes after the state, so that a notified watcher can read the change.
+        shared.hub.publish(applied_txns);
         self.request_snapshot_if_due();
         Ok(outcomes)
     }
@@ -215,6 +236,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.purge_limit.send_replace(self.applied);
         self.entries = 0;
         self.bytes = 0;
+
         let id = self.applied.map_or_else(String::new, |applied| applied.to_string());
         let meta = SnapshotMeta {
             last_log_id: self.applied,
@@ -228,40 +250,34 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(Box::new(StoredSnapshot::received(self.shared.disk.clone())))
     }
 
+    /// Replaces the snapshot file and then the whole state with a snapshot from the leader.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
         snapshot: Box<StoredSnapshot>,
     ) -> Result<(), StorageError> {
-        let announced = meta.clone();
-        let install = move || {
-            let StoredSnapshot { disk, name } = *snapshot;
-            let loaded = snapshot::read(&*disk, &name).map_err(std::io::Error::other)?;
-            let loaded = loaded.ok_or(std::io::ErrorKind::NotFound)?;
-            if loaded.meta != announced {
-                return Err(std::io::Error::other(
-                    "the snapshot is not the one that was announced",
-                ));
-            }
-            if name != SNAPSHOT {
-                snapshot::put_in_place(&*disk, &name)?;
-            }
-            Ok::<_, std::io::Error>(loaded)
-        };
+        // A local snapshot that is being written is older, and must not replace this one.
         let _building = self.shared.building.lock().await;
-        let installed = tokio::task::spawn_blocking(install).await;
+        let announced = meta.clone();
+        let installed =
+            tokio::task::spawn_blocking(move || install_file(&snapshot, &announced)).await;
         let installed = installed.map_err(std::io::Error::other).flatten();
         let failed = |error| StorageIOError::read_snapshot(Some(meta.signature()), &error);
         let Loaded { state, bytes, .. } = installed.map_err(failed)?;
+
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+
         let revision = state.revision();
         *self.shared.state.lock() = Arc::new(state);
         *self.shared.applied.lock() = meta.last_log_id;
         *self.shared.snapshot.lock() = Some(meta.clone());
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.shared.hub.reset(revision);
+
+        // Only now may the log drop the entries that the snapshot replaces.
         self.purge_limit.send_replace(self.applied);
+        tracing::info!(revision, bytes, "installed the leader's snapshot of the store");
         Ok(())
     }
 
@@ -274,6 +290,22 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
+/// Loads a received file and makes it the store's snapshot. It is verified first, so that a bad
+/// file never replaces a good one.
+fn install_file(received: &StoredSnapshot, announced: &SnapshotMeta) -> std::io::Result<Loaded> {
+    let disk = &*received.disk;
+    let loaded = snapshot::read(disk, &received.name).map_err(std::io::Error::other)?;
+    let loaded = loaded.ok_or(std::io::ErrorKind::NotFound)?;
+    if loaded.meta != *announced {
+        return Err(std::io::Error::other("the snapshot is not the one that was announced"));
+    }
+
+    if received.name != SNAPSHOT {
+        snapshot::put_in_place(disk, &received.name)?;
+    }
+    Ok(loaded)
+}
+
 /// Writes one snapshot concurrently with the state machine.
 pub struct Builder {
     shared: Arc<Shared>,
@@ -282,22 +314,26 @@ pub struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    /// Writes the snapshot file. A full disk is retried, because an error would stop Raft.
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        const PAUSE: Duration = Duration::from_secs(1);
+        const RETRY_DELAY: Duration = Duration::from_secs(1);
+
         loop {
             let building = self.shared.building.lock().await;
             if self.shared.is_stopping() {
                 let error = std::io::Error::other("the store is shutting down");
                 return Err(StorageIOError::write_snapshot(None, &error).into());
             }
+
             // Meanwhile the leader may have sent a newer one.
             let existing = self.shared.snapshot.lock().clone();
-            if let Some(existing) =
-                existing.filter(|existing| existing.last_log_id > self.meta.last_log_id)
+            if let Some(existing) = existing
+                && existing.last_log_id > self.meta.last_log_id
             {
                 self.meta = existing;
                 break;
             }
+
             match self.write().await {
                 Ok(()) => break,
                 // The log keeps growing until there is space for the snapshot.
@@ -308,9 +344,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     return Err(StorageIOError::write_snapshot(None, &error).into());
                 }
             }
+
+            // A shutdown and a snapshot from the leader both need this lock.
             drop(building);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
+
         let snapshot = Box::new(StoredSnapshot::current(self.shared.disk.clone()));
         Ok(Snapshot { meta: self.meta.clone(), snapshot })
     }
@@ -319,7 +358,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 impl Builder {
     /// Writes the file, taking space from the reserve while any is left.
     async fn write(&self) -> std::io::Result<()> {
-        let (shared, state, meta) = (self.shared.clone(), self.state.clone(), self.meta.clone());
+        let shared = self.shared.clone();
+        let state = self.state.clone();
+        let meta = self.meta.clone();
         let write = move || {
             loop {
                 match snapshot::write(&*shared.disk, &meta, &state) {
@@ -329,6 +370,8 @@ impl Builder {
             }
         };
         let bytes = tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other)??;
+        tracing::debug!(revision = self.state.revision(), bytes, "wrote a snapshot of the store");
+
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         *self.shared.snapshot.lock() = Some(self.meta.clone());
         Ok(())
@@ -338,10 +381,12 @@ impl Builder {
 /// Refuses to apply entries under a cluster version that this binary does not know, because it
 /// could misinterpret them.
 fn check_version(state: &State) -> std::io::Result<()> {
-    let (active, known) = (version::active(state), version::KNOWN);
+    let active = version::active(state);
+    let known = version::KNOWN;
     if active <= known {
         return Ok(());
     }
+
     Err(std::io::Error::other(format!(
         "cluster version {active} is active, but this binary supports only {known}; install the \
          release that the other nodes run"

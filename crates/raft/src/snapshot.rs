@@ -57,11 +57,12 @@ pub struct Loaded {
 
 /// Writes the snapshot and installs it atomically; returns its size in bytes.
 pub fn write(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Result<u64> {
-    let written = write_aside(disk, meta, state);
+    let written = write_temporary(disk, meta, state);
     if written.is_err() {
         let _ = disk.remove(TEMPORARY);
     }
     let bytes = written?;
+
     put_in_place(disk, TEMPORARY)?;
     Ok(bytes)
 }
@@ -72,9 +73,10 @@ pub fn put_in_place(disk: &dyn Disk, name: &str) -> io::Result<()> {
     disk.sync_names()
 }
 
-fn write_aside(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Result<u64> {
+fn write_temporary(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Result<u64> {
     let file = disk.create(TEMPORARY)?;
     let head = Head { format: FORMAT, meta: meta.clone(), revision: state.revision() };
+
     let mut offset = 0;
     chunks::write(&head, state, &mut |chunk| {
         file.write_at(chunk, offset)?;
@@ -96,18 +98,21 @@ pub fn read(disk: &dyn Disk, name: &str) -> Result<Option<Loaded>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(|error| OpenError::io(disk.path(name), error))?,
     };
-    let refused = |fault| match fault {
+    let chunk_error = |fault| match fault {
         Fault::Damaged { offset, why } => OpenError::Damaged { file: disk.path(name), offset, why },
         Fault::Io(error) => OpenError::io(disk.path(name), error),
     };
-    let mut reader = Reader::new(&*file, 0).map_err(refused)?;
+
+    // The format is checked first, so that a newer header is not reported as damage.
+    let mut reader = Reader::new(&*file, 0).map_err(chunk_error)?;
     let bytes = reader.bytes();
-    let head = reader.head().map_err(refused)?;
-    let Version { format } = reader.parse(&head).map_err(refused)?;
+    let head = reader.head().map_err(chunk_error)?;
+    let Version { format } = reader.parse(&head).map_err(chunk_error)?;
     if format != FORMAT {
         return Err(OpenError::format(disk.path(name), format, FORMAT));
     }
-    let Head { meta, revision, .. } = reader.parse(&head).map_err(refused)?;
-    let state = reader.state(revision).map_err(refused)?;
+
+    let Head { meta, revision, .. } = reader.parse(&head).map_err(chunk_error)?;
+    let state = reader.state(revision).map_err(chunk_error)?;
     Ok(Some(Loaded { meta, state, bytes }))
 }

@@ -30,17 +30,22 @@ impl Incoming {
         part: SnapshotPart,
         body: Vec<u8>,
     ) -> PartResponse {
+        let vote = part.vote;
+        let last = part.last;
+
+        // The lock is held through the installation, because a new transfer truncates the file.
         let mut transfer = self.0.lock().await;
-        let (vote, last) = (part.vote, part.last);
         let written = {
-            let (disk, current) = (disk.clone(), transfer.take());
-            tokio::task::spawn_blocking(move || write(&*disk, current, &part, &body)).await
+            let disk = disk.clone();
+            let current = transfer.take();
+            tokio::task::spawn_blocking(move || write_part(&*disk, current, &part, &body)).await
         };
+
         match written.map_err(io::Error::other).flatten() {
             Err(error) => PartResponse::Failed(error.to_string()),
             Ok(None) => PartResponse::Restart,
-            Ok(Some(grown)) if !last => {
-                *transfer = Some(grown);
+            Ok(Some(unfinished)) if !last => {
+                *transfer = Some(unfinished);
                 PartResponse::Continue
             }
             Ok(Some(_)) => install(raft, disk, vote).await,
@@ -49,23 +54,25 @@ impl Incoming {
 }
 
 /// Appends a part; `None` if it does not continue the current transfer.
-fn write(
+fn write_part(
     disk: &dyn Disk,
     current: Option<Transfer>,
     part: &SnapshotPart,
     body: &[u8],
 ) -> io::Result<Option<Transfer>> {
     let mut transfer = if part.offset == 0 {
+        tracing::debug!(transfer = %part.transfer, "receiving a snapshot of the store");
         let file = disk.create(snapshot::RECEIVED)?;
         Transfer { id: part.transfer.clone(), file, len: 0 }
     } else {
-        let follows =
-            |transfer: &Transfer| transfer.id == part.transfer && transfer.len == part.offset;
-        match current.filter(follows) {
-            Some(transfer) => transfer,
-            None => return Ok(None),
+        match current {
+            Some(transfer) if transfer.id == part.transfer && transfer.len == part.offset => {
+                transfer
+            }
+            _ => return Ok(None),
         }
     };
+
     transfer.file.write_at(body, part.offset)?;
     transfer.len += body.len() as u64;
     if part.last {
@@ -87,6 +94,7 @@ async fn install(raft: &Raft, disk: &Arc<dyn Disk>, vote: crate::types::Vote) ->
         Ok(Err(error)) => return PartResponse::Failed(error.to_string()),
         Err(error) => return PartResponse::Failed(error.to_string()),
     };
+
     let snapshot = Snapshot { meta, snapshot: Box::new(received) };
     match raft.install_full_snapshot(vote, snapshot).await {
         Ok(response) => PartResponse::Installed(response),

@@ -10,14 +10,14 @@
 //!    └──────space freed, reserve refilled───────┘
 //! ```
 
-use parking_lot::{Mutex, MutexGuard};
-
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Options;
 use crate::disk::{Disk, DiskFile, is_full, read_all};
@@ -55,13 +55,17 @@ struct Files {
 }
 
 impl Space {
+    /// Takes over the spare segment and the reserve of the last run, and refills the reserve.
     pub fn open(disk: Arc<dyn Disk>, options: &Options) -> io::Result<Arc<Self>> {
         let _ = disk.remove(SPARE_TEMPORARY);
         let reserve = disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0);
-        let has_spare = spare_is_good(&*disk, options.segment_bytes);
+
+        // A crash can leave a start frame in the spare, and recovery relies on zeroed segments.
+        let has_spare = has_zeroed_spare(&*disk, options.segment_bytes);
         if !has_spare {
             let _ = disk.remove(SPARE);
         }
+
         let space = Self {
             disk,
             segment_bytes: options.segment_bytes,
@@ -88,8 +92,10 @@ impl Space {
             self.maintain();
             return Ok(None);
         }
+
         let (wake, woken) = channel();
         self.lock().wake = Some(wake);
+
         let space = Arc::downgrade(self);
         let run = move |woken: Receiver<()>| loop {
             let Some(space) = space.upgrade() else { return };
@@ -99,8 +105,10 @@ impl Space {
                 return;
             }
         };
-        let named = std::thread::Builder::new().name("store-space".to_owned());
-        named.spawn(move || run(woken)).map(Some)
+        std::thread::Builder::new()
+            .name("store-space".to_owned())
+            .spawn(move || run(woken))
+            .map(Some)
     }
 
     pub fn stop(&self) {
@@ -134,6 +142,7 @@ impl Space {
         if needed <= self.segment_bytes && files.spare {
             return Ok((self.disk.open(SPARE)?, self.segment_bytes));
         }
+
         let bytes = needed.next_multiple_of(4096).max(self.segment_bytes);
         self.make_spare(&mut files, bytes)?;
         Ok((self.disk.open(SPARE)?, bytes))
@@ -145,6 +154,7 @@ impl Space {
         self.disk.rename(SPARE, name)?;
         files.spare = false;
         self.disk.sync_names()?;
+
         if let Some(wake) = &files.wake {
             let _ = wake.send(());
         }
@@ -153,14 +163,14 @@ impl Space {
 
     /// Releases a little of the reserve for the log; `false` if nothing is left.
     pub fn release(&self) -> bool {
-        self.shrink(&mut self.lock(), STEP, 0)
+        self.shrink_reserve(&mut self.lock(), STEP, 0)
     }
 
     /// Releases part of the reserve for a snapshot; `false` if only the log's share is left.
     pub fn release_for_snapshot(&self) -> bool {
         let mut files = self.lock();
         let keep = self.log_share(false) + self.segment_bytes;
-        self.shrink(&mut files, self.segment_bytes, keep)
+        self.shrink_reserve(&mut files, self.segment_bytes, keep)
     }
 
     /// Takes back the space of files that the store has removed, before guests can use it.
@@ -193,12 +203,15 @@ impl Space {
         let free = self.disk.free_bytes()?;
         let has_plenty = free / HEADROOM_DIVISOR >= self.headroom_bytes;
         let target = if has_plenty { self.reserve_bytes + self.headroom_bytes } else { target };
-        let free = free.saturating_sub(self.refill(files, target, free)?);
+        let added = self.refill(files, target, free)?;
+        let free = free.saturating_sub(added);
         self.free.store(free, Ordering::Relaxed);
 
-        let headroom = files.reserve.checked_sub(self.reserve_bytes);
-        let full =
-            headroom.is_none_or(|headroom| free.saturating_add(headroom) < self.low_water_bytes);
+        let full = match files.reserve.checked_sub(self.reserve_bytes) {
+            Some(headroom) => free.saturating_add(headroom) < self.low_water_bytes,
+            // The part for deletions is incomplete.
+            None => true,
+        };
         self.set_full(full, free);
         Ok(())
     }
@@ -210,6 +223,7 @@ impl Space {
         if more == 0 {
             return Ok(0);
         }
+
         let file = match files.reserve {
             0 => self.disk.create(RESERVE)?,
             _ => self.disk.open(RESERVE)?,
@@ -218,6 +232,7 @@ impl Space {
             Err(error) if is_full(&error) => return Ok(0),
             other => other?,
         }
+
         files.reserve += more;
         files.largest_reserve = files.largest_reserve.max(files.reserve);
         Ok(more)
@@ -231,17 +246,17 @@ impl Space {
         }
     }
 
+    /// Creates the spare segment, using up the reserve if the disk is full.
     fn make_spare(&self, files: &mut Files, bytes: u64) -> io::Result<()> {
         loop {
-            let created = create_zeroed(&*self.disk, SPARE_TEMPORARY, bytes);
-            match created {
+            match create_zeroed(&*self.disk, SPARE_TEMPORARY, bytes) {
                 Ok(_) => {
                     self.disk.rename(SPARE_TEMPORARY, SPARE)?;
                     files.spare = bytes == self.segment_bytes;
                     return Ok(());
                 }
                 Err(error) if is_full(&error) => {
-                    if !self.shrink(files, bytes, 0) {
+                    if !self.shrink_reserve(files, bytes, 0) {
                         self.set_full(true, 0);
                         return Err(error);
                     }
@@ -251,16 +266,19 @@ impl Space {
         }
     }
 
-    fn shrink(&self, files: &mut Files, bytes: u64, keep: u64) -> bool {
+    /// Releases up to `bytes` of the reserve, but leaves `keep`. Returns whether it released any.
+    fn shrink_reserve(&self, files: &mut Files, bytes: u64, keep: u64) -> bool {
         if files.reserve <= keep {
             return false;
         }
+
         let left = files.reserve.saturating_sub(bytes).max(keep);
         let shrunk = self.disk.open(RESERVE).and_then(|file| file.truncate(left));
         if let Err(error) = shrunk {
             tracing::warn!(%error, "the store cannot use its reserve");
             return false;
         }
+
         files.reserve = left;
         if left < self.reserve_bytes {
             self.set_full(true, 0);
@@ -277,6 +295,7 @@ impl Space {
 /// and need no metadata update. A failure leaves no file.
 pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
     const CHUNK: u64 = 256 << 10;
+
     let zeros = vec![0; usize::try_from(CHUNK.min(bytes)).unwrap_or(0)];
     let write = |file: &dyn DiskFile| {
         file.allocate(bytes)?;
@@ -290,6 +309,7 @@ pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<
         }
         Ok(())
     };
+
     let file = disk.create(name)?;
     if let Err(error) = write(&*file) {
         let _ = disk.remove(name);
@@ -298,7 +318,8 @@ pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<
     Ok(file)
 }
 
-fn spare_is_good(disk: &dyn Disk, bytes: u64) -> bool {
-    let found = disk.open(SPARE).and_then(|file| read_all(&*file));
-    found.is_ok_and(|found| found.len() as u64 == bytes && found.iter().all(|byte| *byte == 0))
+fn has_zeroed_spare(disk: &dyn Disk, bytes: u64) -> bool {
+    let content = disk.open(SPARE).and_then(|file| read_all(&*file));
+    content
+        .is_ok_and(|content| content.len() as u64 == bytes && content.iter().all(|byte| *byte == 0))
 }

@@ -27,6 +27,7 @@ impl RealDisk {
         let display_path = dir.display().to_string();
         let failed = |source| OpenError::io(display_path.clone(), source);
         fs::create_dir_all(dir).map_err(failed)?;
+
         let path = dir.join(LOCK);
         let mut options = OpenOptions::new();
         let lock = options.create(true).truncate(false).write(true).open(path).map_err(failed)?;
@@ -36,7 +37,8 @@ impl RealDisk {
             }
             return Err(failed(error.into()));
         }
-        forget_cached(dir).map_err(failed)?;
+
+        drop_page_cache(dir).map_err(failed)?;
         let names = File::open(dir).map_err(failed)?;
         Ok(Self { dir: dir.to_owned(), names, lock: Mutex::new(Some(lock)) })
     }
@@ -44,7 +46,7 @@ impl RealDisk {
 
 /// Drops the page cache of the store's files. After a failed write, the kernel keeps serving data
 /// that never reached the disk, and a restart must see what is really there.
-fn forget_cached(dir: &Path) -> io::Result<()> {
+fn drop_page_cache(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_file() {
