@@ -91,6 +91,7 @@ pub fn write(
         history: history.to_owned(),
         files,
     };
+
     sink(MAGIC)?;
     chunks::write(&head, state.state(), sink)
 }
@@ -102,29 +103,35 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Reads a backup and verifies its checksums. The loaded state is already at the revision that
+    /// a restored store starts with.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let display_path = || path.display().to_string();
-        let unread = |source| BackupError::Io { file: display_path(), source };
-        let refused = |fault| match fault {
+        let io_error = |source| BackupError::Io { file: display_path(), source };
+        let chunk_error = |fault| match fault {
             Fault::Damaged { offset, why } => {
                 BackupError::Damaged { file: display_path(), offset, why }
             }
-            Fault::Io(source) => unread(source),
+            Fault::Io(source) => io_error(source),
         };
-        let file = open_to_read(path).map_err(unread)?;
+
+        let file = open_to_read(path).map_err(io_error)?;
         let mut magic = [0; MAGIC.len()];
-        let read = file.read_at(&mut magic, 0).map_err(unread)?;
+        let read = file.read_at(&mut magic, 0).map_err(io_error)?;
         if magic[..read] != *MAGIC {
             return Err(BackupError::Foreign { file: display_path() });
         }
-        let mut reader = Reader::new(&*file, MAGIC.len() as u64).map_err(refused)?;
-        let head = reader.head().map_err(refused)?;
-        let Version { format, version } = reader.parse(&head).map_err(refused)?;
+
+        // The format is checked first, so that a newer header is not reported as damage.
+        let mut reader = Reader::new(&*file, MAGIC.len() as u64).map_err(chunk_error)?;
+        let head = reader.head().map_err(chunk_error)?;
+        let Version { format, version } = reader.parse(&head).map_err(chunk_error)?;
         if format > FORMAT {
             return Err(BackupError::Newer { file: display_path(), found: format, version });
         }
-        let head: Head = reader.parse(&head).map_err(refused)?;
-        let state = reader.state(head.revision + REVISION_JUMP).map_err(refused)?;
+
+        let head: Head = reader.parse(&head).map_err(chunk_error)?;
+        let state = reader.state(head.revision + REVISION_JUMP).map_err(chunk_error)?;
         Ok(Self { head, state })
     }
 
@@ -133,6 +140,7 @@ impl Backup {
     pub fn restore(&self, dir: &Path, options: &Options) -> Result<(), OpenError> {
         let disk = RealDisk::open(dir)?;
         let failed = |error| OpenError::io(disk.path(""), error);
+
         let last = LogId::new(CommittedLeaderId::new(1, options.node), 1);
         let voters = BTreeSet::from([options.node]);
         let members = openraft::Membership::new(vec![voters], ());
@@ -141,9 +149,11 @@ impl Backup {
             last_membership: Membership::new(Some(last), members),
             snapshot_id: last.to_string(),
         };
+
         snapshot::write(&disk, &meta, &self.state).map_err(failed)?;
         let vote = Vote::new_committed(1, options.node);
         log::continue_from(&disk, options, vote, last).map_err(failed)?;
+
         disk.unlock();
         Ok(())
     }

@@ -66,14 +66,15 @@ impl BackupDir {
         position: HistoryPosition<'_>,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        let path = self.write_file(&name(now), position, write)?;
+        let path = self.write_file(&file_name(now), position, write)?;
 
-        let expired = surplus(self.times(), now, self.keep).into_iter().map(name);
+        let expired = surplus(self.times(), now, self.keep).into_iter().map(file_name);
         for old in expired.chain([INTERIM.to_owned()]) {
             self.keep_unless_superseded(&old, position)?;
-            match fs::remove_file(self.dir.join(old)) {
+            match fs::remove_file(self.dir.join(&old)) {
+                Ok(()) => tracing::info!(file = %old, "deleted a superseded state backup"),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed?,
+                Err(error) => return Err(error),
             }
         }
         Ok(path)
@@ -113,12 +114,15 @@ impl BackupDir {
             Err(BackupError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 return Ok(());
             }
-            Ok(head) => self::name(head.created),
+            Ok(head) => file_name(head.created),
+            // An unreadable backup may be of any history.
             Err(_) => name.to_owned(),
         };
 
         let kept = self.dir.join(KEPT);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&kept)?;
+
+        // A rename would replace a backup that was kept earlier under the same name.
         let mut target = kept.join(&kept_name);
         let mut number = 1;
         while target.try_exists()? {
@@ -136,11 +140,11 @@ impl BackupDir {
         let mut backups = Vec::new();
         for dir in [self.dir.clone(), self.dir.join(KEPT)] {
             match backup_files(&dir) {
-                Ok(paths) => backups.extend(
-                    paths
-                        .into_iter()
-                        .map(|path| Backup::read(&path).map(|backup| (path, backup.head))),
-                ),
+                Ok(paths) => {
+                    for path in paths {
+                        backups.push(Backup::read(&path).map(|backup| (path, backup.head)));
+                    }
+                }
                 Err(source) if source.kind() == io::ErrorKind::NotFound => {}
                 Err(source) => {
                     backups.push(Err(BackupError::Io { file: dir.display().to_string(), source }));
@@ -157,15 +161,18 @@ impl BackupDir {
     pub fn newest(&self) -> Option<PathBuf> {
         let mut times = self.times();
         times.sort_unstable();
-        let dated = |path: PathBuf| Some((Backup::read(&path).ok()?.head.created, path));
-        let daily = times.into_iter().rev().find_map(|time| dated(self.dir.join(name(time))));
-        daily.max(dated(self.dir.join(INTERIM))).map(|(_, path)| path)
+
+        let read_dated = |path: PathBuf| Some((Backup::read(&path).ok()?.head.created, path));
+        let mut newest_first = times.into_iter().rev().map(|time| self.dir.join(file_name(time)));
+        let daily = newest_first.find_map(read_dated);
+        let interim = read_dated(self.dir.join(INTERIM));
+        daily.max(interim).map(|(_, path)| path)
     }
 
     /// The timestamps of the backups; other files in the directory are ignored.
     fn times(&self) -> Vec<Time> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        entries.filter_map(|entry| time(entry.file_name().to_str()?)).collect()
+        let Ok(entries) = fs::read_dir(&self.dir) else { return Vec::new() };
+        entries.flatten().filter_map(|entry| parse_file_name(entry.file_name().to_str()?)).collect()
     }
 
     /// Removes partial files left by a daemon that crashed while writing.
@@ -173,7 +180,7 @@ impl BackupDir {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let name = entry.file_name();
             let final_name = name.to_str().and_then(|name| name.strip_suffix(PART_SUFFIX));
-            if final_name.is_some_and(|name| name == INTERIM || time(name).is_some()) {
+            if final_name.is_some_and(|name| name == INTERIM || parse_file_name(name).is_some()) {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -191,13 +198,13 @@ fn backup_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// `state-20260131T120000Z.backup`.
-fn name(time: Time) -> String {
+fn file_name(time: Time) -> String {
     let stamp = Time(time.0.div_euclid(1000) * 1000).to_string();
     let stamp: String = stamp.chars().filter(|c| !matches!(c, '-' | ':')).collect();
     format!("{PREFIX}{stamp}{SUFFIX}")
 }
 
-fn time(name: &str) -> Option<Time> {
+fn parse_file_name(name: &str) -> Option<Time> {
     let stamp = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
     let part = |range: std::ops::Range<usize>| stamp.get(range);
     let text = format!(
@@ -209,8 +216,9 @@ fn time(name: &str) -> Option<Time> {
         part(11..13)?,
         part(13..15)?
     );
+
     // Require the exact name, so that a file renamed by a user is not treated as a backup.
-    text.parse().ok().filter(|time| self::name(*time) == name)
+    text.parse().ok().filter(|time| file_name(*time) == name)
 }
 
 fn is_due(mut times: impl Iterator<Item = Time>, now: Time) -> bool {
@@ -234,11 +242,11 @@ mod tests {
     #[test]
     fn file_name_encodes_the_time() {
         let now: Time = "2026-01-31T12:34:56.789Z".parse().unwrap();
-        assert_eq!(name(now), "state-20260131T123456Z.backup");
-        assert_eq!(time(&name(now)), Some(Time(now.0 - 789)));
+        assert_eq!(file_name(now), "state-20260131T123456Z.backup");
+        assert_eq!(parse_file_name(&file_name(now)), Some(Time(now.0 - 789)));
         let by_hand = "state-20260131T123456Z-mine.backup";
         for foreign in ["state-.backup", "state-20260131T123456Z", "other", by_hand] {
-            assert_eq!(time(foreign), None, "{foreign}");
+            assert_eq!(parse_file_name(foreign), None, "{foreign}");
         }
     }
 

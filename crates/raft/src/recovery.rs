@@ -40,24 +40,29 @@ pub struct Survivor {
 impl Survivor {
     pub fn read(dir: &Path) -> Result<Self, OpenError> {
         let disk = RealDisk::open(dir)?;
-        let read = Self::read_on(&disk);
+        let read = Self::read_from_disk(&disk);
         disk.unlock();
         read
     }
 
-    fn read_on(disk: &RealDisk) -> Result<Self, OpenError> {
+    /// Loads the snapshot and replays the whole log after it.
+    fn read_from_disk(disk: &RealDisk) -> Result<Self, OpenError> {
         // Check first, or `recover` would create an empty store.
         if Meta::read(disk)?.is_none() {
             return Err(OpenError::Missing { file: disk.path(META) });
         }
-        let found = log::recover(disk, &Options::default(), snapshot::exists(disk))?;
+
+        let recovered = log::recover(disk, &Options::default(), snapshot::exists(disk))?;
         let loaded = snapshot::read(disk, SNAPSHOT)?;
         let (mut state, mut last, mut members) = match loaded {
             None => (State::default(), None, Membership::default()),
             Some(Loaded { meta, state, .. }) => (state, meta.last_log_id, meta.last_membership),
         };
+
+        // Entries that are not known to be committed count too: the lost leader may have
+        // acknowledged them to a writer.
         let next = last.map_or(0, |last| last.index + 1);
-        let locations = found.index.find(next, u64::MAX).on_disk;
+        let locations = recovered.index.find(next, u64::MAX).on_disk;
         let entries = log::read_entries(disk, &locations);
         for entry in entries.map_err(|error| OpenError::io(disk.path(""), error))? {
             last = Some(entry.log_id);
@@ -72,13 +77,14 @@ impl Survivor {
                 }
             }
         }
+
         let last = last.ok_or(OpenError::Missing { file: disk.path(META) })?;
-        let voted = found.meta.vote.map_or(0, |vote| vote.leader_id().term);
+        let voted_term = recovered.meta.vote.map_or(0, |vote| vote.leader_id().term);
         let members = members.membership();
         Ok(Self {
             state,
             last,
-            term: voted.max(last.leader_id.term),
+            term: voted_term.max(last.leader_id.term),
             voters: members.voter_ids().collect(),
             addresses: members.nodes().map(|(number, node)| (*number, node.clone())).collect(),
         })
@@ -95,20 +101,24 @@ impl Survivor {
 
     /// Creates the new store in a directory that has none, after applying `first` to the state.
     pub fn create_store(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
-        let refused = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
         let revision = self.state.revision() + crate::backup::REVISION_JUMP;
         let mut state = State::load(revision, self.state.dump());
-        state.apply(first).map_err(|error| refused(&error))?;
-        let (node, term) = (options.node, self.term + TERM_JUMP);
+        state.apply(first).map_err(|error| OpenError::Raft(error.to_string()))?;
+
+        // A former member that returns must be behind, so that it receives the whole state.
+        let node = options.node;
+        let term = self.term + TERM_JUMP;
         let last = LogId::new(CommittedLeaderId::new(term, node), self.last.index + INDEX_JUMP);
-        let own = self.addresses.get(&node).cloned().unwrap_or_default();
-        let nodes = BTreeMap::from([(node, own)]);
+
+        let own_address = self.addresses.get(&node).cloned().unwrap_or_default();
+        let nodes = BTreeMap::from([(node, own_address)]);
         let members = openraft::Membership::new(vec![BTreeSet::from([node])], nodes);
         let meta = SnapshotMeta {
             last_log_id: Some(last),
             last_membership: Membership::new(Some(last), members),
             snapshot_id: last.to_string(),
         };
+
         let disk = RealDisk::open(dir)?;
         let failed = |error| OpenError::io(disk.path(""), error);
         snapshot::write(&disk, &meta, &state).map_err(failed)?;

@@ -10,7 +10,7 @@ use crate::OpenError;
 use crate::log::{META, Meta};
 
 /// Store files that hold no state and are not copied.
-const EMPTY: [&str; 4] = ["lock", "reserve", "log-spare", "log-spare.new"];
+const STATELESS_FILES: [&str; 4] = ["lock", "reserve", "log-spare", "log-spare.new"];
 
 /// The format of the store in `dir`, if opening it would convert it.
 pub fn needed(dir: &Path) -> Result<Option<u32>, OpenError> {
@@ -20,6 +20,7 @@ pub fn needed(dir: &Path) -> Result<Option<u32>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(|error| OpenError::io(display_path.clone(), error))?,
     };
+
     let meta = Meta::parse(&bytes, &display_path)?;
     Ok(meta.is_old().then_some(meta.format))
 }
@@ -29,10 +30,11 @@ pub fn needed(dir: &Path) -> Result<Option<u32>, OpenError> {
 pub fn copy(dir: &Path, key: &Path, to: &Path, name: &str) -> io::Result<PathBuf> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     let part = to.join(format!("{name}.part"));
-    discard(&part)?;
+    remove_dir_if_exists(&part)?;
+
     let written = copy_files(dir, key, &part).and_then(|()| rename_into_place(&part, to, name));
     if written.is_err() {
-        let _ = discard(&part);
+        let _ = remove_dir_if_exists(&part);
     }
     written
 }
@@ -40,16 +42,18 @@ pub fn copy(dir: &Path, key: &Path, to: &Path, name: &str) -> io::Result<PathBuf
 fn copy_files(dir: &Path, key: &Path, part: &Path) -> io::Result<()> {
     let store = part.join("store");
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&store)?;
+
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
         // The store has no subdirectories; one here may be a file system's `lost+found`.
         let is_file = entry.file_type()?.is_file();
-        if is_file && !EMPTY.iter().any(|empty| name == *empty) {
+        if is_file && !STATELESS_FILES.iter().any(|stateless| name == *stateless) {
             copy_file(&entry.path(), &store.join(name))?;
         }
     }
     copy_file(key, &part.join(key.file_name().unwrap_or_default()))?;
+
     File::open(&store)?.sync_all()?;
     File::open(part)?.sync_all()
 }
@@ -65,20 +69,22 @@ fn rename_into_place(part: &Path, to: &Path, name: &str) -> io::Result<PathBuf> 
         1 => to.join(name),
         _ => to.join(format!("{name}-{number}")),
     };
+
     let mut number = 1;
     while numbered(number).exists() {
-        if same(&part.join("store"), &numbered(number).join("store"))? {
-            discard(part)?;
+        if have_same_files(&part.join("store"), &numbered(number).join("store"))? {
+            remove_dir_if_exists(part)?;
             return Ok(numbered(number));
         }
         number += 1;
     }
+
     fs::rename(part, numbered(number))?;
     File::open(to)?.sync_all()?;
     Ok(numbered(number))
 }
 
-fn same(one: &Path, other: &Path) -> io::Result<bool> {
+fn have_same_files(one: &Path, other: &Path) -> io::Result<bool> {
     let names = |dir: &Path| -> io::Result<Vec<_>> {
         let mut names = fs::read_dir(dir)?
             .map(|entry| Ok(entry?.file_name()))
@@ -89,6 +95,7 @@ fn same(one: &Path, other: &Path) -> io::Result<bool> {
     if names(one)? != names(other)? {
         return Ok(false);
     }
+
     for name in names(one)? {
         if fs::read(one.join(&name))? != fs::read(other.join(&name))? {
             return Ok(false);
@@ -97,7 +104,7 @@ fn same(one: &Path, other: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-fn discard(dir: &Path) -> io::Result<()> {
+fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
