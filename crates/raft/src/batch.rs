@@ -83,28 +83,33 @@ impl Pipeline {
         let _ = self.raft.set(raft);
     }
 
+    /// Queues a transaction and waits for the result of its batch.
     pub async fn commit(self: &Arc<Self>, proposal: Proposal) -> CommitResult {
         let bytes = proposal.bytes();
         if bytes > MAX_TXN_BYTES {
             return CommitResult::Done(Err(CommitError::TooLarge { bytes, max: MAX_TXN_BYTES }));
         }
+
         let started = std::time::Instant::now();
         let (reply, receiver) = oneshot::channel();
-        let first = {
+        let is_first = {
             let mut queue = self.lock();
             if let Some(why) = &queue.closed {
-                return unknown(why.clone());
+                return unknown_outcome(why.clone());
             }
             queue.waiting.push_back(Pending { proposal, reply });
-            self.idle.send_if_modified(std::mem::take);
+            self.idle.send_if_modified(|idle| std::mem::replace(idle, false));
             !std::mem::replace(&mut queue.proposing, true)
         };
-        if first {
+
+        // While a batch is in flight, its completion proposes the next one.
+        if is_first {
             self.propose();
         }
+
         let result = receiver.await;
         metrics::histogram!("novacron_raft_commit_seconds").record(started.elapsed());
-        result.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
+        result.unwrap_or_else(|_| unknown_outcome(self.failure().unwrap_or_default()))
     }
 
     /// Stops accepting transactions and waits until all accepted ones have a result.
@@ -119,10 +124,10 @@ impl Pipeline {
         let waiting = {
             let mut queue = self.lock();
             queue.closed.get_or_insert_with(|| why.to_owned());
-            self.empty(&mut queue)
+            self.take_waiting(&mut queue)
         };
         for pending in waiting {
-            let _ = pending.reply.send(unknown(why.to_owned()));
+            let _ = pending.reply.send(unknown_outcome(why.to_owned()));
         }
     }
 
@@ -130,14 +135,14 @@ impl Pipeline {
     fn reject_not_leader(&self) {
         let waiting = {
             let mut queue = self.lock();
-            self.empty(&mut queue)
+            self.take_waiting(&mut queue)
         };
         for pending in waiting {
             let _ = pending.reply.send(CommitResult::NotLeader(pending.proposal));
         }
     }
 
-    fn empty(&self, queue: &mut Queue) -> VecDeque<Pending> {
+    fn take_waiting(&self, queue: &mut Queue) -> VecDeque<Pending> {
         queue.proposing = false;
         self.idle.send_replace(true);
         std::mem::take(&mut queue.waiting)
@@ -148,6 +153,7 @@ impl Pipeline {
         self.lock().closed.clone()
     }
 
+    /// Passes the next batch to openraft, if any transactions are waiting.
     fn propose(self: &Arc<Self>) {
         let Some(raft) = self.raft.get() else {
             return self.fail("the store has not started");
@@ -155,6 +161,7 @@ impl Pipeline {
         if leadership_lost(raft, Duration::ZERO).is_some() {
             return self.reject_not_leader();
         }
+
         let Some((batch, replies)) = self.next_batch() else { return };
         // This awaits only the send into openraft's queue, which is unbounded.
         let Some(Ok(proposed)) = raft.client_write_ff(batch).now_or_never() else {
@@ -163,23 +170,33 @@ impl Pipeline {
         tokio::spawn(self.clone().complete_batch(raft.clone(), proposed, replies));
     }
 
+    /// Takes the next batch from the queue, with the reply channel of each transaction.
     fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
-        let (mut txns, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+
         // Busy writers form two equal groups, and one is served while the other is replicated.
         // Otherwise the first writer and all the others would take turns, and nothing would overlap.
         let writers = queue.waiting.len() + queue.last_batch_len;
         let limit = writers.div_ceil(2).clamp(MIN_BATCH_LIMIT, MAX_BATCH);
+
+        let mut txns = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         while txns.len() < limit && bytes < MAX_BATCH_BYTES {
             let Some(pending) = queue.waiting.pop_front() else { break };
             bytes += pending.proposal.bytes();
             txns.push(pending.proposal);
             replies.push(pending.reply);
         }
+
         queue.last_batch_len = txns.len();
         queue.proposing = !txns.is_empty();
         self.idle.send_replace(!queue.proposing);
-        (!txns.is_empty()).then(|| (Batch { txns: txns.into() }, replies))
+
+        if txns.is_empty() {
+            return None;
+        }
+        Some((Batch { txns: txns.into() }, replies))
     }
 
     /// Delivers the results of one batch to its writers and proposes the next batch.
@@ -189,20 +206,24 @@ impl Pipeline {
         proposed: Proposed,
         replies: Vec<oneshot::Sender<CommitResult>>,
     ) {
-        let results = match outcome(&raft, proposed).await {
-            Outcome::Written(outcomes) => outcomes,
-            Outcome::Unknown(why) => vec![Err(CommitError::Unknown(why)); replies.len()],
-            Outcome::Stopped => return self.fail(STOPPED),
+        let results = match wait_for_outcome(&raft, proposed).await {
+            BatchOutcome::Written(outcomes) => outcomes,
+            BatchOutcome::Unknown(why) => vec![Err(CommitError::Unknown(why)); replies.len()],
+            BatchOutcome::Stopped => return self.fail(STOPPED),
         };
+
         let has_next_batch = !self.lock().waiting.is_empty();
         if has_next_batch {
             // The followers then write that batch while these writers continue.
             self.propose();
             tokio::task::yield_now().await;
         }
+
         for (reply, result) in replies.into_iter().zip(results) {
             let _ = reply.send(CommitResult::Done(result));
         }
+
+        // This takes the transactions that have just arrived, or else marks the queue as idle.
         if !has_next_batch {
             self.propose();
         }
@@ -215,28 +236,29 @@ impl Pipeline {
 
 const STOPPED: &str = "the store has stopped; see its log";
 
-enum Outcome {
+enum BatchOutcome {
     Written(Vec<Result<Revision, CommitError>>),
     Unknown(String),
     Stopped,
 }
 
 /// Waits for a batch's outcome while this node is the leader and has quorum contact.
-async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
+async fn wait_for_outcome(raft: &Raft, mut proposed: Proposed) -> BatchOutcome {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.reset();
+
     let since = Instant::now();
     loop {
         tokio::select! {
             biased;
             written = &mut proposed => return match written {
-                Ok(Ok(written)) => Outcome::Written(written.data.0),
-                Ok(Err(error)) => Outcome::Unknown(error.to_string()),
-                Err(_) => Outcome::Stopped,
+                Ok(Ok(written)) => BatchOutcome::Written(written.data.0),
+                Ok(Err(error)) => BatchOutcome::Unknown(error.to_string()),
+                Err(_) => BatchOutcome::Stopped,
             },
             _ = ticks.tick() => if let Some(why) = leadership_lost(raft, since.elapsed()) {
-                return Outcome::Unknown(why);
+                return BatchOutcome::Unknown(why);
             },
         }
     }
@@ -249,13 +271,16 @@ fn leadership_lost(raft: &Raft, waited: Duration) -> Option<String> {
     if current.state != ServerState::Leader {
         return Some("this node is no longer the leader".to_owned());
     }
+
     // A leader that was partitioned right after its election has no quorum acknowledgement.
-    let silent =
-        current.millis_since_quorum_ack.map_or(waited, Duration::from_millis) > QUORUM_TIMEOUT;
-    let alone = current.membership_config.membership().voter_ids().count() == 1;
-    (silent && !alone).then(|| "this node cannot reach a quorum of voters".to_owned())
+    let silence = current.millis_since_quorum_ack.map_or(waited, Duration::from_millis);
+    let is_only_voter = current.membership_config.membership().voter_ids().count() == 1;
+    if silence > QUORUM_TIMEOUT && !is_only_voter {
+        return Some("this node cannot reach a quorum of voters".to_owned());
+    }
+    None
 }
 
-fn unknown(why: String) -> CommitResult {
+fn unknown_outcome(why: String) -> CommitResult {
     CommitResult::Done(Err(CommitError::Unknown(why)))
 }

@@ -36,7 +36,7 @@ impl RemoteWaiters {
         WaiterGuard(self)
     }
 
-    fn is_none(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.0.load(Ordering::Relaxed) == 0
     }
 }
@@ -59,7 +59,7 @@ pub struct CommitNotifier {
 #[derive(Default)]
 struct Deferred {
     notification: Option<Append>,
-    waiting: bool,
+    is_scheduled: bool,
 }
 
 impl CommitNotifier {
@@ -72,19 +72,22 @@ impl CommitNotifier {
         Arc::new(Self { peers, last_contact, remote_waiters, peer, deferred: Mutex::default() })
     }
 
-    /// Whether this RPC can be deferred. If it can, this schedules it.
-    pub fn can_wait(self: &Arc<Self>, rpc: &Append) -> bool {
-        let recent = self.last_contact.within(self.peer.number, RECENT);
-        if !rpc.entries.is_empty() || !recent || !self.remote_waiters.is_none() {
+    /// Schedules this RPC for later if it can wait. Returns `false` if the caller must send it now.
+    pub fn try_defer(self: &Arc<Self>, rpc: &Append) -> bool {
+        let is_responsive = self.last_contact.within(self.peer.number, RECENT);
+        let can_wait = rpc.entries.is_empty() && is_responsive && self.remote_waiters.is_empty();
+        if !can_wait {
+            // This RPC carries the commit index, so it replaces a deferred notification.
             self.lock().notification = None;
             return false;
         }
-        let waiting = {
+
+        let was_scheduled = {
             let mut deferred = self.lock();
             deferred.notification = Some(rpc.clone());
-            std::mem::replace(&mut deferred.waiting, true)
+            std::mem::replace(&mut deferred.is_scheduled, true)
         };
-        if !waiting {
+        if !was_scheduled {
             tokio::spawn(self.clone().send_deferred());
         }
         true
@@ -92,22 +95,18 @@ impl CommitNotifier {
 
     async fn send_deferred(self: Arc<Self>) {
         tokio::time::sleep(PIGGYBACK_DELAY).await;
+
         let notification = {
             let mut deferred = self.lock();
-            deferred.waiting = false;
+            deferred.is_scheduled = false;
             deferred.notification.take()
         };
-        let Some(Ok(message)) =
-            notification.map(|notification| encode(&Request::Append(notification), &[]))
-        else {
-            return;
-        };
+        let Some(notification) = notification else { return };
+        let Ok(message) = encode(&Request::Append(notification), &[]) else { return };
+
         // If the member has a new leader, its response to the next append or heartbeat says so.
         let Ok(response) = self.peers.call(&self.peer, message, TIMEOUT).await else { return };
-        let response = decode::<AppendResponse>(&response);
-        if response
-            .is_ok_and(|(response, _)| matches!(response, Ok(AppendEntriesResponse::Success)))
-        {
+        if let Ok((Ok(AppendEntriesResponse::Success), _)) = decode::<AppendResponse>(&response) {
             self.last_contact.record(self.peer.number);
         }
     }

@@ -114,19 +114,22 @@ pub fn encode_into(
     head: &impl Serialize,
     body: &[u8],
 ) -> io::Result<Vec<u8>> {
+    // The head's length is filled in once it is known.
     message.extend([0; 4]);
     serde_json::to_writer(&mut message, head)?;
     let length = u32::try_from(message.len() - 4).map_err(io::Error::other)?;
     message[..4].copy_from_slice(&length.to_le_bytes());
+
     message.extend_from_slice(body);
     Ok(message)
 }
 
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<(T, &[u8])> {
-    let cut = || io::Error::new(io::ErrorKind::InvalidData, "a member's message is truncated");
-    let (length, rest) = message.split_first_chunk::<4>().ok_or_else(cut)?;
+    let truncated =
+        || io::Error::new(io::ErrorKind::InvalidData, "a member's message is truncated");
+    let (length, rest) = message.split_first_chunk::<4>().ok_or_else(truncated)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(io::Error::other)?;
-    let (head, body) = rest.split_at_checked(length).ok_or_else(cut)?;
+    let (head, body) = rest.split_at_checked(length).ok_or_else(truncated)?;
     Ok((serde_json::from_slice(head)?, body))
 }
 

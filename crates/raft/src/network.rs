@@ -64,16 +64,21 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
         let peer = Peer { number: target, address: node.addr.clone() };
-        let (peers, last_contact, log) =
-            (self.peers.clone(), self.last_contact.clone(), self.log.clone());
         let notifier = CommitNotifier::new(
-            peers.clone(),
-            last_contact.clone(),
+            self.peers.clone(),
+            self.last_contact.clone(),
             self.remote_waiters.clone(),
             peer.clone(),
         );
-        let leadership = self.leadership.clone();
-        Connection { peers, last_contact, log, leadership, notifier, peer }
+
+        Connection {
+            peers: self.peers.clone(),
+            last_contact: self.last_contact.clone(),
+            log: self.log.clone(),
+            leadership: self.leadership.clone(),
+            notifier,
+            peer,
+        }
     }
 }
 
@@ -96,9 +101,11 @@ impl Connection {
         let message =
             encode_into(Vec::with_capacity(request.size_hint() + body.len()), request, body);
         let message = message.map_err(|error| CallError::NotSent(error.to_string()))?;
+
         let response = self.peers.call(&self.peer, message, within).await?;
         let (response, _) =
             decode(&response).map_err(|error| CallError::NoResponse(error.to_string()))?;
+
         self.last_contact.record(self.peer.number);
         Ok(response)
     }
@@ -117,7 +124,7 @@ impl Connection {
 
     /// Sends the current snapshot file. The file is self-describing, so it may be newer than the
     /// snapshot that openraft asked for.
-    async fn send(
+    async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot<TypeConfig>,
@@ -126,6 +133,8 @@ impl Connection {
         let stored = snapshot.snapshot;
         let file = stored.disk.open(&stored.name).map_err(failed)?;
         let length = file.len().map_err(failed)?;
+        tracing::debug!(peer = %self.peer, bytes = length, "sending a snapshot of the store");
+
         let mut part =
             SnapshotPart { vote, transfer: snapshot.meta.snapshot_id, offset: 0, last: false };
         loop {
@@ -133,10 +142,14 @@ impl Connection {
             let read = file.read_at(&mut body, part.offset).map_err(failed)?;
             body.truncate(read);
             part.last = part.offset + read as u64 >= length;
+
             let response = self.call(&Request::Snapshot(part.clone()), &body, PART_TIMEOUT).await?;
             match response {
                 PartResponse::Continue if !part.last => part.offset += read as u64,
-                PartResponse::Installed(response) => return Ok(response),
+                PartResponse::Installed(response) => {
+                    tracing::info!(peer = %self.peer, bytes = length, "sent a store snapshot");
+                    return Ok(response);
+                }
                 PartResponse::Failed(why) => return Err(CallError::NoResponse(why)),
                 PartResponse::Continue | PartResponse::Restart => {
                     return Err(CallError::NoResponse(
@@ -154,15 +167,20 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<u64>> {
+        // The other voters elect a successor only once they stop hearing from this leader.
         if self.leadership.is_resigning() {
             return Err(unreachable(&CallError::NotSent("this leader is resigning".to_owned())));
         }
+
+        // Openraft has counted this leader's write before it was durable. The commit may have no
+        // durable majority until then, so no other member may learn of it.
         if let Some(committed) = rpc.leader_commit {
             let durable = self.log.wait_durable(committed.index).await;
             durable.map_err(|error| Unreachable::new(&error))?;
             self.log.announce_commit(committed.index);
         }
-        if self.notifier.can_wait(&rpc) {
+
+        if self.notifier.try_defer(&rpc) {
             return Ok(AppendEntriesResponse::Success);
         }
         self.call_raft::<AppendEntriesResponse<u64>>(Request::Append(rpc), &option).await
@@ -185,7 +203,7 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = self.send(vote, snapshot) => {
+            sent = self.send_snapshot(vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

@@ -62,12 +62,13 @@ impl Reads {
     /// This member's leader vote, confirmed by a majority after the call began.
     pub async fn confirm(self: &Arc<Self>) -> Option<Vote> {
         let (reply, receiver) = oneshot::channel();
-        let first = {
+        let is_first = {
             let mut waiting = self.lock();
             waiting.next.push(reply);
             !std::mem::replace(&mut waiting.running, true)
         };
-        if first {
+
+        if is_first {
             // Use a separate task, because the first caller may be cancelled.
             tokio::spawn(self.clone().run_rounds());
         }
@@ -85,37 +86,46 @@ impl Reads {
             if callers.is_empty() {
                 return;
             }
-            let confirmed = self.round().await;
+
+            let confirmed = self.confirm_with_quorum().await;
             for reply in callers {
                 let _ = reply.send(confirmed);
             }
         }
     }
 
-    async fn round(&self) -> Option<Vote> {
+    /// Asks the other voters whether they still hold this leader's vote. Returns the vote as soon
+    /// as a quorum does.
+    async fn confirm_with_quorum(&self) -> Option<Vote> {
         let vote = self.log.leading()?;
+        let request = encode(&Request::Confirm(vote), &[]).ok()?;
+
+        // Half of each set of voters makes a majority with this member. Only that many are asked at
+        // first, and those that have responded recently are preferred.
         let mut voters = Voters::known_to(&self.raft);
         voters.others.sort_by_key(|peer| !self.last_contact.within(peer.number, RECENT));
-        let peers = &voters.others;
-        let mut granted = BTreeSet::from([vote.leader_id.node_id]);
-        let request = encode(&Request::Confirm(vote), &[]).ok()?;
-        let first_batch =
-            voters.sets.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
-        let (first_batch, mut others) = peers.split_at(first_batch);
+        let needed: usize = voters.sets.iter().map(|set| set.len() / 2).sum();
+        let (preferred, mut not_asked) = voters.others.split_at(needed.min(voters.others.len()));
         let mut responses: FuturesUnordered<_> =
-            first_batch.iter().map(|peer| self.holds_vote(peer, &request)).collect();
+            preferred.iter().map(|peer| self.holds_vote(peer, &request)).collect();
+
+        let mut granted = BTreeSet::from([vote.leader_id.node_id]);
         let mut fallback_delay = std::pin::pin!(tokio::time::sleep(FALLBACK_DELAY));
         while !voters.is_quorum(&granted) {
-            let response = tokio::select! {
+            let confirmed_by = tokio::select! {
                 Some(response) = responses.next() => response,
-                () = &mut fallback_delay, if !others.is_empty() => None,
+                () = &mut fallback_delay, if !not_asked.is_empty() => None,
                 else => return None,
             };
-            if response.is_none() {
-                let all = std::mem::take(&mut others).iter();
-                responses.extend(all.map(|peer| self.holds_vote(peer, &request)));
+
+            if let Some(voter) = confirmed_by {
+                granted.insert(voter);
+            } else {
+                // A voter has refused, failed or is slow, so the quorum may need any of the rest.
+                for peer in std::mem::take(&mut not_asked) {
+                    responses.push(self.holds_vote(peer, &request));
+                }
             }
-            granted.extend(response);
         }
         Some(vote)
     }

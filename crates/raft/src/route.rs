@@ -43,9 +43,11 @@ pub enum Leader {
 }
 
 impl Route<'_> {
+    /// Commits a transaction through the leader, and waits for an election if there is none.
     pub async fn commit(&self, mut proposal: Proposal) -> Result<Revision, CommitError> {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         let mut updates = self.raft.server_metrics();
+
         loop {
             // Reset before the lookup, so that no election is missed.
             updates.mark_unchanged();
@@ -61,12 +63,15 @@ impl Route<'_> {
                 }
                 Leader::Unknown => {}
             }
+
+            // The transaction has certainly had no effect, so a retry cannot apply it twice.
             if let Some(why) = self.pipeline.failure() {
                 return Err(CommitError::Unknown(why));
             }
             if Instant::now() >= deadline {
                 return Err(CommitError::NoLeader);
             }
+
             let election = async {
                 // A stopped store sends no more updates.
                 if updates.changed().await.is_err() {
@@ -84,12 +89,10 @@ impl Route<'_> {
         match current.current_leader {
             None => Leader::Unknown,
             Some(number) if number == current.id => Leader::Local,
-            Some(number) => {
-                let node = current.membership_config.membership().get_node(&number);
-                node.map_or(Leader::Unknown, |node| {
-                    Leader::Remote(Peer { number, address: node.addr.clone() })
-                })
-            }
+            Some(number) => match current.membership_config.membership().get_node(&number) {
+                Some(node) => Leader::Remote(Peer { number, address: node.addr.clone() }),
+                None => Leader::Unknown,
+            },
         }
     }
 
@@ -103,16 +106,20 @@ impl Route<'_> {
             Ok(message) => message,
             Err(error) => return Some(Err(CommitError::Unknown(error.to_string()))),
         };
-        match self.peers.call(peer, message, COMMIT_TIMEOUT).await {
-            Err(CallError::NotSent(_)) => None,
-            Err(CallError::NoResponse(why)) => Some(Err(CommitError::Unknown(why))),
-            Ok(response) => match decode::<CommitResponse>(&response) {
-                Err(error) => Some(Err(CommitError::Unknown(error.to_string()))),
-                Ok((CommitResponse::NotLeader, _)) => None,
-                Ok((CommitResponse::Done { outcome, revision }, _)) => {
-                    Some(self.wait_applied(outcome, revision).await)
-                }
-            },
+
+        let response = match self.peers.call(peer, message, COMMIT_TIMEOUT).await {
+            Ok(response) => response,
+            Err(CallError::NotSent(_)) => return None,
+            // The leader may have committed it, so it must not be sent again.
+            Err(CallError::NoResponse(why)) => return Some(Err(CommitError::Unknown(why))),
+        };
+
+        match decode::<CommitResponse>(&response) {
+            Err(error) => Some(Err(CommitError::Unknown(error.to_string()))),
+            Ok((CommitResponse::NotLeader, _)) => None,
+            Ok((CommitResponse::Done { outcome, revision }, _)) => {
+                Some(self.wait_applied(outcome, revision).await)
+            }
         }
     }
 
@@ -124,14 +131,12 @@ impl Route<'_> {
         revision: Revision,
     ) -> Result<Revision, CommitError> {
         let reached = self.shared.hub.reached(revision);
-        let applied = tokio::time::timeout(COMMIT_TIMEOUT, reached).await;
-        match (outcome, applied) {
-            (Ok(committed), Ok(true)) => Ok(committed),
-            (Ok(_), _) => {
-                let why = "it was committed, but this node has not applied it yet";
-                Err(CommitError::Unknown(why.to_owned()))
-            }
-            (refused, _) => refused,
+        let applied = tokio::time::timeout(COMMIT_TIMEOUT, reached).await.unwrap_or(false);
+
+        if outcome.is_ok() && !applied {
+            let why = "it was committed, but this node has not applied it yet";
+            return Err(CommitError::Unknown(why.to_owned()));
         }
+        outcome
     }
 }
