@@ -75,7 +75,8 @@ impl Elections {
         let voters = Voters::known_to(&self.raft);
         let uses_pre_vote = self.is_supported() && !voters.others.is_empty();
         self.raft.runtime_config().elect(!uses_pre_vote);
-        (uses_pre_vote && voters.includes_self).then_some(voters)
+
+        if uses_pre_vote && voters.includes_self { Some(voters) } else { None }
     }
 
     /// Whether every member knows the requests of this module.
@@ -92,6 +93,7 @@ impl Elections {
         } else {
             self.leadership.followed_at().elapsed() < self.lease()
         };
+
         !has_leader && candidate_log >= self.log.last_log_id()
     }
 
@@ -150,17 +152,18 @@ impl Elections {
 
     async fn resign(&self) {
         warn!("the store's disk is full; handing leadership to another voter");
-        let patience = self.lease() * RESIGNATION_TIMEOUT;
+        let successor_timeout = self.lease() * RESIGNATION_TIMEOUT;
         let mut metrics = self.raft.server_metrics();
 
         self.leadership.set_resigning(true);
         let deposed = metrics.wait_for(|metrics| metrics.current_leader != Some(metrics.id));
-        let has_timed_out = timeout(patience, deposed).await.is_err();
+        let has_timed_out = timeout(successor_timeout, deposed).await.is_err();
         self.leadership.set_resigning(false);
 
         // The others may lack entries, which they must receive before the next attempt.
         if has_timed_out {
-            sleep(patience).await;
+            warn!("no other voter has taken over; this member stays the leader");
+            sleep(successor_timeout).await;
         }
     }
 

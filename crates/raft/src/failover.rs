@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use openraft::BasicNode;
 use openraft::metrics::RaftServerMetrics;
+use tracing::info;
 
 use crate::peers::{Peer, Peers};
 use crate::types::Raft;
@@ -27,15 +28,17 @@ pub async fn take_over_leadership(raft: Raft, peers: Arc<dyn Peers>) {
     loop {
         let leader = other_leader(&updates.borrow_and_update());
         let exited = async {
-            match &leader {
-                Some(leader) => peers.exited(leader).await,
-                None => std::future::pending().await,
-            }
+            let Some(leader) = &leader else { return std::future::pending::<&Peer>().await };
+            peers.exited(leader).await;
+            leader
         };
+
         tokio::select! {
             changed = updates.changed() => if changed.is_err() { return },
-            () = exited => {
-                campaign(&raft, leader.as_ref()).await;
+            previous = exited => {
+                info!(peer = %previous, "the leader's process has exited");
+                campaign(&raft, previous).await;
+
                 // Wait for the outcome, which shows as a change of the metrics.
                 if updates.changed().await.is_err() {
                     return;
@@ -51,23 +54,26 @@ fn other_leader(current: &ServerMetrics) -> Option<Peer> {
     Some(Peer { number, address: node.addr.clone() })
 }
 
-async fn campaign(raft: &Raft, previous: Option<&Peer>) {
-    let previous = previous.map(|peer| peer.number);
-    for election in 0..ELECTIONS {
-        let (leader, position, voters) = {
-            let metrics = raft.server_metrics();
-            let current = metrics.borrow();
-            let voters: Vec<u64> = current.membership_config.membership().voter_ids().collect();
-            let position = voters.iter().position(|voter| *voter == current.id);
-            (current.current_leader, position, voters.len())
-        };
-        let Some(position) = position.filter(|_| leader.is_none() || leader == previous) else {
+/// Starts elections until another leader than `previous` is known, or the attempts are used up.
+async fn campaign(raft: &Raft, previous: &Peer) {
+    for attempt in 0..ELECTIONS {
+        let metrics = raft.server_metrics().borrow().clone();
+        let has_new_leader = metrics.current_leader.is_some_and(|leader| leader != previous.number);
+        if has_new_leader {
             return;
-        };
+        }
+
+        // A learner does not campaign.
+        let voters: Vec<u64> = metrics.membership_config.membership().voter_ids().collect();
+        let Some(position) = voters.iter().position(|voter| *voter == metrics.id) else { return };
+
+        info!(attempt = attempt + 1, "starting an early election");
         if raft.trigger().elect().await.is_err() {
             return;
         }
-        let slots = u32::try_from(1 + (position + election) % voters).unwrap_or(1);
+
+        // Each voter waits for a different time, so that they retry one at a time.
+        let slots = u32::try_from(1 + (position + attempt) % voters.len()).unwrap_or(1);
         tokio::time::sleep(ELECTION_DELAY * slots).await;
     }
 }

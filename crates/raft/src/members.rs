@@ -52,11 +52,13 @@ impl Voters {
         let metrics = raft.metrics();
         let current = metrics.borrow();
         let membership = current.membership_config.membership();
+
         let others = membership.voter_ids().filter(|number| *number != current.id);
         let peer = |number| {
             let node: &BasicNode = membership.get_node(&number)?;
             Some(Peer { number, address: node.addr.clone() })
         };
+
         Self {
             sets: membership.get_joint_config().clone(),
             others: others.filter_map(peer).collect(),
@@ -74,15 +76,19 @@ pub fn leader_view(
     current: &RaftMetrics<u64, BasicNode>,
     last_contact: &LastContact,
 ) -> Option<Vec<Member>> {
-    let confirmed =
-        current.replication.as_ref().filter(|_| current.state == ServerState::Leader)?;
+    if current.state != ServerState::Leader {
+        return None;
+    }
+
+    let replication = current.replication.as_ref()?;
     let membership = current.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
-    let last = current.last_log_index.map_or(0, |index| index + 1);
+    let log_end = current.last_log_index.map_or(0, |index| index + 1);
+
     let member = |(number, node): (&u64, &BasicNode)| {
         let leader = *number == current.id;
-        let confirmed = confirmed.get(number).copied().flatten();
-        let lag = confirmed.map(|id| last.saturating_sub(id.index + 1));
+        let acknowledged = replication.get(number).copied().flatten();
+        let lag = acknowledged.map(|id| log_end.saturating_sub(id.index + 1));
         Member {
             number: *number,
             address: node.addr.clone(),
@@ -99,6 +105,7 @@ pub fn leader_view(
 ///
 /// New members join as learners and become voters once all desired voters have caught up. A member
 /// is removed only after it has stopped voting. So no voter is replaced by one that is not ready.
+/// `joint` says that Raft is in the joint configuration of an unfinished change of the voters.
 pub fn next_step(
     current_members: &[Member],
     joint: bool,
@@ -107,33 +114,39 @@ pub fn next_step(
     let by_number: BTreeMap<u64, &Member> =
         current_members.iter().map(|member| (member.number, member)).collect();
     let node = |address: &String| BasicNode { addr: address.clone() };
+
     // Update addresses first, because new members must be able to reach the existing ones.
-    let moved = |(number, address): &(&u64, &String)| {
-        by_number.get(*number).is_some_and(|known| known.address != **address)
-    };
-    if let Some((number, address)) = wanted.members.iter().find(moved) {
-        return Some(ChangeMembers::SetNodes(BTreeMap::from([(*number, node(address))])));
+    for (number, address) in &wanted.members {
+        if by_number.get(number).is_some_and(|known| known.address != *address) {
+            return Some(ChangeMembers::SetNodes(BTreeMap::from([(*number, node(address))])));
+        }
     }
-    let missing = |(number, _): &(&u64, &String)| !by_number.contains_key(*number);
-    if let Some((number, address)) = wanted.members.iter().find(missing) {
-        return Some(ChangeMembers::AddNodes(BTreeMap::from([(*number, node(address))])));
+
+    for (number, address) in &wanted.members {
+        if !by_number.contains_key(number) {
+            return Some(ChangeMembers::AddNodes(BTreeMap::from([(*number, node(address))])));
+        }
     }
+
     let voters: BTreeSet<u64> =
         current_members.iter().filter(|member| member.voter).map(|member| member.number).collect();
-    let ready = |number: &u64| {
-        let member = by_number.get(number);
-        member.is_some_and(|member| {
-            member.voter
-                || (member.reachable && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG))
-        })
-    };
-    if (joint || voters != wanted.voters) && !wanted.voters.is_empty() {
-        let all = wanted.voters.iter().all(ready);
-        return all.then(|| ChangeMembers::ReplaceAllVoters(wanted.voters.clone()));
+    let must_change_voters = joint || voters != wanted.voters;
+    if must_change_voters && !wanted.voters.is_empty() {
+        let is_ready = |number: &u64| by_number.get(number).copied().is_some_and(is_ready_to_vote);
+        if !wanted.voters.iter().all(is_ready) {
+            return None;
+        }
+        return Some(ChangeMembers::ReplaceAllVoters(wanted.voters.clone()));
     }
+
     let removed: BTreeSet<u64> =
         by_number.keys().filter(|number| !wanted.members.contains_key(number)).copied().collect();
-    (!removed.is_empty()).then_some(ChangeMembers::RemoveNodes(removed))
+    if removed.is_empty() { None } else { Some(ChangeMembers::RemoveNodes(removed)) }
+}
+
+fn is_ready_to_vote(member: &Member) -> bool {
+    let has_caught_up = member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG);
+    member.voter || (member.reachable && has_caught_up)
 }
 
 /// Applies the next membership change, if one is due; returns whether it did.
@@ -150,7 +163,12 @@ pub async fn step(
             .and_then(|current_members| next_step(&current_members, joint, wanted))
     };
     let Some(change) = change else { return Ok(false) };
-    raft.change_membership(change, true).await.map_err(|error| error.to_string())?;
+
+    // A former voter keeps its replica until a later step removes it.
+    let retain_as_learners = true;
+    let changed = raft.change_membership(change.clone(), retain_as_learners).await;
+    changed.map_err(|error| error.to_string())?;
+    tracing::info!(?change, "changed the Raft membership");
     Ok(true)
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use novacron_store::{CommitError, Revision, Selection, Snapshot, Store, Txn, Watch};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -33,7 +33,7 @@ use crate::route::{Leader, Route};
 use crate::snapshot::{self, Loaded, SNAPSHOT};
 use crate::snapshot_receive::Incoming;
 use crate::space::Space;
-use crate::types::{Proposal, Raft};
+use crate::types::{Proposal, Raft, TypeConfig};
 use crate::{OpenError, Options};
 
 /// Timeout for a member to apply committed entries.
@@ -91,25 +91,31 @@ impl RaftStore {
         Self::open_on(Arc::new(disk), options, peers).await
     }
 
-    /// Like [`RaftStore::open_member`], on any disk.
+    /// Recovers the store on any disk, and starts Raft and the background tasks. See
+    /// [`RaftStore::open_member`] for when it is ready.
     pub async fn open_on(
         disk: Arc<dyn Disk>,
         options: Options,
         peers: Arc<dyn Peers>,
     ) -> Result<Arc<Self>, OpenError> {
-        let (recovered, loaded, space) = {
-            let (disk, options) = (disk.clone(), options.clone());
-            blocking(move || read(&disk, &options)).await?
+        let io_error = |error| OpenError::io(disk.path(""), error);
+        let OnDisk { recovered, loaded, space } = {
+            let disk = disk.clone();
+            let options = options.clone();
+            blocking(move || load(&disk, &options)).await?
         };
-        let io = |error| OpenError::io(disk.path(""), error);
+
+        // The pipeline exists before the log's writer, so that a failed write can close it.
         let pipeline = Pipeline::new();
         let on_failure = fail_pipeline(&pipeline);
         let (writer, index, log_thread) =
-            Writer::start(disk.clone(), space.clone(), recovered, on_failure).map_err(io)?;
+            Writer::start(disk.clone(), space.clone(), recovered, on_failure).map_err(io_error)?;
         let log = Log::new(disk.clone(), index, writer);
         let durable = log.durable();
+
         let (machine, shared) =
             Machine::new(disk.clone(), space.clone(), &options, loaded, durable.clone());
+
         let last_contact = Arc::<LastContact>::default();
         let remote_waiters = Arc::<RemoteWaiters>::default();
         let leadership = Arc::new(Leadership::new());
@@ -120,10 +126,12 @@ impl RaftStore {
             log: durable.clone(),
             leadership: leadership.clone(),
         };
-        let raft =
-            start(&options, network, log.with_purge_limit(machine.purge_limit()), machine).await?;
+
+        let log = log.with_purge_limit(machine.purge_limit());
+        let raft = start_raft(&options, network, log, machine).await?;
         pipeline.start(raft.clone());
-        let space_thread = space.start_maintenance().map_err(io)?;
+        let space_thread = space.start_maintenance().map_err(io_error)?;
+
         let leader = watch::Sender::new(None);
         let elections = Arc::new(Elections {
             raft: raft.clone(),
@@ -142,6 +150,7 @@ impl RaftStore {
             tokio::spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
             tokio::spawn(elections.clone().run()).abort_handle(),
         ];
+
         let threads = Mutex::new(log_thread.into_iter().chain(space_thread).collect());
         let reads = Reads::new(raft.clone(), durable.clone(), peers.clone(), last_contact.clone());
         Ok(Arc::new(Self {
@@ -166,10 +175,13 @@ impl RaftStore {
     pub async fn shutdown(&self) {
         self.pipeline.drain("the store is shutting down").await;
         self.shared.stop().await;
+
         // The result only says how openraft's task ended; it stops either way.
         let _ = self.raft.shutdown().await;
         self.shared.space.stop();
         self.shared.hub.close();
+
+        // No thread may still write when the directory is unlocked for another process.
         let threads = std::mem::take(&mut *self.threads.lock());
         let joined = tokio::task::spawn_blocking(move || {
             threads.into_iter().try_for_each(JoinHandle::join).is_ok()
@@ -202,35 +214,11 @@ impl RaftStore {
     pub async fn handle_request(&self, request: &[u8]) -> std::io::Result<Vec<u8>> {
         let (request, body) = decode::<Request>(request)?;
         match request {
-            Request::Append(rpc) => {
-                let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                let response: message::AppendResponse = self.raft.append_entries(rpc).await;
-                if !matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-                    self.elections.leadership.record_leader_message();
-                }
-                if let Some(last) = last {
-                    // This member may have appended these entries as leader, and not synced them
-                    // yet.
-                    self.log.wait_durable(last.index).await?;
-                }
-                encode(&response, &[])
-            }
-            Request::Vote(rpc) => {
-                let response: message::VoteReply = self.raft.vote(rpc).await;
-                if response.as_ref().is_ok_and(|response| response.vote_granted) {
-                    self.elections.leadership.record_vote();
-                }
-                encode(&response, &[])
-            }
-            Request::Snapshot(part) => {
-                let (incoming, raft) = (self.incoming.clone(), self.raft.clone());
-                let (disk, body) = (self.shared.disk.clone(), body.to_vec());
-                // Use a separate task, because the sender may disconnect during the installation.
-                let received =
-                    tokio::spawn(async move { incoming.receive(&raft, &disk, part, body).await });
-                encode(&received.await.map_err(std::io::Error::other)?, &[])
-            }
+            Request::Append(rpc) => encode(&self.handle_append(rpc).await?, &[]),
+            Request::Vote(rpc) => encode(&self.handle_vote(rpc).await, &[]),
+            Request::Snapshot(part) => encode(&self.handle_snapshot_part(part, body).await?, &[]),
             Request::Commit(proposal) => {
+                // The sender waits to apply this commit, so its notification must not be deferred.
                 let _waiter = self.remote_waiters.wait();
                 encode(&self.commit_locally(proposal.txn).await, &[])
             }
@@ -254,6 +242,52 @@ impl RaftStore {
         }
     }
 
+    /// Appends a leader's entries, and responds only once they are durable.
+    async fn handle_append(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+    ) -> std::io::Result<message::AppendResponse> {
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let response = self.raft.append_entries(rpc).await;
+
+        // A deposed leader's messages must not delay an election.
+        if !matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
+            self.elections.leadership.record_leader_message();
+        }
+
+        // This member may have appended these entries as leader, and not synced them yet.
+        if let Some(last) = last {
+            self.log.wait_durable(last.index).await?;
+        }
+        Ok(response)
+    }
+
+    async fn handle_vote(&self, rpc: VoteRequest<u64>) -> message::VoteReply {
+        let candidate = rpc.vote.leader_id;
+        let response = self.raft.vote(rpc).await?;
+
+        if response.vote_granted {
+            self.elections.leadership.record_vote();
+            tracing::debug!(member = candidate.node_id, term = candidate.term, "granted a vote");
+        }
+        Ok(response)
+    }
+
+    async fn handle_snapshot_part(
+        &self,
+        part: message::SnapshotPart,
+        body: &[u8],
+    ) -> std::io::Result<message::PartResponse> {
+        let incoming = self.incoming.clone();
+        let raft = self.raft.clone();
+        let disk = self.shared.disk.clone();
+        let body = body.to_vec();
+
+        // Use a separate task, because the sender may disconnect during the installation.
+        let task = tokio::spawn(async move { incoming.receive(&raft, &disk, part, body).await });
+        task.await.map_err(std::io::Error::other)
+    }
+
     /// Commits only as the leader and never forwards, because a deposed leader must not make
     /// decisions. Returns `None` if this member is not the leader.
     pub async fn commit_leading(&self, txn: Txn) -> Option<Result<Revision, CommitError>> {
@@ -268,14 +302,16 @@ impl RaftStore {
             let revision = self.shared.state().revision();
             CommitResponse::Done { outcome, revision }
         };
-        if let Err(refused) = self.admit(&txn) {
+        if let Err(refused) = self.check_space(&txn) {
             return done(Err(refused));
         }
+
         // A received transaction has no serialised form yet, and the size limits apply to that.
         let proposal = match Proposal::new(txn) {
             Ok(proposal) => proposal,
             Err(error) => return done(Err(CommitError::Unknown(error.to_string()))),
         };
+
         match self.pipeline.commit(proposal).await {
             batch::CommitResult::Done(outcome) => done(outcome),
             batch::CommitResult::NotLeader(_) => CommitResponse::NotLeader,
@@ -317,13 +353,16 @@ impl RaftStore {
         if member.number == self.number() {
             return self.shared.space.is_full();
         }
+
         let peer = Peer { number: member.number, address: member.address.clone() };
         let can_ask = member.reachable && self.elections.is_supported();
         can_ask && self.elections.is_full(&peer).await == Some(true)
     }
 
     async fn probe_members(&self) -> Vec<Member> {
-        let (own, voters) = (self.number(), self.known_voters());
+        let own = self.number();
+        let voters = self.known_voters();
+
         let probes = self.known_members().into_iter().map(|peer| {
             let voter = voters.contains(&peer.number);
             async move {
@@ -395,6 +434,7 @@ impl RaftStore {
             Leader::Remote(peer) => self.read_index_of(&peer).await,
         };
         let Some(index) = index else { return false };
+
         if self.shared.applied().map(|applied| applied.index) >= index {
             return true;
         }
@@ -418,14 +458,17 @@ impl RaftStore {
     async fn read_index(&self) -> message::ReadIndexResponse {
         let vote = self.reads.confirm().await?;
         self.elections.leadership.record_confirmation();
-        let applied = self.shared.applied();
-        if let Some(applied) = applied.filter(|applied| applied.leader_id == vote.leader_id) {
+
+        if let Some(applied) = self.shared.applied()
+            && applied.leader_id == vote.leader_id
+        {
             // Other members may have applied and served entries that are still pending here.
             return Some(Some(applied.index.max(self.log.announced_commit())));
         }
+
         // A new leader may not have applied its predecessors' commits yet.
-        let confirmed = self.raft.get_read_log_id().await.ok()?;
-        Some(confirmed.0.map(|id| id.index))
+        let (read_log_id, _applied) = self.raft.get_read_log_id().await.ok()?;
+        Some(read_log_id.map(|id| id.index))
     }
 
     async fn read_index_of(&self, leader: &Peer) -> message::ReadIndexResponse {
@@ -449,12 +492,12 @@ impl RaftStore {
         }
     }
 
-    fn admit(&self, txn: &Txn) -> Result<(), CommitError> {
+    /// Refuses a transaction on a full disk, unless it only frees space and the reserve can hold
+    /// it.
+    fn check_space(&self, txn: &Txn) -> Result<(), CommitError> {
         let space = &self.shared.space;
-        if space.is_full() && !(txn.only_frees() && space.can_free()) {
-            return Err(CommitError::StorageFull);
-        }
-        Ok(())
+        let fits = !space.is_full() || (txn.only_frees() && space.can_free());
+        if fits { Ok(()) } else { Err(CommitError::StorageFull) }
     }
 }
 
@@ -475,9 +518,10 @@ impl Store for RaftStore {
 
     fn commit(&self, txn: Txn) -> BoxFuture<'_, Result<Revision, CommitError>> {
         async move {
-            self.admit(&txn)?;
+            self.check_space(&txn)?;
             let proposal = Proposal::new(txn);
             let proposal = proposal.map_err(|error| CommitError::Unknown(error.to_string()))?;
+
             let span = novacron_trace::Span::child("raft: commit");
             span.finish(self.route().commit(proposal).await)
         }
@@ -496,13 +540,19 @@ fn fail_pipeline(pipeline: &Arc<Pipeline>) -> impl Fn(&str) + Send + Sync + 'sta
     }
 }
 
-/// Loads the log and the snapshot from disk.
-fn read(
-    disk: &Arc<dyn Disk>,
-    options: &Options,
-) -> Result<(Recovered, Option<Loaded>, Arc<Space>), OpenError> {
+/// The log, snapshot and reserve of a store that has not started yet.
+struct OnDisk {
+    recovered: Recovered,
+    loaded: Option<Loaded>,
+    space: Arc<Space>,
+}
+
+/// Loads the log and the snapshot, checks that they fit together, and converts an older format.
+fn load(disk: &Arc<dyn Disk>, options: &Options) -> Result<OnDisk, OpenError> {
     let mut recovered = recover(&**disk, options, snapshot::exists(&**disk))?;
     let loaded = snapshot::read(&**disk, SNAPSHOT)?;
+
+    // The effects of purged entries exist only in the snapshot, so it must cover them all.
     let snapshot_at = loaded.as_ref().and_then(|loaded| loaded.meta.last_log_id);
     if snapshot_at < recovered.index.purged() {
         return Err(match loaded {
@@ -514,17 +564,20 @@ fn read(
             },
         });
     }
+
     let space = Space::open(disk.clone(), options);
     let space = space.map_err(|error| OpenError::io(disk.path(""), error))?;
+
+    // This comes last, so that the older version can still open a store that is refused above.
     if recovered.meta.is_old() {
         let converted = recovered.meta.convert(&**disk);
         converted.map_err(|error| OpenError::io(disk.path(META), error))?;
     }
-    Ok((recovered, loaded, space))
+    Ok(OnDisk { recovered, loaded, space })
 }
 
 /// Starts openraft. A single voter is the leader and has applied its log when this returns.
-async fn start(
+async fn start_raft(
     options: &Options,
     network: Network,
     log: Log,
@@ -535,16 +588,22 @@ async fn start(
     let last = log.last_log_id();
     let raft = Raft::new(options.node, Arc::new(config), network, log, machine).await;
     let raft = raft.map_err(|error| failed(&error))?;
+
     let initialized = raft.is_initialized().await.map_err(|error| failed(&error))?;
     if !initialized && options.bootstrap {
         let members = BTreeMap::from([(options.node, BasicNode::default())]);
         raft.initialize(members).await.map_err(|error| failed(&error))?;
+        tracing::info!(member = options.node, "initialized Raft as the only voter");
     } else if is_only_voter(&raft) {
+        // A member never leads again in a term that it led before its restart.
         raft.trigger().elect().await.map_err(|error| failed(&error))?;
     }
+
+    // Any other member needs its peers for an election, and they may be down.
     if !is_only_voter(&raft) {
         return Ok(raft);
     }
+
     let waiting = raft.wait(None);
     let ready = waiting.metrics(
         |current| {
@@ -583,12 +642,22 @@ fn config(options: &Options) -> Config {
 async fn publish_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Durable) {
     let mut changes = raft.server_metrics();
     loop {
-        let (current, voters) = {
-            let metrics = changes.borrow_and_update();
-            (metrics.current_leader, metrics.membership_config.membership().voter_ids().count())
-        };
-        log.has_others(voters > 1);
-        leader.send_if_modified(|known| std::mem::replace(known, current) != current);
+        let metrics = changes.borrow_and_update().clone();
+        let voters = metrics.membership_config.membership().voter_ids().count();
+        log.set_has_others(voters > 1);
+
+        let current = metrics.current_leader;
+        let has_changed =
+            leader.send_if_modified(|known| std::mem::replace(known, current) != current);
+        if has_changed {
+            let term = metrics.vote.leader_id.term;
+            if let Some(member) = current {
+                tracing::info!(member, term, is_local = member == metrics.id, "new Raft leader");
+            } else {
+                tracing::info!(term, "no Raft leader is known");
+            }
+        }
+
         if changes.changed().await.is_err() {
             return;
         }

@@ -5,12 +5,12 @@
 //! crash could undo something already visible: applying the entry, telling another member that it
 //! is committed, and acknowledging it to another leader.
 
-use parking_lot::Mutex;
-
 use std::io;
 use std::sync::Arc;
 
-use super::index::{Index};
+use parking_lot::Mutex;
+
+use super::index::Index;
 use crate::types::{LogId, Vote};
 
 /// A handle to the log's durability state; clones share it.
@@ -52,7 +52,10 @@ impl Durable {
     /// The vote under which this member believes it is the leader.
     pub fn leading(&self) -> Option<Vote> {
         let log = self.0.lock();
-        log.leading().filter(|_| log.failure().is_none())
+        if log.failure().is_some() {
+            return None;
+        }
+        log.leading()
     }
 
     /// Waits until the log has failed and can no longer be written.
@@ -61,7 +64,7 @@ impl Durable {
     }
 
     /// Sets whether there are other voters; a single voter has no peer to write in parallel with.
-    pub fn has_others(&self, others: bool) {
+    pub fn set_has_others(&self, others: bool) {
         self.0.lock().has_others = others;
     }
 
