@@ -23,7 +23,12 @@ pub async fn accept_cleartext(
     let consents = trusts(&tls.get_ref().0.socket);
     tls.write_u8(consents.into()).await?;
     tls.flush().await?;
-    Ok(consents.then(|| tls.into_inner().0.socket))
+
+    if !consents {
+        return Ok(None);
+    }
+    let (stream, _session) = tls.into_inner();
+    Ok(Some(stream.socket))
 }
 
 /// `None` if the server refuses.
@@ -31,7 +36,9 @@ pub(super) async fn connect(mut pipe: TokioIo<Upgraded>) -> io::Result<Option<Tc
     if pipe.read_u8().await? == 0 {
         return Ok(None);
     }
-    Ok(Some(into_tls::<client::TlsStream<TcpStream>>(pipe)?.into_inner().0))
+
+    let (socket, _session) = into_tls::<client::TlsStream<TcpStream>>(pipe)?.into_inner();
+    Ok(Some(socket))
 }
 
 fn into_tls<T: AsyncRead + AsyncWrite + Unpin + 'static>(pipe: TokioIo<Upgraded>) -> io::Result<T> {

@@ -36,7 +36,7 @@ use super::{Body, BoxError, PIPE, Service, full};
 use crate::peers::{CallError, Peer, Peers};
 
 /// Timeout for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The keep-alive ping interval of an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// The connection is closed if a ping gets no response within this time.
@@ -60,7 +60,7 @@ pub struct PeerConnections {
     tls: TlsConnector,
     calls: TlsConnector,
     pipes: TlsConnector,
-    open: Mutex<BTreeMap<u64, CachedConnection<SendRequest<Body>>>>,
+    http_connections: Mutex<BTreeMap<u64, CachedConnection<SendRequest<Body>>>>,
     rpc_connections: Mutex<BTreeMap<u64, CachedConnection<RpcConnection>>>,
     /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
@@ -81,19 +81,18 @@ impl PeerConnections {
         let with_alpn = |protocol: &[u8]| {
             let mut tls = tls.clone();
             tls.alpn_protocols = vec![protocol.to_vec()];
-            tls
+            TlsConnector::from(Arc::new(tls))
         };
-        let all = [with_alpn(rpc::PROTOCOL), with_alpn(PIPE), tls];
-        let [calls, pipes, tls] = all.map(|tls| TlsConnector::from(Arc::new(tls)));
-        let (open, rpc_connections, connecting) =
-            (Mutex::default(), Mutex::default(), Mutex::default());
+        let calls = with_alpn(rpc::PROTOCOL);
+        let pipes = with_alpn(PIPE);
+
         Self {
-            tls,
+            tls: TlsConnector::from(Arc::new(tls)),
             calls,
             pipes,
-            open,
-            rpc_connections,
-            connecting,
+            http_connections: Mutex::default(),
+            rpc_connections: Mutex::default(),
+            connecting: Mutex::default(),
             redirects: Redirects::default(),
             fallback: Fallback::default(),
         }
@@ -109,7 +108,7 @@ impl PeerConnections {
         self.fallback.set_lookup(second_address);
     }
 
-    fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
+    fn connect_lock(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
         let mut connecting = self.connecting.lock();
         connecting.entry(to.number).or_default().clone()
     }
@@ -142,8 +141,10 @@ impl PeerConnections {
         request: Request<Body>,
     ) -> Result<Response<Incoming>, CallError> {
         let mut sender = self.http_connection(to).await.map_err(|error| not_sent(to, &error))?;
+
         let sent = sender.try_send_request(request).await;
         sent.map_err(|mut refused| {
+            // Hyper returns the request only if it has sent none of it.
             if refused.take_message().is_some() {
                 not_sent(to, refused.error())
             } else {
@@ -156,10 +157,11 @@ impl PeerConnections {
     /// cannot delay Raft traffic.
     pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
         let opened = async {
-            let mut sender =
-                connect(&self.tls, &self.redirects.address(to), member_name(to.number)).await?;
-            let stream =
-                upgraded(sender.send_request(connect_request(to, service)?).await?).await?;
+            let address = self.redirects.address(to);
+            let mut sender = connect_http2(&self.tls, &address, member_name(to.number)).await?;
+
+            let response = sender.send_request(connect_request(to, service)?).await?;
+            let stream = upgrade_response(response).await?;
             Ok(Tunnel { stream, _connection: sender })
         };
         opened.await.map_err(|error: BoxError| not_sent(to, &error))
@@ -169,14 +171,16 @@ impl PeerConnections {
     /// caller must detect a dead peer by other means.
     pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
         let opened = async {
-            let mut stream =
-                connect_tls(&self.pipes, &self.redirects.address(to), member_name(to.number))
-                    .await?;
+            let address = self.redirects.address(to);
+            let mut stream = connect_tls(&self.pipes, &address, member_name(to.number)).await?;
             stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
+
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             // The task ends with the response.
             tokio::spawn(connection.with_upgrades());
-            upgraded(sender.send_request(connect_request(to, service)?).await?).await
+
+            let response = sender.send_request(connect_request(to, service)?).await?;
+            upgrade_response(response).await
         };
         opened.await.map_err(|error| not_sent(to, &error))
     }
@@ -198,16 +202,21 @@ impl PeerConnections {
         let name = member_name(to.number);
         let request = Request::get(format!("https://{name}{path}")).body(full(Bytes::new()));
         let request = request.map_err(|error| not_sent(to, &error))?;
-        let connected = connect(&self.tls, &self.redirects.address(to), name).await;
+
+        let connected = connect_http2(&self.tls, &self.redirects.address(to), name).await;
         let mut sender = connected.map_err(|error| not_sent(to, &error))?;
         let response = sender.send_request(request).await;
         let response = response.map_err(|error| not_sent(to, &error))?;
+
         let status = response.status();
         if !status.is_success() {
-            let why = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
-            let why = why.map(|why| String::from_utf8_lossy(&why.to_bytes()).into_owned());
-            return Err(CallError::NoResponse(why.unwrap_or_else(|_| status.to_string())));
+            let why = match Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await {
+                Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+                Err(_) => status.to_string(),
+            };
+            return Err(CallError::NoResponse(why));
         }
+
         let pieces = response.into_body().into_data_stream().map(move |piece| {
             // The connection stays open only while its sender exists.
             let _open = &sender;
@@ -217,33 +226,37 @@ impl PeerConnections {
     }
 
     async fn http_connection(&self, to: &Peer) -> io::Result<SendRequest<Body>> {
-        if let Some(mut known) = find(&self.open, to)
+        if let Some(mut known) = find_cached(&self.http_connections, to)
             && known.ready().await.is_ok()
         {
             return Ok(known);
         }
+
         let sender =
-            connect(&self.tls, &self.redirects.address(to), member_name(to.number)).await?;
-        cache(&self.open, to, sender.clone());
+            connect_http2(&self.tls, &self.redirects.address(to), member_name(to.number)).await?;
+        cache(&self.http_connections, to, sender.clone());
         Ok(sender)
     }
 
     async fn rpc_connection(&self, to: &Peer) -> io::Result<RpcConnection> {
         let known = || {
-            find(&self.rpc_connections, to).filter(|connection| !connection.closed.is_cancelled())
+            find_cached(&self.rpc_connections, to)
+                .filter(|connection| !connection.closed.is_cancelled())
         };
         if let Some(known) = known() {
             return Ok(known);
         }
+
         // Concurrent callers wait for this connection attempt.
-        let connecting = self.connecting(to);
+        let connecting = self.connect_lock(to);
         let _connecting = connecting.lock().await;
         if let Some(known) = known() {
             return Ok(known);
         }
-        let connection = RpcConnection::new(
-            connect_tls(&self.calls, &self.redirects.address(to), member_name(to.number)).await?,
-        );
+
+        let address = self.redirects.address(to);
+        let stream = connect_tls(&self.calls, &address, member_name(to.number)).await?;
+        let connection = RpcConnection::new(stream);
         cache(&self.rpc_connections, to, connection.clone());
         Ok(connection)
     }
@@ -266,6 +279,7 @@ impl Peers for PeerConnections {
             self.fallback.record_response(to);
             Ok(response)
         };
+
         async move {
             let timed_out = |_| CallError::NoResponse(format!("{to} has not responded in time"));
             tokio::time::timeout(within, call).await.map_err(timed_out)?
@@ -273,7 +287,8 @@ impl Peers for PeerConnections {
         .boxed()
     }
 
-    /// A process has exited if its connection closed and its host now refuses new ones.
+    /// Waits until a member's process has exited: its connection has closed, and its host now
+    /// refuses new ones.
     fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
@@ -285,17 +300,22 @@ impl Peers for PeerConnections {
                     was_connected = true;
                     connection.closed.cancelled().await;
                 }
+
+                // After a lasting connection, probe quickly: the process may be about to exit.
                 if since.elapsed() > RETRY_MAX {
                     backoff.reset();
                 }
-                let address = self.redirects.address(peer);
-                let probe = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
-                let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+
                 // A member that was never reached may have another address, or be behind a
                 // firewall.
-                if was_connected && probe.is_ok_and(|probe| probe.as_ref().is_err_and(refused)) {
+                let address = self.redirects.address(peer);
+                let probe =
+                    tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+                let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+                if was_connected && probe.is_ok_and(|connected| connected.is_err_and(refused)) {
                     return;
                 }
+
                 tokio::time::sleep(backoff.next_delay()).await;
             }
         }
@@ -345,14 +365,17 @@ fn connect_request(to: &Peer, service: Service) -> Result<Request<Body>, BoxErro
     Ok(Request::connect(authority).body(full(Bytes::new()))?)
 }
 
-async fn upgraded(response: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
+async fn upgrade_response(response: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
     if !response.status().is_success() {
         return Err(format!("it responded with {}", response.status()).into());
     }
     Ok(TokioIo::new(hyper::upgrade::on(response).await?))
 }
 
-fn find<T: Clone>(known: &Mutex<BTreeMap<u64, CachedConnection<T>>>, to: &Peer) -> Option<T> {
+fn find_cached<T: Clone>(
+    known: &Mutex<BTreeMap<u64, CachedConnection<T>>>,
+    to: &Peer,
+) -> Option<T> {
     let known = known.lock();
     let cached = known.get(&to.number).filter(|cached| cached.address == to.address);
     cached.map(|cached| cached.connection.clone())
@@ -371,7 +394,7 @@ fn not_sent(to: &Peer, error: &dyn std::fmt::Display) -> CallError {
 pub async fn connect_pinned(address: &str, fingerprint: &str) -> io::Result<SendRequest<Body>> {
     let tls = novacron_pki::pinned(fingerprint).map_err(io::Error::other)?;
     let name = novacron_pki::ANY_MEMBER.to_owned();
-    connect(&TlsConnector::from(Arc::new(tls)), address, name).await
+    connect_http2(&TlsConnector::from(Arc::new(tls)), address, name).await
 }
 
 async fn connect_tls(
@@ -385,11 +408,16 @@ async fn connect_tls(
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
         tls.connect(name, stream).await
     };
-    tokio::time::timeout(CONNECT, connecting).await.map_err(timed_out)?
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(timed_out)?
 }
 
-async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<SendRequest<Body>> {
+async fn connect_http2(
+    tls: &TlsConnector,
+    address: &str,
+    name: String,
+) -> io::Result<SendRequest<Body>> {
     let stream = connect_tls(tls, address, name).await?;
+
     let connecting = async {
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -402,11 +430,12 @@ async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<
             .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
+
         // The task ends when its senders are dropped, and reports errors through them.
         tokio::spawn(connection);
         Ok(sender)
     };
-    tokio::time::timeout(CONNECT, connecting).await.map_err(timed_out)?
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(timed_out)?
 }
 
 fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {

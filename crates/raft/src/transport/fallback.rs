@@ -41,8 +41,10 @@ impl Fallback {
     pub fn route(&self, peer: &Peer) -> Peer {
         let paths = self.lock();
         let second = paths.get(&peer.number).and_then(|path| path.second.as_ref());
-        let second = second.filter(|(_, since)| since.elapsed() < LIFETIME);
-        let address = second.map_or(&peer.address, |(address, _)| address).clone();
+        let address = match second {
+            Some((address, since)) if since.elapsed() < LIFETIME => address.clone(),
+            _ => peer.address.clone(),
+        };
         Peer { number: peer.number, address }
     }
 
@@ -57,8 +59,13 @@ impl Fallback {
             return current;
         }
 
-        let lookup = self.second_address.get().filter(|_| current == *peer);
-        let second = lookup.and_then(|lookup| lookup(peer.number)).map(|address| (address, now));
+        // The two addresses take turns for as long as the member is silent.
+        tracing::debug!(peer = %current, "a member is silent at this address");
+        let uses_first_address = current == *peer;
+        let second = match self.second_address.get() {
+            Some(lookup) if uses_first_address => lookup(peer.number).map(|address| (address, now)),
+            _ => None,
+        };
         self.lock().insert(peer.number, Path { second, waiting_since: Some(now) });
         self.route(peer)
     }

@@ -26,7 +26,9 @@ impl Redirects {
     /// The address at which to connect to a member.
     pub fn address(&self, peer: &Peer) -> String {
         let known = self.0.lock();
-        let recent = known.get(&peer.number).filter(|(_, since)| since.elapsed() < LIFETIME);
-        recent.map_or(&peer.address, |(address, _)| address).clone()
+        match known.get(&peer.number) {
+            Some((address, since)) if since.elapsed() < LIFETIME => address.clone(),
+            _ => peer.address.clone(),
+        }
     }
 }

@@ -31,9 +31,11 @@ const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// The connection is closed after this many unanswered pings in a row.
 const MISSED_PINGS_MAX: u32 = 3;
 const KEEP_ALIVE_CALL: u32 = 0;
-/// The read buffer grows by `READ` bytes when fewer than `READ_LEAST` are free.
-const READ: usize = 64 << 10;
-const READ_LEAST: usize = 4 << 10;
+const PING: &[u8] = b"";
+const PONG: &[u8] = b"!";
+/// The read buffer grows by `READ_BYTES` bytes when fewer than `FREE_BYTES_MIN` are free.
+const READ_BYTES: usize = 64 << 10;
+const FREE_BYTES_MIN: usize = 4 << 10;
 
 /// Frames that are waiting to be written.
 #[derive(Default)]
@@ -52,6 +54,7 @@ impl Outbox {
         frames.extend(call.to_le_bytes());
         frames.extend(message);
         drop(frames);
+
         self.more.notify_one();
     }
 }
@@ -64,7 +67,7 @@ pub struct RpcConnection {
     /// Cancelled when the connection closes.
     pub closed: CancellationToken,
     /// Closes the connection when the last clone is dropped.
-    _held: Arc<DropGuard>,
+    _close_on_drop: Arc<DropGuard>,
 }
 
 /// Calls that are waiting for a response.
@@ -84,14 +87,17 @@ pub enum Failure {
 impl RpcConnection {
     /// Runs the protocol on a stream until the stream breaks or the last clone is dropped.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        let (outbox, pending) = (Arc::<Outbox>::default(), Arc::<Mutex<PendingCalls>>::default());
-        let (closed, dropped) = (CancellationToken::new(), CancellationToken::new());
+        let outbox = Arc::<Outbox>::default();
+        let pending = Arc::<Mutex<PendingCalls>>::default();
+        let closed = CancellationToken::new();
+        let dropped = CancellationToken::new();
         let connection = Self {
             outbox: outbox.clone(),
             pending: pending.clone(),
             closed: closed.clone(),
-            _held: Arc::new(dropped.clone().drop_guard()),
+            _close_on_drop: Arc::new(dropped.clone().drop_guard()),
         };
+
         tokio::spawn(async move {
             let on_response = |call, response| {
                 if let Some(waiter) = pending.lock().calls.remove(&call) {
@@ -104,6 +110,8 @@ impl RpcConnection {
             if let Some(Err(error)) = result {
                 tracing::debug!(%error, "connection to another member closed");
             }
+
+            // New calls are refused before the pending ones are failed, so none waits forever.
             closed.cancel();
             pending.lock().calls.clear();
         });
@@ -117,16 +125,19 @@ impl RpcConnection {
             if self.closed.is_cancelled() || message.len() > BYTES_MAX {
                 return Err(Failure::NotSent);
             }
+
+            // When the number wraps around, it skips that of the keep-alive.
             pending.last = pending.last.checked_add(1).unwrap_or(KEEP_ALIVE_CALL + 1);
             let call = pending.last;
             pending.calls.insert(call, response);
             self.outbox.put(call, message);
         }
+
         receiver.await.map_err(|_| Failure::NoResponse)
     }
 }
 
-/// The server end. If `response` returns `None`, the connection is closed.
+/// The server end. If `handler` returns `None`, the connection is closed.
 pub async fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
     handler: impl Fn(Bytes) -> BoxFuture<'static, Option<Vec<u8>>>,
@@ -134,7 +145,9 @@ pub async fn serve(
     let outbox = Arc::<Outbox>::default();
     let refused = CancellationToken::new();
     let on_request = |call, message| {
-        let (outbox, refused, handling) = (outbox.clone(), refused.clone(), handler(message));
+        let outbox = outbox.clone();
+        let refused = refused.clone();
+        let handling = handler(message);
         tokio::spawn(async move {
             match handling.await {
                 Some(response) => outbox.put(call, &response),
@@ -142,6 +155,7 @@ pub async fn serve(
             }
         });
     };
+
     let result = refused.run_until_cancelled(run_connection(stream, &outbox, on_request)).await;
     result.unwrap_or_else(|| Err(io::Error::other("a call was refused")))
 }
@@ -168,35 +182,38 @@ async fn write_frames(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io
     }
 }
 
+/// Passes incoming frames to `on_frame` and handles keep-alives, until the stream breaks or the
+/// peer stops answering pings.
 async fn read_frames(
     mut read: impl AsyncRead + Unpin,
     outbox: &Outbox,
     mut on_frame: impl FnMut(u32, Bytes),
 ) -> io::Result<()> {
-    let (mut input, mut missed_pings) = (BytesMut::new(), 0);
+    let mut input = BytesMut::new();
+    let mut missed_pings = 0;
     loop {
-        if input.capacity() - input.len() < READ_LEAST {
-            input.reserve(READ);
+        if input.capacity() - input.len() < FREE_BYTES_MIN {
+            input.reserve(READ_BYTES);
         }
+
         match tokio::time::timeout(PING_INTERVAL, read.read_buf(&mut input)).await {
             Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(received) => {
-                received?;
-                missed_pings = 0;
-            }
-            Err(_) if missed_pings == MISSED_PINGS_MAX => {
+            Ok(Ok(_)) => missed_pings = 0,
+            Ok(Err(error)) => return Err(error),
+            Err(_elapsed) if missed_pings == MISSED_PINGS_MAX => {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            Err(_) => {
+            Err(_elapsed) => {
                 missed_pings += 1;
-                outbox.put(KEEP_ALIVE_CALL, &[]);
+                outbox.put(KEEP_ALIVE_CALL, PING);
             }
         }
+
         while let Some((call, message)) = next_frame(&mut input)? {
-            match (call, message.is_empty()) {
-                (KEEP_ALIVE_CALL, true) => outbox.put(KEEP_ALIVE_CALL, b"!"),
-                (KEEP_ALIVE_CALL, false) => {}
-                _ => on_frame(call, message),
+            if call != KEEP_ALIVE_CALL {
+                on_frame(call, message);
+            } else if message == PING {
+                outbox.put(KEEP_ALIVE_CALL, PONG);
             }
         }
     }
@@ -204,16 +221,18 @@ async fn read_frames(
 
 /// Removes a complete frame from the front of the buffer.
 fn next_frame(input: &mut BytesMut) -> io::Result<Option<(u32, Bytes)>> {
-    let Some(head) = input.first_chunk::<HEAD>() else { return Ok(None) };
-    let [length, call] = [0, 4]
-        .map(|offset| head[offset..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
-    let length = usize::try_from(length).map_err(io::Error::other)?;
+    let Some(mut head) = input.get(..HEAD) else { return Ok(None) };
+    let length = usize::try_from(head.get_u32_le()).map_err(io::Error::other)?;
+    let call = head.get_u32_le();
+
+    // The length counts the four bytes of the call's number, but not its own four.
     if !(4..=BYTES_MAX + 4).contains(&length) {
         return Err(io::Error::other("invalid frame length"));
     }
     if input.len() < 4 + length {
         return Ok(None);
     }
+
     let mut frame = input.split_to(4 + length);
     frame.advance(HEAD);
     Ok(Some((call, frame.freeze())))

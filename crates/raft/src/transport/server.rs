@@ -17,6 +17,7 @@ use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::client::FRAME_BYTES;
@@ -25,7 +26,7 @@ use super::{Body, PIPE, full, rpc};
 use crate::RaftStore;
 
 /// Timeout for a caller to complete the handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Limits on concurrent connections: in total (further capped by the open file limit), and from
@@ -82,30 +83,39 @@ pub async fn serve(
     tls.alpn_protocols.extend([rpc::PROTOCOL.to_vec(), PIPE.to_vec()]);
     let tls = TlsAcceptor::from(Arc::new(tls));
     let limits = ConnectionLimits::new();
+
     loop {
         let accepted = tokio::select! {
             () = end.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
-        match accepted {
-            Ok((stream, from)) => {
-                let Ok(permit) = limits.all.clone().try_acquire_owned() else { continue };
-                let (tls, handler, end) = (tls.clone(), handler.clone(), end.clone());
-                let anonymous = limits.anonymous.clone();
-                tokio::spawn(async move {
-                    let connection = serve_connection(stream, tls, handler, anonymous);
-                    let served = end.run_until_cancelled(connection).await;
-                    drop(permit);
-                    if let Some(Err(error)) = served {
-                        tracing::debug!(%from, %error, "a connection between members has ended");
-                    }
-                });
-            }
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection from a member");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
             }
-        }
+        };
+
+        // Connections must not use up the file descriptors that the log needs.
+        let Ok(permit) = limits.all.clone().try_acquire_owned() else {
+            tracing::debug!(%from, "closing a connection beyond the limit");
+            continue;
+        };
+
+        let tls = tls.clone();
+        let handler = handler.clone();
+        let anonymous = limits.anonymous.clone();
+        let end = end.clone();
+        tokio::spawn(async move {
+            let connection = serve_connection(stream, tls, handler, anonymous);
+            let served = end.run_until_cancelled(connection).await;
+            drop(permit);
+            if let Some(Err(error)) = served {
+                tracing::debug!(%from, %error, "a connection between members has ended");
+            }
+        });
     }
 }
 
@@ -134,6 +144,41 @@ fn handle_call(store: Option<Arc<RaftStore>>, call: Bytes) -> BoxFuture<'static,
     .boxed()
 }
 
+/// What the TLS handshake has proved about the peer.
+struct PeerIdentity {
+    caller: Caller,
+    has_replica: bool,
+}
+
+/// Identifies the peer by its certificate, and makes the stream fail once that is no longer
+/// trusted.
+fn authenticate(
+    stream: &mut TlsStream<GuardedStream>,
+    trust: Option<Arc<Trust>>,
+) -> io::Result<PeerIdentity> {
+    let (socket, session) = stream.get_mut();
+    let Some(certificate) = session.peer_certificates().and_then(<[_]>::first) else {
+        return Ok(PeerIdentity { caller: Caller::Anonymous, has_replica: false });
+    };
+
+    if let Some(trust) = trust {
+        let mut guard = PeerGuard::new(trust, certificate.clone());
+        // A request may have arrived with the end of the handshake, before the guard was set.
+        if !guard.is_trusted() {
+            return Err(io::Error::other("the peer's CA has been retired"));
+        }
+        socket.guard = Some(guard);
+    }
+
+    let Some(number) = member_of(certificate) else {
+        return Err(io::Error::other("the certificate names no member"));
+    };
+    let has_replica = is_replica_certificate(certificate);
+    Ok(PeerIdentity { caller: Caller::Member(number), has_replica })
+}
+
+/// Authenticates the peer, and serves the protocol that it has chosen: Raft calls, a pipe or
+/// HTTP/2.
 async fn serve_connection(
     stream: TcpStream,
     tls: TlsAcceptor,
@@ -143,38 +188,37 @@ async fn serve_connection(
     stream.set_nodelay(true)?;
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer timed out");
     let accepted = tls.accept(GuardedStream { socket: stream, guard: None });
-    let mut stream = tokio::time::timeout(HANDSHAKE, accepted).await.map_err(timed_out)??;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
-    let guarded = handler.trust().zip(certificate.clone());
-    let mut guard = guarded.map(|(trust, certificate)| PeerGuard::new(trust, certificate));
-    // A request may have arrived with the end of the handshake.
-    if guard.as_mut().is_some_and(|guard| !guard.is_trusted()) {
-        return Err(io::Error::other("the peer's CA has been retired"));
-    }
-    stream.get_mut().0.guard = guard;
-    let has_replica = certificate.as_ref().is_some_and(is_replica_certificate);
-    let caller = match certificate.as_ref().map(member_of) {
-        None => Caller::Anonymous,
-        Some(Some(number)) => Caller::Member(number),
-        Some(None) => return Err(io::Error::other("the certificate names no member")),
-    };
-    if stream.get_ref().1.alpn_protocol() == Some(rpc::PROTOCOL) {
+    let mut stream =
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, accepted).await.map_err(timed_out)??;
+    let PeerIdentity { caller, has_replica } = authenticate(&mut stream, handler.trust())?;
+
+    let (_, session) = stream.get_ref();
+    let wants_raft = session.alpn_protocol() == Some(rpc::PROTOCOL);
+    let wants_pipe = session.alpn_protocol() == Some(PIPE);
+
+    if wants_raft {
         // Workers take no part in Raft, so even a member that knows no peers yet rejects them.
-        let (Caller::Member(member), true) = (caller, has_replica) else {
-            return Err(io::Error::other("only members with a replica may make Raft calls"));
+        let member = match caller {
+            Caller::Member(member) if has_replica => member,
+            _ => return Err(io::Error::other("only members with a replica may make Raft calls")),
         };
         return rpc::serve(stream, |call| handle_call(handler.store(member), call)).await;
     }
+
     let service = service_fn(move |request| {
         let response = handler.clone().handle(caller, request);
         async move { Ok::<_, std::convert::Infallible>(response.await) }
     });
-    if stream.get_ref().1.alpn_protocol() == Some(PIPE) && caller != Caller::Anonymous {
+
+    if wants_pipe && caller != Caller::Anonymous {
+        // The timeout ends with the upgrade, after which the handler owns the stream.
         let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-        let opened =
-            tokio::time::timeout(HANDSHAKE, served.with_upgrades()).await.map_err(timed_out)?;
+        let opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, served.with_upgrades())
+            .await
+            .map_err(timed_out)?;
         return opened.map_err(io::Error::other);
     }
+
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
     if caller != Caller::Anonymous {
@@ -183,8 +227,10 @@ async fn serve_connection(
         let served = http.serve_connection(TokioIo::new(stream), service);
         return served.await.map_err(io::Error::other);
     }
-    let full = |_| io::Error::other("too many concurrent join requests");
-    let _permit = anonymous.try_acquire_owned().map_err(full)?;
+
+    // Anyone can connect without a certificate, so such callers are limited in number and time.
+    let too_many = |_| io::Error::other("too many concurrent join requests");
+    let _permit = anonymous.try_acquire_owned().map_err(too_many)?;
     http.max_concurrent_streams(1);
     let served = http.serve_connection(TokioIo::new(stream), service);
     let served = tokio::time::timeout(ANONYMOUS_TIMEOUT, served).await.map_err(timed_out)?;
