@@ -11,9 +11,12 @@ pub fn advertised(configured: Option<&str>, bound: SocketAddr) -> Result<String>
         let ip = if bound.ip().is_unspecified() { default_route() } else { bound.ip() };
         return Ok(SocketAddr::new(ip, bound.port()).to_string());
     };
+
+    // This comes first, because the colons of an IPv6 address do not mean that it has a port.
     if let Ok(ip) = configured.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, bound.port()).to_string());
     }
+
     let address = if configured.contains(':') {
         configured.to_owned()
     } else {

@@ -56,22 +56,32 @@ impl Member {
 
     /// Announces this member's address to the other replicas and interprets their responses.
     pub async fn check_in(&self) -> Result<Isolation> {
-        let (store, address) = (self.store()?, self.port.address().await);
+        let store = self.store()?;
+        let address = self.port.address().await;
+
         let mut peers = store.known_members();
         peers.retain(|peer| peer.number != self.number);
-        let calls = peers.iter().map(|peer| send(&self.peers.connections, peer, &address));
+        let calls = peers.iter().map(|peer| send_check_in(&self.peers.connections, peer, &address));
         let responses = join_all(calls).await;
+
         // A cluster that was restored from a backup also reports the old members as removed, so a
         // replica that has a leader is trusted more.
-        let is_member = responses.iter().flatten().any(|it| it.has_leader && !it.removed);
-        let is_reported = responses.iter().flatten().any(|response| response.removed);
-        if !is_member && (is_reported || is_removed(store, self.number)) {
+        let is_member =
+            responses.iter().flatten().any(|response| response.has_leader && !response.removed);
+        let is_reported_removed = responses.iter().flatten().any(|response| response.removed);
+        if !is_member && (is_reported_removed || is_removed(store, self.number)) {
             return Ok(Isolation::Removed);
         }
+
         let voters = store.known_voters();
-        let down = peers.iter().zip(&responses).filter(|(_, response)| response.is_none());
-        let down = down.map(|(peer, _)| peer).filter(|peer| voters.contains(&peer.number));
-        let down: Vec<String> = down.map(|peer| self.describe(peer)).collect();
+        let mut down = Vec::new();
+        for (peer, response) in peers.iter().zip(&responses) {
+            if response.is_none() && voters.contains(&peer.number) {
+                down.push(self.describe(peer));
+            }
+        }
+
+        // A replica that knows no peers has just joined, and waits for the leader that admitted it.
         let leader_exists = is_member || peers.is_empty();
         Ok(Isolation::Waiting(waiting_reason(&address, voters.len(), &down, leader_exists)))
     }
@@ -79,7 +89,9 @@ impl Member {
     /// Announces this member's address to the workers that are not responding. They may know only
     /// its previous address.
     pub async fn announce_to_workers(&self) -> Result<()> {
-        let (state, address) = (self.store()?.snapshot(), self.port.address().await);
+        let state = self.store()?.snapshot();
+        let address = self.port.address().await;
+
         let is_silent = |member: &Object<MemberKind>| {
             let node = object::get::<Node>(&state, None, member.name()).ok().flatten();
             node.is_some_and(|node| {
@@ -88,11 +100,12 @@ impl Member {
         };
         let mut workers = object::list::<MemberKind>(&state, None);
         workers.retain(|member| !member.spec.replica && is_silent(member));
+
         let address = address.as_str();
         futures::stream::iter(workers)
             .for_each_concurrent(WORKER_CONCURRENCY, |worker| async move {
                 let peer = Peer { number: worker.spec.number, address: worker.spec.address };
-                send(&self.peers.connections, &peer, address).await;
+                send_check_in(&self.peers.connections, &peer, address).await;
             })
             .await;
         Ok(())
@@ -104,6 +117,7 @@ impl Member {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
         };
         accept_address(&self.peers.connections, number, body).await;
+
         let has_leader = self.has_leader().await;
         let response = CheckInResponse { removed: is_removed(store, number), has_leader };
         match serde_json::to_vec(&response) {
@@ -114,9 +128,10 @@ impl Member {
 
     /// `"a" at 10.0.0.1:7601`
     fn describe(&self, peer: &Peer) -> String {
-        let member = self.peers.member(peer.number);
-        member
-            .map_or_else(|| peer.to_string(), |it| format!("\"{}\" at {}", it.name(), peer.address))
+        match self.peers.member(peer.number) {
+            Some(member) => format!("\"{}\" at {}", member.name(), peer.address),
+            None => peer.to_string(),
+        }
     }
 }
 
@@ -130,7 +145,7 @@ pub(crate) async fn accept_address(connections: &PeerConnections, number: u64, b
 }
 
 /// Returns `None` if the member cannot be reached.
-async fn send(
+async fn send_check_in(
     connections: &PeerConnections,
     peer: &Peer,
     address: &str,
@@ -138,8 +153,10 @@ async fn send(
     let uri = format!("https://{}{CHECK_IN}", member_name(peer.number));
     let request = Request::post(uri).body(full(address.to_owned())).ok()?;
     let response = timeout(REQUEST_TIMEOUT, connections.request(peer, request)).await.ok()?.ok()?;
+
     let body = Limited::new(response.into_body(), BYTES_MAX).collect();
     let body = timeout(REQUEST_TIMEOUT, body).await.ok()?.ok()?.to_bytes();
+    // An older release rejects the request, which still proves that it is up.
     Some(serde_json::from_slice(&body).unwrap_or_default())
 }
 
@@ -149,11 +166,13 @@ fn is_removed(store: &RaftStore, number: u64) -> bool {
     let state = store.snapshot();
     was_assigned(&state, number)
         && !store.known_voters().contains(&number)
-        && object::list::<MemberKind>(&state, None).iter().all(|it| it.spec.number != number)
+        && object::list::<MemberKind>(&state, None)
+            .iter()
+            .all(|member| member.spec.number != number)
 }
 
+/// Explains to the operator why this node has no leader. `down` describes the unreachable voters.
 fn waiting_reason(address: &str, voters: usize, down: &[String], leader_exists: bool) -> Error {
-    let reachable = voters.saturating_sub(down.len());
     if leader_exists {
         return Error::unavailable("this node is waiting for the leader to send it the state")
             .hint(format!(
@@ -161,10 +180,13 @@ fn waiting_reason(address: &str, voters: usize, down: &[String], leader_exists: 
                  this node with --advertise ADDRESS"
             ));
     }
+
+    let reachable = voters.saturating_sub(down.len());
     if reachable * 2 > voters {
         return Error::unavailable("this node is waiting for the voters to elect a leader")
             .hint(format!("if this lasts, check that the other nodes can connect to {address}"));
     }
+
     Error::unavailable(format!(
         "this node has no quorum: only {reachable} of {voters} voters can be reached"
     ))

@@ -14,11 +14,13 @@ pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
     if names.last().is_none_or(|last| !data.join(last).exists()) {
         return Ok(());
     }
+
     let aside = replaced_dir(data);
     DirBuilder::new().mode(0o700).create(&aside)?;
     for name in names.iter().filter(|name| data.join(name).exists()) {
         fs::rename(data.join(name), aside.join(name))?;
     }
+    tracing::info!(to = %aside.display(), ?names, "moved the previous state aside");
     file::sync(data)
 }
 
@@ -26,6 +28,7 @@ pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
 pub fn replaced_dir(path: &Path) -> PathBuf {
     let stamp: String = clock::now().to_string().chars().filter(|c| !"-:".contains(*c)).collect();
     let stamp = stamp.split('.').next().unwrap_or_default().trim_end_matches('Z').to_owned();
+
     let names = (1..).map(|number: u32| match number {
         1 => path.join(format!("replaced-{stamp}")),
         _ => path.join(format!("replaced-{stamp}-{number}")),

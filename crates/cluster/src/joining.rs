@@ -49,6 +49,8 @@ pub async fn join(config: &ClusterConfig, data: &Path, invitation: &JoinString) 
     check_empty(data, &name).await?;
     let address = advertised_address(config)?;
     let admission = request_admission(address, data, name, None, invitation).await?;
+
+    // This is the commit point: after a crash, the next start finishes the join.
     membership::write(&admission_file(data), &admission)?;
     finish_join(data)
 }
@@ -75,25 +77,37 @@ pub fn finish_join(data: &Path) -> Result<()> {
     let Some(admission) = membership::read::<Admission>(&admission_file(data))? else {
         return Ok(());
     };
+
     if Membership::read(data)?.is_none() {
-        files::move_aside(data, &["tls", "data.key", "history", "store"]).map_err(internal)?;
-        // The CAs of this node's former cluster.
-        let trust_file = trusted_cas::file(data);
-        if trust_file.exists() {
-            fs::remove_file(trust_file).map_err(internal)?;
-        }
-        if let Some(keys) = &admission.keys {
-            keys::install(data, &admission.ca, keys)?;
-        }
-        if let Some(credentials) = &admission.worker {
-            membership::write(&membership::credentials_file(data), credentials)?;
-        }
-        let (name, worker) = (admission.name.clone(), admission.worker.is_some());
-        Membership { name, number: admission.number, worker }.write(data)?;
+        apply_admission(data, &admission)?;
     }
+
     fs::remove_file(admission_file(data)).map_err(internal)?;
     info!(name = %admission.name, number = admission.number, "joined the cluster");
     Ok(())
+}
+
+/// Replaces this node's own state and keys with what the cluster has sent.
+fn apply_admission(data: &Path, admission: &Admission) -> Result<()> {
+    // `store` is last, so a repeated call does not move the keys that are installed below.
+    files::move_aside(data, &["tls", "data.key", "history", "store"]).map_err(internal)?;
+
+    // The CAs of this node's former cluster must no longer be trusted.
+    let trust_file = trusted_cas::file(data);
+    if trust_file.exists() {
+        fs::remove_file(trust_file).map_err(internal)?;
+    }
+
+    if let Some(keys) = &admission.keys {
+        keys::install(data, &admission.ca, keys)?;
+    }
+    if let Some(credentials) = &admission.worker {
+        membership::write(&membership::credentials_file(data), credentials)?;
+    }
+
+    // The membership is written last, because it marks all these steps as done.
+    let worker = admission.worker.is_some();
+    Membership { name: admission.name.clone(), number: admission.number, worker }.write(data)
 }
 
 fn admission_file(data: &Path) -> PathBuf {
@@ -112,6 +126,7 @@ pub async fn check_unused(data: &Path) -> Result<()> {
     if !dir.exists() {
         return Ok(());
     }
+
     let store = RaftStore::open(&dir, Options::default()).await.map_err(internal)?;
     let objects = user_objects::list(&store.snapshot());
     store.shutdown().await;
@@ -124,12 +139,14 @@ pub fn refuse_user_objects(objects: &[(KindId, String)]) -> Result<()> {
     if objects.is_empty() {
         return Ok(());
     }
+
     let describe =
         |(kind, name): &(KindId, String)| format!("{} \"{name}\"", display_kind(kind.info().name));
     let mut named: Vec<String> = objects.iter().take(NAMED_MAX).map(describe).collect();
-    named.extend(
-        (objects.len() > NAMED_MAX).then(|| format!("and {} more", objects.len() - NAMED_MAX)),
-    );
+    if objects.len() > NAMED_MAX {
+        named.push(format!("and {} more", objects.len() - NAMED_MAX));
+    }
+
     Err(Error::conflict(format!(
         "this host holds what a join would leave behind: {}",
         named.join(", ")
@@ -143,29 +160,31 @@ async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     if !dir.exists() {
         return Ok(());
     }
+
     let store = RaftStore::open(&dir, Options::default()).await.map_err(internal)?;
     let state = store.snapshot();
-    let count = |kind: &str| {
-        let keys = novacron_control::object_keys(&state);
-        keys.iter().filter(|key| key.as_str().split('/').next() == Some(kind)).count()
-    };
-    let kinds = [(Vm::KIND, "VMs"), (Volume::KIND, "volumes"), (Image::KIND, "images")];
-    let counts = kinds.map(|(singular, plural)| (count(singular), singular, plural));
     let has_peers = store.known_members().len() > 1;
     store.shutdown().await;
+
     if has_peers {
         return Err(Error::conflict(format!(
             "node \"{name}\" is already in a cluster; remove it there, or use a new --data-dir"
         )));
     }
-    let Some((count, singular, plural)) = counts.into_iter().find(|(count, ..)| *count > 0) else {
-        return Ok(());
-    };
-    let noun = if count == 1 { singular } else { plural };
-    Err(Error::conflict(format!(
-        "node \"{name}\" holds {count} {noun}; export them, or use a new --data-dir: only an empty \
-         node can join"
-    )))
+
+    // A join moves this store aside, so the cluster would not know these objects.
+    let keys = novacron_control::object_keys(&state);
+    for (kind, plural) in [(Vm::KIND, "VMs"), (Volume::KIND, "volumes"), (Image::KIND, "images")] {
+        let count = keys.iter().filter(|key| key.as_str().split('/').next() == Some(kind)).count();
+        if count > 0 {
+            let noun = if count == 1 { kind } else { plural };
+            return Err(Error::conflict(format!(
+                "node \"{name}\" holds {count} {noun}; export them, or use a new --data-dir: only \
+                 an empty node can join"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Sends the join request. `data` holds the node's key, and `address` is its advertised address.
@@ -176,6 +195,7 @@ pub async fn request_admission(
     rejoin_as: Option<u64>,
     invitation: &JoinString,
 ) -> Result<Admission> {
+    // The key is stored first, because the cluster recognizes a repeated request by it.
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
     let request = JoinRequest {
         secret: invitation.secret.clone(),
@@ -187,26 +207,40 @@ pub async fn request_admission(
         max_version: novacron_store::version::KNOWN,
         rejoin_as,
     };
+
+    info!(node = %request.name, peer = %invitation.address, "asking to join the cluster");
+    send_join_request(&request, invitation).await
+}
+
+/// Posts a join request to the member that the invitation names, and parses its response.
+async fn send_join_request(request: &JoinRequest, invitation: &JoinString) -> Result<Admission> {
+    const FIREWALL_HINT: &str =
+        "if a firewall blocks that port, `novacron doctor` on that member says how to open it";
+
     let cluster_address = &invitation.address;
     let unreachable = || {
         format!(
             "the cluster at {cluster_address} cannot be reached, or does not match the join token"
         )
     };
+
+    // The request holds the token's secret, so it goes only to a member of the pinned CA.
+    let connected = connect_pinned(cluster_address, &invitation.fingerprint).await;
     let mut cluster =
-        connect_pinned(cluster_address, &invitation.fingerprint).await.with_context(unreachable).map_err(|error| {
-            error.hint("if a firewall blocks that port, `novacron doctor` on that member says how to open it")
-        })?;
-    let request = Request::post(format!("https://{ANY_MEMBER}{JOIN}"))
-        .body(full(serde_json::to_vec(&request).map_err(internal)?))
-        .map_err(internal)?;
+        connected.with_context(unreachable).map_err(|error| error.hint(FIREWALL_HINT))?;
+
+    let body = full(serde_json::to_vec(request).map_err(internal)?);
+    let request =
+        Request::post(format!("https://{ANY_MEMBER}{JOIN}")).body(body).map_err(internal)?;
     let response = cluster.send_request(request).await.with_context(unreachable)?;
+
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
     let body = body
         .map_err(|error| Error::unavailable(with_causes(&*error)))
         .with_context(unreachable)?
         .to_bytes();
+
     if !status.is_success() {
         return Err(Error::conflict(format!(
             "the cluster rejected this node: {}",

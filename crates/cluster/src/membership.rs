@@ -25,27 +25,18 @@ pub struct Membership {
 impl Membership {
     /// The membership stored in the data directory, or else that of a founder.
     pub fn load(config: &ClusterConfig, data: &Path) -> Result<Self> {
-        let configured = config.name.clone();
-        match Self::read(data)? {
-            Some(stored)
-                if configured.as_ref().is_some_and(|configured| *configured != stored.name) =>
-            {
-                Err(Error::conflict(format!(
-                    "this node joined its cluster as \"{0}\" and keeps that name: start it with \
-                     --name {0}",
-                    stored.name
-                )))
-            }
-            Some(stored) => Ok(stored),
-            None => {
-                let known = match configured {
-                    None => read(&name_file(data))?,
-                    configured => configured,
-                };
-                let name = known.map_or_else(identity::node_name, Ok)?;
-                Ok(Self { name, number: 1, worker: false })
-            }
+        let Some(stored) = Self::read(data)? else {
+            return Ok(Self { name: founder_name(config, data)?, number: 1, worker: false });
+        };
+
+        if config.name.as_ref().is_some_and(|configured| *configured != stored.name) {
+            return Err(Error::conflict(format!(
+                "this node joined its cluster as \"{0}\" and keeps that name: start it with \
+                 --name {0}",
+                stored.name
+            )));
         }
+        Ok(stored)
     }
 
     pub fn read(data: &Path) -> Result<Option<Self>> {
@@ -87,6 +78,18 @@ pub fn cluster_dir(data: &Path) -> PathBuf {
     data.join("cluster")
 }
 
+/// The configured name, or else the stored one, or else one that is derived from the host name.
+fn founder_name(config: &ClusterConfig, data: &Path) -> Result<Name> {
+    if let Some(configured) = &config.name {
+        return Ok(configured.clone());
+    }
+
+    match read(&name_file(data))? {
+        Some(stored) => Ok(stored),
+        None => identity::node_name(),
+    }
+}
+
 fn name_file(data: &Path) -> PathBuf {
     cluster_dir(data).join("name.json")
 }
@@ -119,6 +122,7 @@ pub fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let failed = || format!("cannot write {}", path.display());
     let parent = path.parent().with_context(failed)?;
     fs::create_dir_all(parent).with_context(failed)?;
+
     let json = serde_json::to_vec(value).map_err(internal)?;
     AtomicFile::new(path).private().write(json).with_context(failed)
 }

@@ -42,7 +42,8 @@ async fn suspend_if_needed(store: &RaftStore, node: &Name) -> Result<()> {
     let members = store.members().await;
     let voters = members.iter().filter(|member| member.voter);
     let others = voters.clone().filter(|voter| voter.reachable && voter.number != store.number());
-    if others.count() * 2 > voters.count() {
+    let others_have_quorum = others.count() * 2 > voters.count();
+    if others_have_quorum {
         return Ok(());
     }
 
@@ -63,6 +64,7 @@ pub async fn after_start(store: &RaftStore, node: &Name) -> Result<()> {
     let txn = ha_suspension::resume_after_restart(&store.snapshot(), node.as_str(), clock::now())?;
     if !txn.is_empty() {
         store.commit(txn).await.map_err(|error| commit_error(&error))?;
+        tracing::info!(%node, "ended the suspension of HA for this node's restart");
     }
     Ok(())
 }

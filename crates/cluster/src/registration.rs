@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use novacron_control::cluster::member::{register, start_over, version};
+use novacron_control::cluster::node;
 use novacron_control::commit_error;
 use novacron_model::{Name, Result};
 use novacron_store::version::KNOWN;
@@ -37,18 +38,19 @@ impl Member {
             register(state, clock::now(), identity::fresh_uid(), name, number, address)
         };
         self.commit_with_retry(register).await?;
+
         // Retry: this runs at startup after a join or upgrade, when leaders tend to change.
+        let report_version = |state: &Snapshot| version::report_version(state, name, max_version);
         for _ in 1..ATTEMPTS {
-            match self
-                .commit_with_retry(|state| version::report_version(state, name, max_version))
-                .await
-            {
+            match self.commit_with_retry(report_version).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::warn!(%error, "failed to record a member's version"),
+                Err(error) => {
+                    tracing::warn!(node = %name, %error, "failed to record a member's version");
+                }
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        self.commit_with_retry(|state| version::report_version(state, name, max_version)).await
+        self.commit_with_retry(report_version).await
     }
 
     /// Takes over a restored state, making this node its only member.
@@ -56,10 +58,14 @@ impl Member {
         if !Membership::is_marked_restored(data)? {
             return Ok(());
         }
+
         self.commit_with_retry(|state| {
             start_over(state, clock::now(), identity::fresh_uid(), &self.name, self.number)
         })
         .await?;
+        tracing::info!(node = %self.name, "took over the restored state as its only member");
+
+        // The marker goes last, so that a crash cannot leave the backup's members in the state.
         Membership::clear_restore_marker(data)
     }
 
@@ -71,6 +77,7 @@ impl Member {
             if txn.is_empty() {
                 return Ok(());
             }
+
             match store.commit(txn).await {
                 Ok(_) => return Ok(()),
                 Err(CommitError::Precondition { .. }) => tokio::time::sleep(RETRY_DELAY).await,
@@ -81,21 +88,20 @@ impl Member {
 }
 
 /// Creates the node's `Node` object if it does not exist.
-pub async fn register_node(store: &dyn Store, node: &Name) -> Result<()> {
+pub async fn register_node(store: &dyn Store, name: &Name) -> Result<()> {
     loop {
-        let (state, uid) = (store.snapshot(), identity::fresh_uid());
-        let txn = novacron_control::cluster::node::register(
-            &state,
-            clock::now(),
-            uid,
-            node,
-            novacron_control::cluster::node::initial_spec(&state),
-        )?;
+        let state = store.snapshot();
+        let uid = identity::fresh_uid();
+        let txn = node::register(&state, clock::now(), uid, name, node::initial_spec(&state))?;
         if txn.is_empty() {
             return Ok(());
         }
+
         match store.commit(txn).await {
-            Ok(_) => return Ok(()),
+            Ok(_) => {
+                tracing::info!(node = %name, "registered a node");
+                return Ok(());
+            }
             Err(CommitError::Precondition { .. }) => {}
             Err(error) => return Err(error).context("the node cannot be registered"),
         }

@@ -19,10 +19,14 @@ pub async fn wait_for_removal(store: &RaftStore, name: &str) -> bool {
         let removed = object::get::<Member>(&store.snapshot(), None, name)
             .is_ok_and(|member| member.is_none());
         if removed {
+            tracing::info!(node = name, "leaving the cluster once this node no longer votes");
             // The other members may be unreachable, so the wait has a timeout.
-            let _ = tokio::time::timeout(VOTE_TIMEOUT, wait_until_not_voter(store)).await;
+            if tokio::time::timeout(VOTE_TIMEOUT, wait_until_not_voter(store)).await.is_err() {
+                tracing::warn!(node = name, "the removed node may still be a voter");
+            }
             return true;
         }
+
         match watch.next().await {
             None => return false,
             Some(Ok(_)) => {}

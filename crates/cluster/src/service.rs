@@ -113,12 +113,14 @@ impl Supervisor {
         let mut result = Ok(());
         for (stop, task) in self.running.into_iter().rev() {
             stop.cancel();
-            result = result.and(task.await.map_err(internal).flatten());
+            let stopped = task.await.map_err(internal).flatten();
+            result = result.and(stopped);
         }
         result
     }
 }
 
+/// Runs a service until it finishes or `stop` is cancelled, and applies its [`OnFailure`] policy.
 async fn supervise(
     service: Arc<dyn NodeService>,
     stop: CancellationToken,
@@ -133,16 +135,19 @@ async fn supervise(
             debug!(service = name, "a service has stopped");
             return Ok(());
         };
+
         if service.on_failure() == OnFailure::StopDaemon {
             error!(service = name, %error, "an essential service failed; shutting down");
             shutdown.cancel();
             return Err(error);
         }
+
         if started.elapsed() >= BACKOFF_MAX {
             backoff.reset();
         }
         let delay = backoff.next_delay();
         error!(service = name, %error, restart_in = ?delay, "a service failed");
+
         stop.run_until_cancelled(sleep(delay)).await;
         if stop.is_cancelled() {
             return Ok(());

@@ -25,6 +25,7 @@ impl Cluster for ReplicaClusterApi {
         let Ok(store) = self.member.store() else { return ClusterView::of(None, 0, Vec::new()) };
         let raft_members = store.members().await;
         let full = store.full_members(&raft_members).await;
+
         let state = store.snapshot();
         let listed = object::list::<MemberKind>(&state, None);
         let voters = store.known_voters();
@@ -34,12 +35,14 @@ impl Cluster for ReplicaClusterApi {
             let view = member_view(&state, member, raft_member, voters.contains(&number));
             MemberView { disk_full: full.contains(&number), ..view }
         });
+
         let version = Some(version::of(&state, &listed));
         ClusterView { version, ..ClusterView::of(None, store.term(), members.collect()) }
     }
 
     async fn invite(&self, loopback: bool) -> Result<Invite> {
         ca_rotation::check_not_rotating(&self.member.store()?.snapshot())?;
+
         let advertised =
             self.member.listen().await.map_err(|error| Error::conflict(error.message))?;
         if address::is_loopback(&advertised) && !loopback {
@@ -52,6 +55,8 @@ impl Cluster for ReplicaClusterApi {
                  on this machine",
             ));
         }
+
+        // The port may have opened only now, and a joining node needs this member's address.
         self.member.register().await?;
         Ok(Invite { address: advertised, fingerprint: self.member.authority().fingerprint() })
     }
@@ -70,8 +75,13 @@ fn member_view(
     raft_member: Option<&RaftMember>,
     voter: bool,
 ) -> MemberView {
-    // Raft does not track workers, so their reachability comes from their lease.
-    let worker = (!member.spec.replica).then(|| is_renewing_lease(state, member.name()));
+    let reachable = match raft_member {
+        Some(raft_member) => Some(raft_member.reachable),
+        None if member.spec.replica => None,
+        // Raft does not track workers, so their reachability comes from their lease.
+        None => Some(is_renewing_lease(state, member.name())),
+    };
+
     MemberView {
         name: member.name().to_owned(),
         number: member.spec.number,
@@ -79,7 +89,7 @@ fn member_view(
         role: member.spec.role,
         voter,
         leader: raft_member.is_some_and(|raft_member| raft_member.leader),
-        reachable: raft_member.map(|raft_member| raft_member.reachable).or(worker),
+        reachable,
         lag: raft_member.and_then(|raft_member| raft_member.lag),
         awaited: member.status.awaited.is_some(),
         disk_full: false,
