@@ -22,6 +22,7 @@ use novacron_pki::Authority;
 use novacron_raft::transport::full;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tracing::info;
 
 use crate::Member;
 use crate::error::{internal, with_causes};
@@ -50,16 +51,22 @@ impl ClusterCa for Member {
     async fn replace(&self, rotation: &Rotation) -> Result<String> {
         let new = self.authority().successor()?;
         self.run_steps(rotation, &new).await.map_err(|error| error.hint(INTERRUPTED))?;
+        info!(serial = rotation.serial, fingerprint = %new.fingerprint(), "rotated the cluster CA");
         Ok(new.fingerprint())
     }
 }
 
 impl Member {
+    /// Takes all members through the rotation, one step at a time.
     async fn run_steps(&self, rotation: &Rotation, new: &Authority) -> Result<()> {
         let serial = rotation.serial;
         let ca = || new.pem().to_owned();
         let all = &rotation.members;
+
+        // No member may present a certificate of the new CA before all members trust it.
+        info!(serial, members = all.len(), "asking all members to trust the new CA");
         let reports = self.broadcast(all, &RotationStep::Trust { serial, ca: ca() }).await?;
+
         let mut replicas = Vec::new();
         let mut workers = Vec::new();
         let mut members = BTreeSet::new();
@@ -69,39 +76,51 @@ impl Member {
             group.push(member.clone());
             members.insert((member.spec.number, report.key_fingerprint));
         }
+
+        // Replicas switch first, because they issue the workers' certificates.
+        info!(serial, "switching all members to the new CA");
         let with_key = RotationStep::Switch { serial, ca: ca(), key: Some(new.key_pem()) };
         self.broadcast(&replicas, &with_key).await?;
         self.broadcast(&workers, &RotationStep::Switch { serial, ca: ca(), key: None }).await?;
+
+        info!(serial, "retiring the old CA");
         self.broadcast(all, &RotationStep::Retire { serial, ca: ca(), members }).await.map(drop)
     }
 
-    /// Returns the reports in the members' order.
+    /// Has each of the members take a step, and returns the reports in the members' order.
     async fn broadcast(
         &self,
         members: &[Object<MemberKind>],
         step: &RotationStep,
     ) -> Result<Vec<MemberReport>> {
-        let calls: Vec<_> = members.iter().map(|member| self.call(member, step).boxed()).collect();
+        let calls: Vec<_> =
+            members.iter().map(|member| self.take_step_on(member, step).boxed()).collect();
         let results: Vec<_> = stream::iter(calls).buffered(CONCURRENT_MAX).collect().await;
         results.into_iter().collect()
     }
 
-    async fn call(&self, member: &Object<MemberKind>, step: &RotationStep) -> Result<MemberReport> {
+    async fn take_step_on(
+        &self,
+        member: &Object<MemberKind>,
+        step: &RotationStep,
+    ) -> Result<MemberReport> {
         let node = member.name();
         let result = if member.spec.number == self.number {
             self.take_rotation_step(step.clone()).await
         } else {
             let timed_out = |_| Error::unavailable("the request timed out");
-            timeout(STEP_TIMEOUT, self.send(node, step)).await.map_err(timed_out).flatten()
+            timeout(STEP_TIMEOUT, self.send_step(node, step)).await.map_err(timed_out).flatten()
         };
+
         result.map_err(|reason| {
             Error::conflict(format!("node \"{node}\" did not accept the new CA: {reason}"))
         })
     }
 
-    async fn send(&self, node: &str, step: &RotationStep) -> Result<MemberReport> {
+    async fn send_step(&self, node: &str, step: &RotationStep) -> Result<MemberReport> {
         let body = full(serde_json::to_vec(step).map_err(internal)?);
         let response = self.peers.request(node, Method::POST, CA, body).await?;
+
         let status = response.status();
         let body = Limited::new(response.into_body(), REPORT_BYTES_MAX).collect().await;
         let body = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();

@@ -24,24 +24,21 @@ impl KeyFile {
     /// Loads the keys. At the first start it generates the first key, before the store is created.
     pub fn open(data: &Path) -> Result<Self> {
         let path = data.join(NAME);
-        let shown = path.display();
-        if !path.try_exists().with_context(|| format!("cannot read {shown}"))? {
+        let display_path = path.display();
+        if !path.try_exists().with_context(|| format!("cannot read {display_path}"))? {
             if data.join("store").exists() {
                 return Err(Error::internal(format!(
-                    "{shown} is missing, but the existing store needs it to decrypt secrets; \
-                     `novacron state restore FILE --replace` restores both from a backup"
+                    "{display_path} is missing, but the existing store needs it to decrypt \
+                     secrets; `novacron state restore FILE --replace` restores both from a backup"
                 )));
             }
-            let mut key = [0; 32];
-            File::open("/dev/urandom")
-                .and_then(|mut file| file.read_exact(&mut key))
-                .map_err(internal)?;
-            write(data, &key).map_err(internal)?;
+            create_first_key(data).map_err(internal)?;
         }
-        let bytes = fs::read(&path).with_context(|| format!("cannot read {shown}"))?;
+
+        let bytes = fs::read(&path).with_context(|| format!("cannot read {display_path}"))?;
         let Some(ring) = Keyring::from_bytes(&bytes) else {
             return Err(Error::internal(format!(
-                "{shown} is damaged: it must have 32 bytes for each key; \
+                "{display_path} is damaged: it must have 32 bytes for each key; \
                  `novacron state restore FILE --replace` restores it from a backup"
             )));
         };
@@ -56,10 +53,17 @@ impl KeyFile {
     /// Adds a key and returns once it is durable.
     pub fn add(&self, key: DataKey) -> io::Result<()> {
         let data = self.data.lock();
+        // Nothing may be encrypted with a key that a crash could still lose.
         write(&data, &[self.ring.to_bytes().as_slice(), key.as_bytes()].concat())?;
         self.ring.add(key);
         Ok(())
     }
+}
+
+fn create_first_key(data: &Path) -> io::Result<()> {
+    let mut key = [0; 32];
+    File::open("/dev/urandom")?.read_exact(&mut key)?;
+    write(data, &key)
 }
 
 /// Replaces the file atomically and durably.

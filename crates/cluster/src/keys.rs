@@ -30,8 +30,10 @@ pub fn export(member: &Member) -> messages::Keys {
 /// Writes the keys and the CA certificate (PEM) to the data directory. Idempotent.
 pub fn install(data: &Path, ca: &str, keys: &messages::Keys) -> Result<()> {
     Authority::store(&data.join("tls"), ca, &keys.ca_key)?;
+
     let ring = decode_base64(&keys.data_key).and_then(|bytes| Keyring::from_bytes(&bytes));
-    KeyFile::install(data, &ring.context("the cluster's data key is damaged")?).map_err(internal)
+    let ring = ring.context("the cluster's data key is damaged")?;
+    KeyFile::install(data, &ring).map_err(internal)
 }
 
 #[async_trait]
@@ -42,7 +44,8 @@ impl Keys for Member {
 
     async fn distribute(&self, key: &DataKey, replicas: &[Object<MemberKind>]) -> Result<()> {
         for other in replicas.iter().filter(|other| other.spec.number != self.number) {
-            let (node, timed_out) = (other.name(), |_| Error::unavailable("the request timed out"));
+            let node = other.name();
+            let timed_out = |_| Error::unavailable("the request timed out");
             let sent =
                 timeout(TIMEOUT, send_key(self, node, key)).await.map_err(timed_out).flatten();
             sent.map_err(|reason| {
@@ -53,6 +56,7 @@ impl Keys for Member {
                 .hint("start or upgrade it, or remove it from the cluster")
             })?;
         }
+
         let stored = store_key(self, key.clone()).await;
         stored.map_err(|reason| {
             Error::unavailable(format!("cannot store the new key locally: {reason}"))
@@ -73,10 +77,14 @@ async fn send_key(member: &Member, node: &str, key: &DataKey) -> Result<()> {
 pub async fn receive_key(member: &Member, body: Incoming) -> Result<()> {
     let body = Limited::new(body, size_of::<DataKey>()).collect().await;
     let bytes = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();
-    store_key(member, DataKey::new(bytes.as_ref().try_into().map_err(internal)?)).await
+    let key = DataKey::new(bytes.as_ref().try_into().map_err(internal)?);
+    store_key(member, key).await
 }
 
 async fn store_key(member: &Member, key: DataKey) -> Result<()> {
     let file = member.keys.clone();
-    tokio::task::spawn_blocking(move || file.add(key)).await.map_err(internal)?.map_err(internal)
+    let added = tokio::task::spawn_blocking(move || file.add(key)).await.map_err(internal)?;
+    added.map_err(internal)?;
+    tracing::info!("stored a new data key");
+    Ok(())
 }

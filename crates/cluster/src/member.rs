@@ -55,9 +55,11 @@ impl Member {
         let authority_dir = data.join("tls");
         let authority = Authority::load_or_create(&authority_dir)?;
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
+
         let certificate = issue_certificate(&authority, &key.public(), number)?;
         let identity = Identity::new(authority.certificate().clone(), &key, certificate)?;
         let trusted_cas = TrustedCas::load(data, authority.pem(), identity.trust().clone())?;
+
         let connections = Arc::new(PeerConnections::new(identity.client()?));
         let leases = Leases::new(name.clone(), Arc::new(HostClocks));
         Ok(Arc::new(Self {
@@ -83,8 +85,8 @@ impl Member {
     /// The options and peer connections for opening this member's Raft store.
     pub fn store_options(&self) -> (Options, Arc<PeerConnections>) {
         // The founder is member 1; every node that joined has another number.
-        let options =
-            Options { node: self.number, bootstrap: self.number == 1, ..Options::default() };
+        let is_founder = self.number == 1;
+        let options = Options { node: self.number, bootstrap: is_founder, ..Options::default() };
         (options, self.peers.connections.clone())
     }
 
@@ -96,9 +98,11 @@ impl Member {
     /// Starts answering peers from this store.
     pub fn serve_from(&self, store: Arc<RaftStore>) {
         self.peers.set_store(store.clone());
+
         let view_server = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
         let server = view_server.clone();
         tokio::spawn(async move { server.run().await });
+
         // Set once, by the server that opened the store.
         let _ = self.view_server.set(view_server);
         let _ = self.store.set(store);
@@ -137,7 +141,9 @@ impl Member {
         let now = crate::clock::now();
         let valid =
             |token: &Object<JoinToken>| token.spec.expires.is_none_or(|expiry| expiry > now);
-        Ok(self.number != 1
+
+        let has_joined = self.number != 1;
+        Ok(has_joined
             || store.known_members().len() > 1
             || object::list::<MemberKind>(&state, None).len() > 1
             || object::list::<JoinToken>(&state, None).iter().any(valid))
@@ -163,16 +169,21 @@ impl Member {
         self.authority.borrow().clone()
     }
 
+    /// Takes this replica's part in one step of a CA rotation.
     pub(crate) async fn take_rotation_step(&self, step: RotationStep) -> Result<MemberReport> {
         let mut trusted_cas = self.trusted_cas.lock().await;
         trusted_cas.apply(&step)?;
+
         if let RotationStep::Switch { ca, key, .. } = step {
             let key = key.ok_or_else(|| Error::conflict("it has become a replica meanwhile"))?;
+            // It is parsed first, so that a malformed CA never replaces the stored one.
             let authority = Authority::parse(&ca, &key)?;
             Authority::store(&self.authority_dir, &ca, &key)?;
             self.renew_certificate(&authority)?;
             self.authority.send_replace(Arc::new(authority));
+            tracing::info!(serial = trusted_cas.serial(), "switched to the new cluster CA");
         }
+
         let key_fingerprint = self.key.public().fingerprint();
         Ok(MemberReport { serial: trusted_cas.serial(), key_fingerprint, is_worker: false })
     }

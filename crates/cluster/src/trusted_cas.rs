@@ -79,13 +79,17 @@ impl TrustedCas {
         match step {
             RotationStep::Report => Ok(()),
             RotationStep::Trust { serial, ca } if *serial > self.stored.serial => {
-                let authorities = [self.stored.authorities.as_slice(), std::slice::from_ref(ca)];
-                self.store(Stored { serial: *serial, authorities: authorities.concat() })
+                let mut authorities = self.stored.authorities.clone();
+                authorities.push(ca.clone());
+                self.store(Stored { serial: *serial, authorities })?;
+                tracing::info!(serial, "trusting a new cluster CA");
+                Ok(())
             }
             RotationStep::Switch { serial, ca, .. } if self.is_current(*serial, ca) => Ok(()),
             RotationStep::Retire { serial, ca, members } if self.is_current(*serial, ca) => {
                 self.store(Stored { serial: *serial, authorities: vec![ca.clone()] })?;
                 self.trust.end_untrusted_connections(members.clone());
+                tracing::info!(serial, "no longer trusting the old cluster CAs");
                 Ok(())
             }
             _ => Err(Error::conflict("another rotation has started")),
@@ -97,6 +101,7 @@ impl TrustedCas {
     }
 
     fn store(&mut self, stored: Stored) -> Result<()> {
+        // They are parsed first, because a malformed CA in the file would fail the next start.
         let authorities = parse_all(&stored.authorities)?;
         membership::write(&self.path, &stored)?;
         self.stored = stored;
@@ -117,11 +122,13 @@ pub async fn serve<F: Future<Output = Result<MemberReport>>>(
     if !is_from_replica {
         return refuse(StatusCode::FORBIDDEN, "only a replica may rotate the CA");
     }
+
     let taken = async {
         let body = Limited::new(body, STEP_BYTES_MAX).collect().await;
         let body = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();
         let step = serde_json::from_slice(&body).map_err(internal)?;
-        serde_json::to_vec(&take(step).await?).map_err(internal)
+        let report = take(step).await?;
+        serde_json::to_vec(&report).map_err(internal)
     };
     match taken.await {
         Ok(report) => Response::new(full(report)),
