@@ -36,11 +36,11 @@ impl Route for ImageRoute {
     }
 
     async fn handle(&self, _caller: PeerCaller, subpath: &str, _body: Incoming) -> Response<Body> {
-        let parts = subpath.split_once('/');
-        let parts = parts.and_then(|(pool, image)| Some((pool, Uuid::parse_str(image).ok()?)));
-        let (Some(agent), Some((pool, image))) = (self.agent.get(), parts) else {
-            return refuse(StatusCode::NOT_FOUND, "this member has no images");
-        };
+        let not_found = || refuse(StatusCode::NOT_FOUND, "this member has no images");
+        let Some(agent) = self.agent.get() else { return not_found() };
+        let Some((pool, image)) = subpath.split_once('/') else { return not_found() };
+        let Ok(image) = Uuid::parse_str(image) else { return not_found() };
+
         match agent.send_image(pool, image).await {
             Ok(files) => Response::new(streamed(files)),
             Err(error) => refuse(StatusCode::NOT_FOUND, error.message),

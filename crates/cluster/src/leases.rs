@@ -27,9 +27,12 @@ pub struct LeaseTransport(pub Arc<Member>);
 #[async_trait]
 impl LeaseClient for LeaseTransport {
     async fn renew(&self) -> RenewResponse {
-        let Ok(store) = self.0.store() else { return RenewResponse::Refused };
-        let (connections, node) = (&self.0.peers.connections, self.0.name.as_str());
-        self.0
+        let member = &self.0;
+        let Ok(store) = member.store() else { return RenewResponse::Refused };
+
+        let connections = &member.peers.connections;
+        let node = member.name.as_str();
+        member
             .leases
             .renew(store, |peer| async move { request_renewal(connections, &peer, node).await })
             .await
@@ -45,6 +48,7 @@ pub async fn request_renewal(
     let uri = format!("https://{}{LEASE}", member_name(peer.number));
     let request = Request::post(uri).body(full(node.to_owned())).ok()?;
     let response = connections.request_promptly(peer, request).await.ok()?;
+
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?;
     // A plain-text error does not parse, and counts as no response.
     serde_json::from_slice(&body.to_bytes()).ok()
@@ -54,6 +58,7 @@ pub async fn request_renewal(
 pub async fn requesting_node(store: &RaftStore, number: u64, body: Incoming) -> Option<String> {
     let name = Limited::new(body, BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;
+
     let member = object::get::<MemberKind>(&store.snapshot(), None, name).ok()??;
     (member.spec.number == number).then(|| name.to_owned())
 }

@@ -62,36 +62,67 @@ impl PeerServices {
 
     /// Opens a dedicated stream from a member to this node's API or agent.
     pub(crate) fn tunnel(&self, caller: PeerCaller, request: Request<Incoming>) -> Response<Body> {
-        let (api, agent) = (self.api.get().cloned(), self.agent.get().cloned());
-        let starting = || refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
-        match Service::asked_for(&request) {
-            Some(Service::Api) => match api {
-                Some(api) if caller.replica => {
-                    accept_upgrade(request, move |stream| async move { api.serve(stream).await })
-                }
-                Some(api) => accept_upgrade(request, move |stream| async move {
-                    api.serve_worker(stream).await;
-                }),
-                None => starting(),
-            },
-            Some(Service::Agent) => match (agent, caller.node) {
-                (Some(agent), Some(node)) => accept_upgrade(request, move |stream| async move {
-                    agent.accept_peer(node, Box::new(stream));
-                }),
-                _ => starting(),
-            },
-            Some(Service::CleartextAgent) => match (agent, caller.node) {
-                (Some(agent), Some(node)) => accept_upgrade(request, move |pipe| async move {
-                    match accept_cleartext(pipe, |socket| agent.trusts_network_of(socket)).await {
-                        Ok(Some(socket)) => agent.accept_cleartext_peer(node, socket),
-                        Ok(None) => {}
-                        Err(error) => debug!(%error, "failed to open a pipe for another member"),
-                    }
-                }),
-                _ => starting(),
-            },
-            None => refuse(StatusCode::NOT_FOUND, "there is no such service"),
-        }
+        let accepted = match Service::asked_for(&request) {
+            Some(Service::Api) => self.accept_api_tunnel(&caller, request),
+            Some(Service::Agent) => self.accept_agent_tunnel(caller, request),
+            Some(Service::CleartextAgent) => self.accept_cleartext_pipe(caller, request),
+            None => return refuse(StatusCode::NOT_FOUND, "there is no such service"),
+        };
+        accepted
+            .unwrap_or_else(|| refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting"))
+    }
+
+    /// Serves the API on the stream; `None` until the API has started.
+    fn accept_api_tunnel(
+        &self,
+        caller: &PeerCaller,
+        request: Request<Incoming>,
+    ) -> Option<Response<Body>> {
+        let api = self.api.get()?.clone();
+
+        // Only a replica is trusted to have authenticated the user.
+        let response = if caller.replica {
+            accept_upgrade(request, move |stream| async move { api.serve(stream).await })
+        } else {
+            accept_upgrade(request, move |stream| async move {
+                api.serve_worker(stream).await;
+            })
+        };
+        Some(response)
+    }
+
+    /// Passes the stream to the agent; `None` until that has started and the caller's node is
+    /// known.
+    fn accept_agent_tunnel(
+        &self,
+        caller: PeerCaller,
+        request: Request<Incoming>,
+    ) -> Option<Response<Body>> {
+        let agent = self.agent.get()?.clone();
+        let node = caller.node?;
+
+        Some(accept_upgrade(request, move |stream| async move {
+            agent.accept_peer(node, Box::new(stream));
+        }))
+    }
+
+    /// Like [`Self::accept_agent_tunnel`], but without TLS, and only on a network that the agent
+    /// trusts.
+    fn accept_cleartext_pipe(
+        &self,
+        caller: PeerCaller,
+        request: Request<Incoming>,
+    ) -> Option<Response<Body>> {
+        let agent = self.agent.get()?.clone();
+        let node = caller.node?;
+
+        Some(accept_upgrade(request, move |pipe| async move {
+            match accept_cleartext(pipe, |socket| agent.trusts_network_of(socket)).await {
+                Ok(Some(socket)) => agent.accept_cleartext_peer(node, socket),
+                Ok(None) => debug!(peer = %node, "refused cleartext on an untrusted network"),
+                Err(error) => debug!(%error, "failed to open a pipe for another member"),
+            }
+        }))
     }
 }
 

@@ -57,10 +57,9 @@ impl PeerDirectory {
     }
 
     pub fn snapshot(&self) -> Result<Snapshot> {
-        let store = self.store.get();
-        store
-            .map(|store| store.snapshot())
-            .ok_or_else(|| Error::unavailable("the store is not open yet"))
+        let store =
+            self.store.get().ok_or_else(|| Error::unavailable("the store is not open yet"))?;
+        Ok(store.snapshot())
     }
 
     pub fn peer(&self, node: &str) -> Result<Peer> {
@@ -74,7 +73,11 @@ impl PeerDirectory {
         let member = |name: &Name| object::expect::<MemberKind>(&state, None, name.as_str());
         let to = member(node)?;
         let own = self.node.get().and_then(|own| member(own).ok());
-        let address = own.map_or_else(|| to.spec.address.clone(), |own| data_endpoint(&own, &to));
+
+        let address = match own {
+            Some(own) => data_endpoint(&own, &to),
+            None => to.spec.address.clone(),
+        };
         Ok(Peer { number: to.spec.number, address })
     }
 
@@ -85,7 +88,8 @@ impl PeerDirectory {
         own.status.data_address?;
 
         let member = self.member(number)?;
-        Some(data_endpoint(&own, &member)).filter(|address| *address != member.spec.address)
+        let address = data_endpoint(&own, &member);
+        if address == member.spec.address { None } else { Some(address) }
     }
 
     /// The member with this number, unless it has been removed.
@@ -106,6 +110,7 @@ impl PeerDirectory {
         let peer = self.peer(node)?;
         let uri = format!("https://{}{path}", member_name(peer.number));
         let request = Request::builder().method(method).uri(uri).body(body).map_err(internal)?;
+
         let response = self.connections.request(&peer, request).await;
         response.map_err(|error| Error::unavailable(error.to_string()))
     }
@@ -120,11 +125,10 @@ impl PeerDirectory {
 impl PeerClient for PeerDirectory {
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
         let peer = self.data_peer(node)?;
-        let files = self
-            .connections
-            .download(&peer, &format!("{}/{pool}/{image}", route::path(IMAGES)))
-            .await;
+        let path = format!("{}/{pool}/{image}", route::path(IMAGES));
+        let files = self.connections.download(&peer, &path).await;
         let files = files.map_err(|error| Error::unavailable(error.to_string()))?;
+
         let broken = |error| Error::unavailable(format!("the connection broke: {error}"));
         Ok(files.map(move |chunk| chunk.map_err(broken)).boxed())
     }
@@ -145,9 +149,12 @@ impl PeerClient for PeerDirectory {
 
     async fn cleartext_pipe(&self, node: &Name, trusted: Cidr) -> Result<Option<TcpStream>> {
         let peer = self.data_peer(node)?;
-        if !peer.address.parse().is_ok_and(|address: SocketAddr| trusted.contains(address.ip())) {
+        let is_on_trusted_network =
+            peer.address.parse().is_ok_and(|address: SocketAddr| trusted.contains(address.ip()));
+        if !is_on_trusted_network {
             return Ok(None);
         }
+
         let socket = self.connections.cleartext_pipe(&peer).await;
         socket.map_err(|error| Error::unavailable(error.to_string()))
     }

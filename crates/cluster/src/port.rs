@@ -26,8 +26,12 @@ pub struct Port {
 
 impl Port {
     pub fn new(config: &ClusterConfig) -> Self {
-        let (listen, advertise) = (config.listen, config.advertise.clone());
-        Self { listen, advertise, open: Mutex::new(None), stop: CancellationToken::new() }
+        Self {
+            listen: config.listen,
+            advertise: config.advertise.clone(),
+            open: Mutex::new(None),
+            stop: CancellationToken::new(),
+        }
     }
 
     /// Opens the port if necessary. Returns the advertised address and whether this call opened it.
@@ -40,6 +44,7 @@ impl Port {
         if let Some(address) = &*open {
             return Ok((address.clone(), false));
         }
+
         let listener = TcpListener::bind(self.listen).await.with_context(|| {
             format!(
                 "cannot listen for other nodes on {}; choose another with --cluster-listen",
@@ -48,6 +53,7 @@ impl Port {
         })?;
         let bound = listener.local_addr().map_err(internal)?;
         let address = address::advertised(self.advertise.as_deref(), bound)?;
+
         tokio::spawn(transport::serve(listener, identity.server()?, handler, self.stop.clone()));
         info!(%bound, %address, "listening for other nodes");
         *open = Some(address.clone());

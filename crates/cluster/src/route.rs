@@ -72,10 +72,10 @@ impl RouteTable {
         if name.is_empty() || name.contains('/') {
             return Err(Error::internal(format!("route name \"{name}\" is not one path segment")));
         }
+
+        let is_reserved = [JOIN, KEY, CA, LEASE, CHECK_IN].contains(&path(name).as_str());
         let mut routes = self.0.write();
-        if routes.contains_key(name)
-            || [JOIN, KEY, CA, LEASE, CHECK_IN].contains(&path(name).as_str())
-        {
+        if is_reserved || routes.contains_key(name) {
             return Err(Error::internal(format!("route name \"{name}\" is already in use")));
         }
         routes.insert(name, route);
@@ -85,8 +85,12 @@ impl RouteTable {
     pub fn find(&self, method: &Method, path: &str) -> Option<RouteMatch> {
         let path = path.strip_prefix(PREFIX)?;
         let (name, subpath) = path.split_once('/').unwrap_or((path, ""));
+
         let route = self.0.read().get(name)?.clone();
-        (route.method() == *method).then(|| RouteMatch { route, subpath: subpath.to_owned() })
+        if route.method() != *method {
+            return None;
+        }
+        Some(RouteMatch { route, subpath: subpath.to_owned() })
     }
 }
 

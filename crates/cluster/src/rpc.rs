@@ -40,12 +40,15 @@ pub struct ReplicaRpcHandler {
 }
 
 impl Handler for ReplicaRpcHandler {
+    /// Dispatches a request. A certificate proves only that the caller once was a member, so the
+    /// endpoints check what it may do now.
     fn handle(
         self: Arc<Self>,
         caller: Caller,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<Body>> {
         async move {
+            // A joining node has no certificate yet; its token authenticates it.
             let path = request.uri().path();
             if let (&Method::POST, JOIN) = (request.method(), path) {
                 return self.join(request).await;
@@ -53,12 +56,14 @@ impl Handler for ReplicaRpcHandler {
             let Caller::Member(number) = caller else {
                 return refuse(StatusCode::FORBIDDEN, "members only");
             };
+
             if let Some(route) = self.member.peer_services.find_route(&request) {
                 return match self.peer_caller(number) {
                     Ok(peer) => route.handle(peer, request.into_body()).await,
                     Err(refused) => *refused,
                 };
             }
+
             match (request.method(), path) {
                 (&Method::POST, LEASE) => self.renew_lease(number, request).await,
                 (&Method::POST, CHECK_IN) => {
@@ -66,8 +71,7 @@ impl Handler for ReplicaRpcHandler {
                 }
                 (&Method::POST, KEY) => self.receive_key(number, request).await,
                 (&Method::POST, CA) => {
-                    let sender = self.member.peers.member(number);
-                    let is_from_replica = sender.is_some_and(|sender| sender.spec.replica);
+                    let is_from_replica = self.is_replica(number);
                     let take = |step| self.member.take_rotation_step(step);
                     trusted_cas::serve(is_from_replica, request.into_body(), take).await
                 }
@@ -85,11 +89,8 @@ impl Handler for ReplicaRpcHandler {
     }
 
     fn store(&self, member: u64) -> Option<Arc<RaftStore>> {
-        self.member
-            .store()
-            .ok()
-            .filter(|store| novacron_leader::accepts_raft_from(store, member))
-            .cloned()
+        let store = self.member.store().ok()?;
+        if novacron_leader::accepts_raft_from(store, member) { Some(store.clone()) } else { None }
     }
 
     fn trust(&self) -> Option<Arc<Trust>> {
@@ -98,6 +99,10 @@ impl Handler for ReplicaRpcHandler {
 }
 
 impl ReplicaRpcHandler {
+    fn is_replica(&self, number: u64) -> bool {
+        self.member.peers.member(number).is_some_and(|member| member.spec.replica)
+    }
+
     /// Handles a member's request to renew its node's lease.
     async fn renew_lease(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
         let Ok(store) = self.member.store() else {
@@ -106,6 +111,7 @@ impl ReplicaRpcHandler {
         let Some(node) = leases::requesting_node(store, number, request.into_body()).await else {
             return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
         };
+
         let response = self.member.leases.handle_renewal(store, &node).await;
         match serde_json::to_vec(&response) {
             Ok(body) => Response::new(full(body)),
@@ -115,9 +121,10 @@ impl ReplicaRpcHandler {
 
     /// Receives a new data key from another member.
     async fn receive_key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
-        if !self.member.peers.member(number).is_some_and(|sender| sender.spec.replica) {
+        if !self.is_replica(number) {
             return refuse(StatusCode::FORBIDDEN, "only a replica may distribute a data key");
         }
+
         match keys::receive_key(&self.member, request.into_body()).await {
             Ok(()) => Response::new(full(Vec::new())),
             Err(error) => {
@@ -133,8 +140,12 @@ impl ReplicaRpcHandler {
             let starting = refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
             return Err(Box::new(starting));
         };
+
         let listed = self.member.peers.member(number);
         let node = listed.as_ref().and_then(|listed| Name::new(listed.name()).ok());
+
+        // The local state may not list a new replica yet, so Raft's membership decides for an
+        // unlisted caller.
         let replica = listed.as_ref().is_none_or(|listed| listed.spec.replica);
         if replica && !store.may_be_member(number) {
             return Err(Box::new(refuse(StatusCode::FORBIDDEN, "no longer a member")));
@@ -149,6 +160,9 @@ impl ReplicaRpcHandler {
                 Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
             },
             Err(error) => {
+                // Anyone can cause this, and the error's message may quote the request.
+                tracing::debug!(code = ?error.code, "refused a join request");
+
                 let status = match error.code {
                     Code::Unauthenticated => StatusCode::UNAUTHORIZED,
                     Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -160,6 +174,7 @@ impl ReplicaRpcHandler {
         }
     }
 
+    /// Parses a join request, adds the node as a member, and returns what it needs to act as one.
     async fn admit(&self, request: Request<Incoming>) -> Result<Admission> {
         let unreadable = |error: &dyn std::fmt::Display| {
             Error::invalid("body", format!("invalid join request: {error}"))
@@ -170,6 +185,7 @@ impl ReplicaRpcHandler {
             serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
         let key = decode_base64(&join.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
         let key = PublicKey::new(&key)?;
+
         let joining = Joining {
             name: join.name.clone(),
             address: join.address.clone(),
@@ -178,22 +194,31 @@ impl ReplicaRpcHandler {
         };
         let joined = self.add_member(&join, &joining).await?;
         info!(name = %join.name, number = joined.number, version = %join.version, "node joined");
-        let worker = || worker_rpc::credentials(&self.member, &key, joined.number);
-        Ok(Admission {
+
+        let mut admission = Admission {
             name: join.name,
             number: joined.number,
             role: joined.role,
             ca: self.member.authority().pem().to_owned(),
-            keys: joined.replica.then(|| keys::export(&self.member)),
-            worker: (!joined.replica).then(worker).transpose()?,
-        })
+            keys: None,
+            worker: None,
+        };
+        // A worker is not trusted with the cluster's keys, so it cannot issue its own certificate.
+        if joined.replica {
+            admission.keys = Some(keys::export(&self.member));
+        } else {
+            admission.worker = Some(worker_rpc::credentials(&self.member, &key, joined.number)?);
+        }
+        Ok(admission)
     }
 
     /// Adds the node as a member. The join is planned again if the state changes before the commit.
     async fn add_member(&self, join: &JoinRequest, joining: &Joining) -> Result<Joined> {
         let store = self.member.store()?;
-        let hash = novacron_api::sha256_hex(&join.secret);
+        let token_hash = novacron_api::sha256_hex(&join.secret);
         let deadline = Instant::now() + SILENCE_TIMEOUT;
+
+        // Concurrent joins would choose the same member number, and all but one would start again.
         let _guard = self.member.join_lock.lock().await;
         loop {
             let state = store.snapshot();
@@ -208,26 +233,31 @@ impl ReplicaRpcHandler {
                 project: None,
                 published: Published::default(),
             };
-            let joined = match join.rejoin_as {
-                Some(number) => member::rejoin(&mut request, &hash, joining, number),
-                None => member::join(&mut request, &hash, joining),
+
+            let planned = match join.rejoin_as {
+                Some(number) => member::rejoin(&mut request, &token_hash, joining, number),
+                None => member::join(&mut request, &token_hash, joining),
             };
-            let joined = match joined {
+            let joined = match planned {
+                // A rejoin is refused until the leader notices that the old daemon has stopped.
                 Err(error) if error.code == Code::Unavailable && Instant::now() < deadline => {
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
-                joined => joined?,
+                other => other?,
             };
             member::version::check(&state, &joining.name, join.max_version)?;
+
+            // The node repeats a join that has succeeded, and gets the same response.
             if joined.txn.is_empty() {
                 return Ok(joined);
             }
+
             let mut admitted = Admitted { txn: joined.txn.clone(), task: None };
-            let (node, actor) =
-                (self.member.name.as_str(), auth::Caller::of_node(joining.name.as_str()));
+            let actor = auth::Caller::of_node(joining.name.as_str());
             let action = audit::AuditedAction::on::<MemberKind>("join", joining.name.as_str());
-            audit::append(node, &actor, action, &request, &mut admitted)?;
+            audit::append(self.member.name.as_str(), &actor, action, &request, &mut admitted)?;
+
             match store.commit(admitted.txn).await {
                 Ok(_) => return Ok(joined),
                 Err(CommitError::Precondition { .. }) => {}
