@@ -97,8 +97,14 @@ impl ReplicaLink {
         guests: GuestLister,
         connections: Arc<PeerConnections>,
     ) -> Self {
-        let (replicas, removed) = (Mutex::default(), CancellationToken::new());
-        Self { node, address, guests, connections, replicas, removed }
+        Self {
+            node,
+            address,
+            guests,
+            connections,
+            replicas: Mutex::default(),
+            removed: CancellationToken::new(),
+        }
     }
 
     /// Replaces the list of replicas. Workers with different numbers start with different replicas.
@@ -107,9 +113,11 @@ impl ReplicaLink {
             .iter()
             .map(|Contact { number, address }| Peer { number: *number, address: address.clone() })
             .collect();
+
+        // The replica in use stays in use if it is still listed.
         let mut replicas = self.lock();
-        let first = replicas.known.front().map(|peer| peer.number);
-        let start = match known.iter().position(|peer| Some(peer.number) == first) {
+        let in_use = replicas.known.front().map(|peer| peer.number);
+        let start = match known.iter().position(|peer| Some(peer.number) == in_use) {
             Some(start) => start,
             None => usize::try_from(number).unwrap_or(0) % known.len().max(1),
         };
@@ -130,6 +138,7 @@ impl ReplicaLink {
         self.lock().known.front().cloned()
     }
 
+    /// Posts a request to a replica, and returns its response if the status is a success.
     async fn post(
         &self,
         peer: &Peer,
@@ -141,14 +150,17 @@ impl ReplicaLink {
         let body = serde_json::to_vec(&envelope).map_err(|error| not_sent(&error))?;
         let request = Request::post(format!("https://{}{path}", member_name(peer.number)));
         let request = request.body(full(body)).map_err(|error| not_sent(&error))?;
+
         let response = self.connections.request(peer, request).await?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
-        let reason = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let reason =
-            reason.map_or_else(|_| status.to_string(), |reason| lossy_utf8(&reason.to_bytes()));
+
+        let reason = match Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await {
+            Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+            Err(_) => status.to_string(),
+        };
         if status == StatusCode::GONE {
             self.removed.cancel();
         }
@@ -166,6 +178,7 @@ impl ReplicaLink {
             Error::unavailable(format!("no replica responds: {reason}"))
         };
         let peer = self.current_replica().ok_or_else(|| unavailable(&"none is known"))?;
+
         let exchange = async {
             let response =
                 self.post(&peer, path, payload).await.map_err(|error| unavailable(&error))?;
@@ -182,33 +195,20 @@ impl ReplicaLink {
         peer: &Peer,
         known: &ViewVersion,
     ) -> std::result::Result<BoxStream<'static, Patch>, CallError> {
-        let (address, guests) = (self.address.clone(), (self.guests)());
-        let follow =
-            FollowRequest { address, known: known.clone(), guests, max_version: version::KNOWN };
+        let follow = FollowRequest {
+            address: self.address.clone(),
+            known: known.clone(),
+            guests: (self.guests)(),
+            max_version: version::KNOWN,
+        };
+
         let timed_out = |_| CallError::NotSent(format!("{peer} did not respond in time"));
         let response =
             timeout(IDLE_TIMEOUT, self.post(peer, FOLLOW, &follow)).await.map_err(timed_out)??;
-        let body = StreamReader::new(
-            response
-                .into_body()
-                .into_data_stream()
-                .map(|chunk| chunk.map_err(std::io::Error::other)),
-        );
-        let codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
-        let frames = FramedRead::new(body, codec);
-        let patches = futures::stream::unfold(frames, async |mut frames| {
-            loop {
-                // A broken, late or missing frame all end the stream.
-                let frame = timeout(IDLE_TIMEOUT, frames.next()).await.ok()??.ok()?;
-                if !frame.is_empty() {
-                    let patch = serde_json::from_slice(&frame).ok()?;
-                    return Some((patch, frames));
-                }
-            }
-        });
-        Ok(patches.boxed())
+        Ok(decode_patches(response.into_body()))
     }
 
+    /// Tries the replicas in turn until one streams its patches.
     async fn open_stream(&self, known: ViewVersion) -> BoxStream<'static, Patch> {
         loop {
             let count = self.lock().known.len();
@@ -223,24 +223,20 @@ impl ReplicaLink {
                 }
                 self.lock().rotate();
             }
+
             sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn write(&self, since: Revision, txn: Txn) -> Committed {
+    /// Commits through the replica in use, and retries for as long as the request had no effect.
+    async fn commit_with_retry(&self, since: Revision, txn: Txn) -> Committed {
         let deadline = Instant::now() + COMMIT_RETRY_TIMEOUT;
-        let write = CommitRequest { since, txn };
-        let outcome = loop {
-            let outcome = match self.current_replica() {
-                Some(peer) => {
-                    timeout(REQUEST_TIMEOUT, self.write_to(&peer, &write)).await.unwrap_or_else(
-                        |_| Err(CallError::NoResponse(format!("{peer} did not respond in time"))),
-                    )
-                }
-                None => Err(CallError::NotSent("no replica is known".to_owned())),
-            };
-            match outcome {
+        let request = CommitRequest { since, txn };
+
+        let error = loop {
+            match self.commit_once(&request).await {
                 Ok(committed) => return committed,
+                // The replica may have committed it, so it must not be sent again.
                 Err(CallError::NoResponse(reason)) => break CommitError::Unknown(reason),
                 Err(CallError::NotSent(_)) if Instant::now() > deadline => {
                     break CommitError::NoLeader;
@@ -248,31 +244,59 @@ impl ReplicaLink {
                 Err(CallError::NotSent(_)) => sleep(RETRY_DELAY).await,
             }
         };
-        Committed { outcome: Err(outcome), revision: since }
+        Committed { outcome: Err(error), revision: since }
     }
 
-    async fn write_to(
+    async fn commit_once(
+        &self,
+        request: &CommitRequest,
+    ) -> std::result::Result<Committed, CallError> {
+        let Some(peer) = self.current_replica() else {
+            return Err(CallError::NotSent("no replica is known".to_owned()));
+        };
+
+        let timed_out = |_| CallError::NoResponse(format!("{peer} did not respond in time"));
+        timeout(REQUEST_TIMEOUT, self.send_commit(&peer, request)).await.map_err(timed_out)?
+    }
+
+    async fn send_commit(
         &self,
         peer: &Peer,
-        write: &CommitRequest,
+        request: &CommitRequest,
     ) -> std::result::Result<Committed, CallError> {
         let broken = |error: &dyn std::fmt::Display| CallError::NoResponse(error.to_string());
-        let response = self.post(peer, COMMIT, write).await?;
+        let response = self.post(peer, COMMIT, request).await?;
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(&error))?.to_bytes();
         serde_json::from_slice(&body).map_err(|error| broken(&error))
     }
 }
 
-fn lossy_utf8(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+/// Decodes the response to [`FOLLOW`].
+fn decode_patches(body: Incoming) -> BoxStream<'static, Patch> {
+    let chunks = body.into_data_stream().map(|chunk| chunk.map_err(std::io::Error::other));
+    let codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
+    let frames = FramedRead::new(StreamReader::new(chunks), codec);
+
+    let patches = futures::stream::unfold(frames, async |mut frames| {
+        loop {
+            // A broken, late or missing frame all end the stream.
+            let frame = timeout(IDLE_TIMEOUT, frames.next()).await.ok()??.ok()?;
+            let is_heartbeat = frame.is_empty();
+            if !is_heartbeat {
+                let patch = serde_json::from_slice(&frame).ok()?;
+                return Some((patch, frames));
+            }
+        }
+    });
+    patches.boxed()
 }
 
 impl ReplicaClient for ReplicaLink {
     fn subscribe(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             if known.revision > 0 {
-                // The previous replica's stream has ended, so try the next one.
+                info!(revision = known.revision, "lost the state stream; trying the next replica");
                 self.lock().rotate();
                 sleep(FAILOVER_DELAY).await;
             }
@@ -283,7 +307,7 @@ impl ReplicaClient for ReplicaLink {
 
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed> {
         let span = novacron_trace::Span::child("raft: commit through a replica");
-        self.write(since, txn).inspect(move |_| drop(span)).boxed()
+        self.commit_with_retry(since, txn).inspect(move |_| drop(span)).boxed()
     }
 
     fn commit_timeout(&self) -> BoxFuture<'static, ()> {

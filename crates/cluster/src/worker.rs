@@ -22,7 +22,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::AgentDeps;
 use crate::ClusterConfig;
@@ -59,6 +59,7 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Loads the worker's TLS identity and prepares its link to the replicas, without connecting.
     pub fn open(
         config: &ClusterConfig,
         data: &Path,
@@ -69,10 +70,12 @@ impl Worker {
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
         let identity = tls_identity(&credentials, &key)?;
         let trusted_cas = TrustedCas::load(data, &credentials.ca, identity.trust().clone())?;
+
         let connections = Arc::new(PeerConnections::new(identity.client()?));
-        let (name, address) = (membership.name.clone(), joining::advertised_address(config)?);
-        let link = ReplicaLink::new(name, address, guests, connections.clone());
+        let address = joining::advertised_address(config)?;
+        let link = ReplicaLink::new(membership.name.clone(), address, guests, connections.clone());
         link.set_replicas(&credentials.replicas, membership.number);
+
         Ok(Arc::new(Self {
             data: data.to_owned(),
             number: membership.number,
@@ -108,31 +111,40 @@ impl Worker {
     /// Keeps the worker's certificate and list of replicas up to date. Returns once the node has
     /// been promoted and its data directory is that of a replica.
     pub async fn run_until_promoted(&self, store: &dyn Store) {
-        let mut known = None;
+        let mut known_replicas = None;
         loop {
             let state = store.snapshot();
             let members = Selection::Prefix(key::prefix::<MemberKind>(None));
             let mut changes = store.watch(members, state.revision());
-            let current = listed_replicas(&state);
-            if known.as_ref() != Some(&current) {
-                let no_rotation = self.trusted_cas.lock().await;
-                let renewed = self.renew().await;
-                drop(no_rotation);
+
+            // A renewal also stores the replicas' addresses, which the next start depends on.
+            let replicas = listed_replicas(&state);
+            if known_replicas.as_ref() != Some(&replicas) {
+                // A CA rotation must not replace the certificate at the same time.
+                let rotation_lock = self.trusted_cas.lock().await;
+                let renewed = self.renew_credentials().await;
+                drop(rotation_lock);
+
                 if let Err(error) = renewed {
                     warn!(%error, "the node's certificate was not renewed");
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
-                known = Some(current);
+                known_replicas = Some(replicas);
             }
+
             let listed = self.peers.member(self.number);
-            if listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote()) {
+            let is_promoted =
+                listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote());
+            if is_promoted {
                 let Err(error) = self.promote().await else { return };
                 warn!(%error, "failed to fetch the cluster's keys for promotion to voter");
                 sleep(RETRY_DELAY).await;
                 continue;
             }
+
             if changes.next().await.is_none() {
+                // The store has closed. The caller would take a return for a promotion.
                 return std::future::pending().await;
             }
         }
@@ -144,29 +156,37 @@ impl Worker {
         let mut trusted_cas = self.trusted_cas.lock().await;
         let keys = self.link.call(KEYS, &()).await?;
         keys::install(&self.data, &read_credentials(&self.data)?.ca, &keys)?;
+
         let name = self.link.node.clone();
         Membership { name, number: self.number, worker: false }.write(&self.data)?;
         *trusted_cas = None;
+        info!(node = %self.link.node, "stored the cluster's keys for promotion to voter");
         Ok(())
     }
 
+    /// Takes this worker's part in one step of a CA rotation.
     async fn take_rotation_step(&self, step: RotationStep) -> Result<MemberReport> {
         let mut guard = self.trusted_cas.lock().await;
         let trusted_cas = guard.as_mut().ok_or_else(|| Error::conflict("it is being promoted"))?;
         trusted_cas.apply(&step)?;
+
         if let RotationStep::Switch { ca, .. } = step {
-            self.renew().await?;
+            self.renew_credentials().await?;
             if read_credentials(&self.data)?.ca != ca {
                 return Err(Error::conflict("its replica has issued a certificate of another CA"));
             }
+            info!(serial = trusted_cas.serial(), "switched to the new cluster CA");
         }
+
         let key_fingerprint = self.key.public().fingerprint();
         Ok(MemberReport { serial: trusted_cas.serial(), key_fingerprint, is_worker: true })
     }
 
-    async fn renew(&self) -> Result<()> {
+    /// Fetches a new certificate and the list of replicas, and uses and stores them.
+    async fn renew_credentials(&self) -> Result<()> {
         let key = encode_base64(self.key.public().as_bytes());
         let credentials: Credentials = self.link.call(CERTIFICATE, &key).await?;
+
         self.identity.renew(&authority(&credentials)?, &self.key, certificate(&credentials)?)?;
         self.link.set_replicas(&credentials.replicas, 0);
         membership::write(&membership::credentials_file(&self.data), &credentials)
@@ -183,8 +203,11 @@ pub async fn join_as_worker(
     let admission =
         joining::request_admission(address.clone(), data, name.clone(), None, token).await?;
     let credentials = admission.worker.context("the join token is not a worker token")?;
+
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
-    let connections = Arc::new(PeerConnections::new(tls_identity(&credentials, &key)?.client()?));
+    let identity = tls_identity(&credentials, &key)?;
+    let connections = Arc::new(PeerConnections::new(identity.client()?));
+
     let link = ReplicaLink::new(name, address, Box::new(Vec::<String>::new), connections);
     link.set_replicas(&credentials.replicas, admission.number);
     Ok(link)
@@ -241,27 +264,30 @@ struct WorkerRpcHandler {
 }
 
 impl Handler for WorkerRpcHandler {
+    /// Dispatches a request. Except for a check-in, the caller must be in this worker's state.
     fn handle(
         self: Arc<Self>,
         caller: Caller,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<Body>> {
         async move {
+            let unknown_caller =
+                || refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
+            let Caller::Member(number) = caller else { return unknown_caller() };
+
             // A worker without a replica to follow may have no state in which to find the caller.
-            if let (Caller::Member(number), CHECK_IN) = (caller, request.uri().path()) {
+            if request.uri().path() == CHECK_IN {
                 accept_address(&self.worker.peers.connections, number, request.into_body()).await;
                 return Response::new(full(Vec::new()));
             }
-            let known = match caller {
-                Caller::Member(number) => {
-                    timeout(UNKNOWN_CALLER_TIMEOUT, self.peer_caller(number)).await.ok()
-                }
-                Caller::Anonymous => None,
+
+            // The patch that lists the caller may still be in transit.
+            let Ok(peer) = timeout(UNKNOWN_CALLER_TIMEOUT, self.wait_for_caller(number)).await
+            else {
+                return unknown_caller();
             };
-            let Some(peer) = known else {
-                return refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
-            };
-            if (request.method(), request.uri().path()) == (&Method::POST, CA) {
+
+            if request.method() == Method::POST && request.uri().path() == CA {
                 let take = |step| self.worker.take_rotation_step(step);
                 return trusted_cas::serve(peer.replica, request.into_body(), take).await;
             }
@@ -287,7 +313,7 @@ impl Handler for WorkerRpcHandler {
 
 impl WorkerRpcHandler {
     /// Waits until the member with this number appears in the local state.
-    async fn peer_caller(&self, number: u64) -> PeerCaller {
+    async fn wait_for_caller(&self, number: u64) -> PeerCaller {
         loop {
             if let Some(member) = self.worker.peers.member(number) {
                 let node = Name::new(member.name()).ok();

@@ -17,12 +17,14 @@ use novacron_control::backup;
 use novacron_control::cluster::ca_rotation;
 use novacron_control::cluster::member::was_assigned;
 use novacron_control::network::balancer;
-use novacron_control::storage::encryption;
+use novacron_control::storage::{encryption, pool};
 use novacron_model::compute::vm::firmware_state;
 use novacron_model::compute::vm::migration::LEFT;
 use novacron_model::key::NODE_INDEX;
 use novacron_model::storage::encryption::prefix as volume_key_prefix;
-use novacron_model::{Code, Error, Member as MemberKind, Name, Object, Result, Secret, Vm};
+use novacron_model::{
+    Code, Error, Keyring, Member as MemberKind, Name, Object, Result, Secret, Vm,
+};
 use novacron_pki::{PublicKey, Purpose, member_name};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, full, refuse, streamed};
@@ -55,30 +57,8 @@ pub async fn handle_request(
     let Ok(body) = body.map(http_body_util::Collected::to_bytes) else {
         return refuse(StatusCode::BAD_REQUEST, "cannot read the request body");
     };
-    let handled = async {
-        match path.as_str() {
-            FOLLOW => stream_view(member, number, &body).await,
-            COMMIT => {
-                let (node, CommitRequest { since, txn }) = parse_request(member, number, &body)?;
-                json_response(&view_server(member)?.commit(node.as_str(), since, txn).await)
-            }
-            SECRET => json_response(&decrypt_secret(member, number, &body)?),
-            SEAL => json_response(&seal_secret(member, number, &body).await?),
-            CERTIFICATE => {
-                let (_, key): (_, String) = parse_request(member, number, &body)?;
-                let key =
-                    decode_base64(&key).ok_or_else(|| Error::invalid("key", "invalid base64"))?;
-                json_response(&credentials(member, &PublicKey::new(&key)?, number)?)
-            }
-            KEYS => json_response(&release_keys(member, number, &body).await?),
-            CLUSTER => {
-                let (_, ()) = parse_request(member, number, &body)?;
-                json_response(&ReplicaClusterApi { member: member.clone() }.view().await)
-            }
-            _ => Err(Error::unsupported("no such endpoint")),
-        }
-    };
-    handled.await.unwrap_or_else(|error| {
+
+    dispatch(member, number, &path, &body).await.unwrap_or_else(|error| {
         let status = match error.code {
             // The worker was removed and must not retry.
             Code::NotFound => StatusCode::GONE,
@@ -90,6 +70,31 @@ pub async fn handle_request(
     })
 }
 
+/// Runs the endpoint at `path`. Each one checks its caller with [`parse_request`].
+async fn dispatch(
+    member: &Arc<Member>,
+    number: u64,
+    path: &str,
+    body: &[u8],
+) -> Result<Response<Body>> {
+    match path {
+        FOLLOW => stream_view(member, number, body).await,
+        COMMIT => {
+            let (node, CommitRequest { since, txn }) = parse_request(member, number, body)?;
+            json_response(&view_server(member)?.commit(node.as_str(), since, txn).await)
+        }
+        SECRET => json_response(&decrypt_secret(member, number, body)?),
+        SEAL => json_response(&seal_secret(member, number, body).await?),
+        CERTIFICATE => json_response(&renew_credentials(member, number, body)?),
+        KEYS => json_response(&release_keys(member, number, body).await?),
+        CLUSTER => {
+            parse_request::<()>(member, number, body)?;
+            json_response(&ReplicaClusterApi { member: member.clone() }.view().await)
+        }
+        _ => Err(Error::unsupported("no such endpoint")),
+    }
+}
+
 /// Parses a request and checks that it comes from the node that the certificate identifies.
 fn parse_request<T: DeserializeOwned>(
     member: &Member,
@@ -98,10 +103,12 @@ fn parse_request<T: DeserializeOwned>(
 ) -> Result<(Name, T)> {
     let WorkerRequest { node, payload } = serde_json::from_slice(body)
         .map_err(|error| Error::invalid("body", format!("invalid worker request: {error}")))?;
+
     let state = member.store()?.snapshot();
     let listed = object::get::<MemberKind>(&state, None, node.as_str())?;
     match listed.map(|listed| listed.spec.number) {
         Some(listed) if listed == number => Ok((node, payload)),
+        // Numbers are never reused, so even a stale replica is sure of this removal.
         None if was_assigned(&state, number) => Err(Error::not_found("member", node.as_str())),
         None => Err(Error::unavailable(format!("member \"{node}\" is not known here yet"))),
         Some(_) => Err(Error::new(Code::Denied, format!("node \"{node}\" is another member's"))),
@@ -120,13 +127,8 @@ fn json_response(value: &impl Serialize) -> Result<Response<Body>> {
 /// Sends heartbeats to workers while this replica is up to date. The workers of a partitioned
 /// replica stop receiving them and switch to another.
 pub async fn send_heartbeats(member: Arc<Member>) {
-    while member
-        .port
-        .stop
-        .run_until_cancelled(tokio::time::sleep(HEARTBEAT_INTERVAL))
-        .await
-        .is_some()
-    {
+    let stop = &member.port.stop;
+    while stop.run_until_cancelled(tokio::time::sleep(HEARTBEAT_INTERVAL)).await.is_some() {
         if member.heartbeats.receiver_count() > 0
             && let Ok(store) = member.store()
             && store.catch_up().await
@@ -142,9 +144,12 @@ async fn stream_view(member: &Member, number: u64, body: &[u8]) -> Result<Respon
     let store = caught_up_store(member).await?;
     let (node, FollowRequest { address, known, guests, max_version }) =
         parse_request(member, number, body)?;
+
     member.register_member(&node, number, &address, max_version).await?;
     let registered = register_node(&*store, &node).await;
     registered.map_err(|error| Error::unavailable(error.message))?;
+
+    tracing::debug!(%node, "streaming the state to a worker");
     let patches = view_server(member)?.subscribe(node.as_str(), known, guests);
     // A removed worker's stream closes; it learns why when it reconnects.
     let patches = patches.take_while(move |_| {
@@ -155,22 +160,24 @@ async fn stream_view(member: &Member, number: u64, body: &[u8]) -> Result<Respon
     Ok(Response::new(streamed(frames(patches, member.heartbeats.subscribe()))))
 }
 
+/// Merges patches and heartbeats into the response to [`FOLLOW`].
 fn frames(
     patches: impl Stream<Item = Patch> + Send + 'static,
     heartbeats: watch::Receiver<()>,
 ) -> impl Stream<Item = Result<Bytes>> + Send + 'static {
-    let patches = patches.map(|patch| Some(frame(&patch))).chain(once(ready(None)));
+    let patches = patches.map(|patch| Some(encode_frame(&patch))).chain(once(ready(None)));
     let heartbeats = unfold(heartbeats, async |mut heartbeats| {
         heartbeats.changed().await.ok()?;
         Some((Some(Ok(Bytes::from_static(&[0; 4]))), heartbeats))
     });
-    // Heartbeats stop when the patch stream ends.
+
+    // The `None` after the last patch ends the stream, which heartbeats would otherwise keep open.
     select(patches.boxed(), heartbeats.boxed())
         .take_while(|frame| ready(frame.is_some()))
         .filter_map(ready)
 }
 
-fn frame(patch: &Patch) -> Result<Bytes> {
+fn encode_frame(patch: &Patch) -> Result<Bytes> {
     let failed = |error: &dyn std::fmt::Display| Error::internal(error.to_string());
     let patch = serde_json::to_vec(patch).map_err(|error| failed(&error))?;
     let length = u32::try_from(patch.len()).map_err(|error| failed(&error))?;
@@ -187,59 +194,63 @@ async fn release_keys(member: &Member, number: u64, body: &[u8]) -> Result<Keys>
         return Err(Error::new(Code::Denied, format!("node \"{node}\" may not fetch the keys")));
     }
     ca_rotation::check_not_rotating(&store.snapshot())?;
+
     // A worker only dials out, but a replica must accept connections, or it would wait forever.
     let peer = member.peers.peer(node.as_str())?;
     let unreachable = |reason: &dyn std::fmt::Display| {
         Error::unavailable(format!("{peer} is unreachable: {reason}"))
     };
     let probe = Request::get(format!("https://{}/", member_name(number))).body(full(Vec::new()));
-    let response = member
-        .peers
-        .connections
-        .request(&peer, probe.map_err(|reason| unreachable(&reason))?)
-        .await;
-    response.map(|_| keys::export(member)).map_err(|reason| unreachable(&reason))
+    let probe = probe.map_err(|reason| unreachable(&reason))?;
+    member.peers.connections.request(&peer, probe).await.map_err(|reason| unreachable(&reason))?;
+
+    tracing::info!(%node, "sending the cluster's keys to a worker that becomes a voter");
+    Ok(keys::export(member))
 }
 
 /// The store, once it has applied every acknowledged commit.
 async fn caught_up_store(member: &Member) -> Result<Arc<RaftStore>> {
     let store = member.store()?;
-    let behind = || Error::unavailable("this member's replica is not up to date");
-    store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
+    if !store.catch_up().await {
+        return Err(Error::unavailable("this member's replica is not up to date"));
+    }
+    Ok(store.clone())
 }
 
 /// Decrypts a secret that a VM, volume, backup, pool or load balancer on the worker needs.
 fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
-    let (node, DecryptRequest { vm, secret }) = parse_request(member, number, body)?;
+    let (node, DecryptRequest { vm: key, secret }) = parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
+    let ring = &member.keys.ring;
+
+    match ring.open(&secret) {
+        Ok(plain) if needs_secret(&state, ring, key.as_str(), node.as_str(), &plain) => Ok(plain),
+        _ => Err(not_own_secret(&node)),
+    }
+}
+
+/// Whether `plain` is a secret of the object `key` that `node` needs. A worker can send any
+/// ciphertext, so only this check keeps it from the secrets of other nodes' objects.
+fn needs_secret(state: &Snapshot, ring: &Keyring, key: &str, node: &str, plain: &str) -> bool {
     // Compare plaintexts: the secret may have been re-encrypted since the worker read it.
-    let decrypt = |secret: &Secret| member.keys.ring.open(secret).ok();
-    let for_backups = backup::secrets::needed_by(&state, vm.as_str(), node.as_str());
-    let for_backups: Vec<String> = for_backups.iter().filter_map(decrypt).collect();
-    let tls_keys = balancer::secrets::uploaded_keys(&state, vm.as_str(), node.as_str());
-    let is_for_balancer = |plain: &String| {
-        balancer::secrets::is_issued_key(&state, vm.as_str(), node.as_str(), plain)
-            || tls_keys.iter().filter_map(decrypt).any(|key| key == *plain)
-    };
-    let pool_credential = novacron_control::storage::pool::credential(&state, vm.as_str());
-    let pool_credential = pool_credential.as_ref().and_then(decrypt);
-    let has_vm = |vm: &str| vm_on_node(&state, vm, node.as_str()).is_some();
-    let volume = encryption::needed_by(&state, vm.as_str(), node.as_str(), has_vm);
-    let vm = vm_on_node(&state, vm.as_str(), node.as_str());
-    let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
-    let unattend = vm.as_ref().and_then(|vm| vm.spec.unattend.as_ref()).and_then(decrypt);
-    let password = vm.and_then(|vm| vm.spec.password().cloned());
-    let password = password.as_ref().and_then(decrypt);
-    let is_own = |plain: &String| {
-        for_backups.contains(plain)
-            || is_for_balancer(plain)
-            || volume.is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)))
-            || Some(plain) == password.as_ref()
-            || Some(plain) == unattend.as_ref()
-            || Some(plain) == pool_credential.as_ref()
-            || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
-    };
-    decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))
+    let is_same = |secret: &Secret| ring.open(secret).is_ok_and(|stored| stored == plain);
+
+    let for_backup = backup::secrets::needed_by(state, key, node).iter().any(is_same);
+    let for_pool = pool::credential(state, key).as_ref().is_some_and(is_same);
+    let for_balancer = balancer::secrets::is_issued_key(state, key, node, plain)
+        || balancer::secrets::uploaded_keys(state, key, node).iter().any(is_same);
+
+    // Volume keys and firmware states start with a prefix that names their owner.
+    let has_vm = |vm: &str| vm_on_node(state, vm, node).is_some();
+    let for_volume = encryption::needed_by(state, key, node, has_vm)
+        .is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)));
+    let for_vm = vm_on_node(state, key, node).is_some_and(|vm| {
+        vm.spec.password().is_some_and(is_same)
+            || vm.spec.unattend.as_ref().is_some_and(is_same)
+            || plain.starts_with(&firmware_state::prefix(vm.meta.uid))
+    });
+
+    for_backup || for_pool || for_balancer || for_volume || for_vm
 }
 
 /// Encrypts the firmware state of a VM, or the key of a volume or load balancer, on the worker.
@@ -247,14 +258,19 @@ async fn seal_secret(member: &Member, number: u64, body: &[u8]) -> Result<Option
     let (node, (key, plain)): (_, (novacron_store::Key, String)) =
         parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
-    let vm = vm_on_node(&state, key.as_str(), node.as_str());
-    let volume = encryption::stored_on(&state, key.as_str(), node.as_str());
-    if !volume.is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)))
-        && !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid)))
-        && !balancer::secrets::is_issued_key(&state, key.as_str(), node.as_str(), &plain)
-    {
+
+    // The prefix names the secret's owner, and a worker must not forge that of another's object.
+    let is_firmware_state = vm_on_node(&state, key.as_str(), node.as_str())
+        .is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid)));
+    let is_volume_key = encryption::stored_on(&state, key.as_str(), node.as_str())
+        .is_some_and(|uid| plain.starts_with(&volume_key_prefix(uid)));
+    let is_own = is_volume_key
+        || is_firmware_state
+        || balancer::secrets::is_issued_key(&state, key.as_str(), node.as_str(), &plain);
+    if !is_own {
         return Err(not_own_secret(&node));
     }
+
     member.keys.ring.seal(&state, &key, plain).await
 }
 
@@ -271,7 +287,17 @@ fn vm_on_node(state: &Snapshot, vm: &str, node: &str) -> Option<Object<Vm>> {
     };
     let mut records = state.object_records(vm).into_iter();
     let is_on_node = records.any(|record| record.index.contains(&row) && !is_left(record));
-    object::by_key::<Vm>(state, vm).ok()?.filter(|_| is_on_node)
+    if !is_on_node {
+        return None;
+    }
+
+    object::by_key::<Vm>(state, vm).ok().flatten()
+}
+
+fn renew_credentials(member: &Member, number: u64, body: &[u8]) -> Result<Credentials> {
+    let (_, key) = parse_request::<String>(member, number, body)?;
+    let key = decode_base64(&key).ok_or_else(|| Error::invalid("key", "invalid base64"))?;
+    credentials(member, &PublicKey::new(&key)?, number)
 }
 
 /// Issues a worker's certificate and lists the replicas that it can contact. The certificate is not
@@ -280,12 +306,14 @@ pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Cred
     let names = vec![member_name(number)];
     let authority = member.authority();
     let certificate = authority.issue(key, names, Purpose::Member)?;
+
     let members = object::list::<MemberKind>(&member.store()?.snapshot(), None);
     let replicas = members.into_iter().filter(|member| member.spec.replica);
     let contact = |member: Object<MemberKind>| Contact {
         number: member.spec.number,
         address: member.spec.address,
     };
+
     Ok(Credentials {
         ca: authority.pem().to_owned(),
         certificate: encode_base64(&certificate),
