@@ -79,6 +79,7 @@ impl Caller {
             (_, Some(user)) => user.name.to_string(),
             (_, None) => BROWSER.to_owned(),
         };
+
         let token = TokenRef {
             name: token.name().to_owned(),
             uid: token.meta.uid,

@@ -39,6 +39,7 @@ pub fn caller_permissions(state: &Snapshot, caller: &Caller) -> Option<UserPermi
         (Some(user), _) => UserPermissions::of(state, user),
         (None, Some(_)) => UserPermissions::all(),
     };
+
     Some(match limits {
         None => granted,
         Some(TokenLimits { role, project }) => {
@@ -65,8 +66,12 @@ pub fn authorize(
     project: Option<&str>,
 ) -> ApiResult<()> {
     let decision = check_requirement(api, caller, requirement, project);
+
+    // A denied request counts against the caller's rate, but never against the project's.
     let in_project = decision.is_ok() && matches!(requirement, Some(Requirement::InProject(_)));
-    rate_limit::of_caller(api, caller, project.filter(|_| in_project))?;
+    let charged_project = if in_project { project } else { None };
+    rate_limit::of_caller(api, caller, charged_project)?;
+
     decision
 }
 
@@ -79,12 +84,15 @@ fn check_requirement(
     let Some(permissions) = caller_permissions(&api.store.snapshot(), caller) else {
         return Ok(());
     };
+
     let scope = project.map_or(AccessScope::System, AccessScope::Project);
     match requirement {
         Some(Requirement::Authenticated) => Ok(()),
         Some(Requirement::InProject(permission)) => {
-            let mut needed = std::iter::once(permission).chain(permission.prerequisites());
-            needed.try_for_each(|it| require_permission(caller, &permissions, it, scope))
+            for needed in std::iter::once(permission).chain(permission.prerequisites()) {
+                require_permission(caller, &permissions, needed, scope)?;
+            }
+            Ok(())
         }
         Some(Requirement::System(permission)) => {
             require_permission(caller, &permissions, permission, AccessScope::System)
@@ -100,6 +108,7 @@ pub fn require_project_visible(state: &Snapshot, caller: &Caller, project: &str)
     {
         return Ok(());
     }
+
     audit::denied(caller, &format!("access to {scope:?}"));
     scope_not_found(scope).map_or(Ok(()), Err)
 }
@@ -115,12 +124,15 @@ pub(crate) fn require_permission(
     if granted.has(permission) {
         return Ok(());
     }
+
+    // "Denied" would tell an outsider that the project or organization exists.
     if !permissions.can_see_scope(scope)
         && let Some(error) = scope_not_found(scope)
     {
         audit::denied(caller, &format!("{permission} in {scope:?}"));
         return Err(error);
     }
+
     let scope = match scope {
         AccessScope::System => "on the whole system".to_owned(),
         AccessScope::Organization(name) => format!("in organization \"{name}\""),
@@ -155,14 +167,17 @@ pub async fn permissions_changed(api: &Api, caller: &Caller) {
     let Some(before) = caller_permissions(&state, caller) else {
         return std::future::pending().await;
     };
+
     loop {
         let watch =
             |kind: &str| api.store.watch(Selection::Prefix(format!("{kind}/")), state.revision());
-        let (mut grants, mut roles) = (watch("grant"), watch("role"));
+        let mut grants = watch("grant");
+        let mut roles = watch("role");
         tokio::select! {
             changes = grants.next() => if changes.is_none() { return },
             changes = roles.next() => if changes.is_none() { return },
         }
+
         state = api.store.snapshot();
         if caller_permissions(&state, caller).as_ref() != Some(&before) {
             return;

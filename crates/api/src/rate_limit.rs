@@ -66,7 +66,10 @@ pub(crate) fn of_sign_in(api: &Api, client_info: ClientInfo) -> ApiResult<()> {
 /// outsiders can neither consume nor observe a project's quota.
 pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> ApiResult<()> {
     let Credential::Token(token) = &caller.credential else { return Ok(()) };
-    let (state, rates, user) = (api.store.snapshot(), api.config.rates, caller.user.as_ref());
+    let state = api.store.snapshot();
+    let rates = api.config.rates;
+    let user = caller.user.as_ref();
+
     let subjects = [
         user.map(|user| QuotaSubject::User(user.name.clone())),
         project.and_then(|name| ProjectName::new(name).ok()).map(QuotaSubject::Project),
@@ -77,13 +80,16 @@ pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Ap
         // flood.
         project.map(|_| QuotaSubject::System),
     ];
+
     let mut limits = vec![(LimitKey::Token(token.uid), rates.token)];
     limits.extend(user.map(|user| (LimitKey::User(user.uid), rates.user)));
+
     for subject in subjects.into_iter().flatten() {
-        limits.extend(
-            quota::rate_limit(&state, &subject).map(|rate| (LimitKey::Quota(subject), rate)),
-        );
+        if let Some(rate) = quota::rate_limit(&state, &subject) {
+            limits.push((LimitKey::Quota(subject), rate));
+        }
     }
+
     api.limiter.take(&limits, Instant::now())
 }
 
@@ -101,6 +107,7 @@ impl Limiter {
     /// Charges all limits or none: a rejected token does not consume its user's allowance.
     fn take(&self, limits: &[(LimitKey, u32)], now: Instant) -> ApiResult<()> {
         let mut ledger = self.0.lock();
+
         let mut next = Vec::new();
         for (key, rate) in limits.iter().filter(|(_, rate)| *rate > 0) {
             let from = ledger.due.get(key).map_or(now, |due| now.max(*due));
@@ -111,6 +118,8 @@ impl Limiter {
             next.push((key.clone(), due));
         }
         ledger.due.extend(next);
+
+        // Pruning only when the map has doubled keeps its average cost per request constant.
         if ledger.due.len() > 2 * ledger.kept {
             ledger.due.retain(|_, due| *due > now);
             ledger.kept = ledger.due.len();
@@ -128,6 +137,7 @@ fn too_many(key: &LimitKey, rate: u32) -> ApiError {
         LimitKey::User(_) => ("a user".to_owned(), "`[rates] user`"),
         LimitKey::Quota(subject) => (subject.display_name(), "the quota"),
     };
+
     let error = Error::new(
         Code::TooMany,
         format!("too many requests: {limited} is limited to {rate} per second"),

@@ -25,6 +25,7 @@ use crate::relay::RelayedCaller;
 use crate::state::Api;
 use crate::{audit, entropy, forward, rate_limit};
 
+/// Attaches the client's information and its authenticated caller to the request, or rejects it.
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
     // A proxy or worker in front of this server may terminate TLS.
@@ -32,7 +33,13 @@ pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let client_info = ClientInfo { address: address_of(&request), tls };
     request.extensions_mut().insert(client_info);
+
     match authenticate(&api, &request) {
+        Ok(Some(mut caller)) => {
+            caller.address = caller.address.or(client_info.address);
+            request.extensions_mut().insert(caller);
+        }
+        Ok(None) => {}
         Err(api_error) => {
             if api_error.error.code == Code::Unauthenticated && has_credential(&request) {
                 let unknown = Caller { address: address_of(&request), ..Caller::unknown() };
@@ -40,13 +47,8 @@ pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next
             }
             return api_error.into_response();
         }
-        Ok(caller) => {
-            if let Some(mut caller) = caller {
-                caller.address = caller.address.or(client_info.address);
-                request.extensions_mut().insert(caller);
-            }
-        }
     }
+
     next.run(request).await
 }
 
@@ -56,35 +58,44 @@ fn has_credential(request: &Request) -> bool {
         || cookie(request.headers(), crate::SESSION_COOKIE).is_some()
 }
 
+/// Identifies the caller; `None` for a public request without a valid credential.
 fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
     let public = is_public(request);
     let peer = request.extensions().get::<Peer>().copied();
+
     if let Some(Peer::Tcp { local, .. }) = peer {
         origin::check(api, local, request)?;
     }
-    if let Some(address) = address_of(request).filter(|_| is_api_path(request.uri().path())) {
+    if let Some(address) = address_of(request)
+        && is_api_path(request.uri().path())
+    {
         rate_limit::of_address(api, address)?;
     }
     if !public && !api.config.readiness.is_ready() {
         return Err(Error::unavailable("the store is not ready yet").hint("try again").into());
     }
-    let relayed = request.extensions().get::<RelayedCaller>().is_some();
+
+    // This is a worker, and a member with a replica has already authorized the caller.
+    if request.extensions().get::<RelayedCaller>().is_some() {
+        return Ok(Some(Caller::of_node(&api.config.node)));
+    }
+
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
     match peer {
-        _ if relayed => Ok(Some(Caller::of_node(&api.config.node))),
+        // A worker has no user database, so its local callers act as the node.
         Some(Peer::Unix { .. }) if api.config.upstream.is_some() => {
             Ok(Some(Caller::of_node(&api.config.node)))
         }
         Some(Peer::Unix { uid }) if !has_token => Ok(Some(Caller::peer(uid))),
         Some(Peer::Unix { .. }) if !public => {
-            credential(api, request).map(Some).map_err(|_| invalid_token_on_socket())
+            caller_from_credential(api, request).map(Some).map_err(|_| invalid_token_on_socket())
         }
         Some(Peer::Member) if public => Ok(forward::caller_of(request)),
         Some(Peer::Member) => {
             forward::caller_of(request).map(Some).ok_or_else(ApiError::unauthenticated)
         }
-        _ if public => Ok(credential(api, request).ok()),
-        _ => credential(api, request).map(Some),
+        _ if public => Ok(caller_from_credential(api, request).ok()),
+        _ => caller_from_credential(api, request).map(Some),
     }
 }
 
@@ -96,8 +107,10 @@ fn invalid_token_on_socket() -> ApiError {
 
 /// Whether a request needs no credential: for the console's files, or for a public operation.
 fn is_public(request: &Request) -> bool {
-    let operation = registry::of_request(request.method(), request.extensions());
-    operation.map_or_else(|| !is_api_path(request.uri().path()), |operation| operation.is_public)
+    match registry::of_request(request.method(), request.extensions()) {
+        Some(operation) => operation.is_public,
+        None => !is_api_path(request.uri().path()),
+    }
 }
 
 /// Whether a path belongs to the API rather than the console or a probe.
@@ -108,13 +121,13 @@ pub fn is_api_path(path: &str) -> bool {
     ["/v1", "/graphql", "/metrics", prometheus::ROOT].iter().any(|root| within(root))
 }
 
-fn credential(api: &Api, request: &Request) -> ApiResult<Caller> {
+fn caller_from_credential(api: &Api, request: &Request) -> ApiResult<Caller> {
     let headers = request.headers();
     let caller = if let Some(value) = headers.get(header::AUTHORIZATION) {
         let secret = value.to_str().ok().and_then(|text| secret_of(text, request.uri().path()));
-        by_secret(api, &secret.unwrap_or_default())
+        caller_from_bearer_token(api, &secret.unwrap_or_default())
     } else if let Some(access) = cookie(headers, crate::SESSION_COOKIE) {
-        by_session(api, access)
+        caller_from_access_token(api, access)
     } else {
         api.tickets.redeem(request.uri(), entropy::now())
     };
@@ -133,18 +146,21 @@ fn secret_of(header: &str, path: &str) -> Option<String> {
 }
 
 /// Authenticates a bearer token: an API token or a session's access token.
-fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
+fn caller_from_bearer_token(api: &Api, secret: &str) -> Option<Caller> {
     if !secret.starts_with(tokens::PREFIX) {
-        return by_session(api, secret);
+        return caller_from_access_token(api, secret);
     }
+
     let hash = entropy::sha256_hex(secret);
     let token = token::find(&api.store.snapshot(), entropy::now(), &hash)?;
     (token.spec.purpose == TokenPurpose::Api).then(|| Caller::token(&token))
 }
 
-fn by_session(api: &Api, access: &str) -> Option<Caller> {
+fn caller_from_access_token(api: &Api, access: &str) -> Option<Caller> {
     let now = entropy::now();
     let name = session_tokens::verify(&keys::current(api).ok()?, access, now)?;
+
+    // A signature outlives the revocation of its session, so the store is checked too.
     let state = api.store.snapshot();
     let session = object::get::<Token>(&state, None, &name).ok()??;
     let valid =

@@ -15,19 +15,27 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> ApiResult<()> {
     let headers = request.headers();
     let mut hosts = headers.get_all(header::HOST).iter();
     let host = hosts.next().and_then(|value| value.to_str().ok());
-    let Some(host) = host.filter(|_| hosts.next().is_none()) else {
-        let error = Error::new(Code::Invalid, "the request needs one Host header");
-        return Err(ApiError::malformed(error.at("Host")));
+    let is_repeated = hosts.next().is_some();
+    let host = match host {
+        Some(host) if !is_repeated => host,
+        _ => {
+            let error = Error::new(Code::Invalid, "the request needs one Host header");
+            return Err(ApiError::malformed(error.at("Host")));
+        }
     };
+
     let uri_host = request.uri().authority().map_or(host, |authority| authority.as_str());
     if !is_own_host(api, local.ip(), host) || !is_own_host(api, local.ip(), uri_host) {
         return Err(denied("this server does not accept that host name", "Host"));
     }
-    let safe = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
-    let upgrade = headers.contains_key(header::UPGRADE);
-    if safe && !upgrade {
+
+    // Browsers hide the response to a cross-origin read, but not the frames of a WebSocket.
+    let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
+    let is_upgrade = headers.contains_key(header::UPGRADE);
+    if is_read && !is_upgrade {
         return Ok(());
     }
+
     for origin in headers.get_all(header::ORIGIN) {
         let authority = origin.to_str().ok().and_then(|text| {
             text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"))
@@ -58,22 +66,17 @@ fn is_own_host(api: &Api, local: IpAddr, authority: &str) -> bool {
             || api.names.iter().any(listed)
             || (address.is_loopback() && local.to_canonical().is_loopback());
     }
+
     let name = name.trim_end_matches('.');
     name.eq_ignore_ascii_case("localhost")
         || api.names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
 fn without_port(authority: &str) -> &str {
-    match authority.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !name.ends_with(':') => {
-            if name.contains(':') && !name.starts_with('[') {
-                authority
-            } else {
-                name
-            }
-        }
-        _ => authority,
-    }
+    let Some((name, port)) = authority.rsplit_once(':') else { return authority };
+    let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
+    let is_bare_ipv6 = name.ends_with(':') || (name.contains(':') && !name.starts_with('['));
+    if is_port && !is_bare_ipv6 { name } else { authority }
 }
 
 #[cfg(test)]

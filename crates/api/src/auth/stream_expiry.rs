@@ -31,6 +31,7 @@ pub async fn ended(api: Arc<Api>, caller: Caller) -> Ended {
         }
         Credential::Token(token) => token,
     };
+
     tokio::select! {
         () = api.closing.cancelled() => Ended::Closing,
         () = expired(token) => Ended::Expired,
@@ -62,6 +63,7 @@ async fn revoked(api: &Api, token: &TokenRef) {
         let Some(stored) = stored.filter(|stored| is_valid(&state, entropy::now(), stored)) else {
             return;
         };
+
         let user = stored.spec.user.map(|user| key::object::<User>(None, user.name.as_str()));
         let user_changed = async {
             match user {
@@ -88,6 +90,7 @@ async fn changed(api: &Api, object_key: &str, from: Revision) -> bool {
         }
         Change::Entry { .. } => false,
     };
+
     loop {
         match watch.next().await {
             None => return false,

@@ -28,12 +28,15 @@ struct Waiting {
 impl Tickets {
     /// Issues a ticket for one path; returns it with its expiry time.
     pub fn issue(&self, caller: &Caller, path: &str, now: Time) -> Result<(String, Time)> {
-        let (ticket, expires) = (entropy::random_secret()?, now.plus(LIFETIME));
+        let ticket = entropy::random_secret()?;
+        let expires = now.plus(LIFETIME);
+
         let mut waiting = self.lock();
         waiting.retain(|_, unused| unused.expires > now);
         if waiting.len() >= WAITING_MAX {
             return Err(Error::unavailable("too many unused tickets"));
         }
+
         let caller = caller.clone();
         let entry = Waiting { caller, path: path.to_owned(), expires };
         waiting.insert(entropy::sha256_hex(&ticket), entry);
@@ -44,8 +47,10 @@ impl Tickets {
     pub fn redeem(&self, uri: &Uri, now: Time) -> Option<Caller> {
         let pairs = form_urlencoded::parse(uri.query()?.as_bytes());
         let ticket = pairs.into_iter().find(|(name, _)| name == "ticket")?.1;
+
         let waiting = self.lock().remove(&entropy::sha256_hex(ticket.as_bytes()))?;
-        (waiting.path == uri.path() && waiting.expires > now).then_some(waiting.caller)
+        let is_valid = waiting.path == uri.path() && waiting.expires > now;
+        is_valid.then_some(waiting.caller)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Waiting>> {

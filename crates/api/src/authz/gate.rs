@@ -16,6 +16,7 @@ use crate::resource::Target;
 use crate::rest::context::target_of;
 use crate::state::Api;
 
+/// Authorizes a request, and audits it if its operation asks for that.
 pub async fn gate(
     State(api): State<Arc<Api>>,
     params: Result<RawPathParams, RawPathParamsRejection>,
@@ -26,17 +27,23 @@ pub async fn gate(
     // A request forwarded by another member was already authorized there.
     let forwarded = matches!(extensions.get::<Peer>(), Some(Peer::Member));
     // Requests without a route only reach the console's static files.
-    let route = extensions.get::<MatchedPath>().filter(|_| !forwarded);
-    if let (Some(caller), Some(route)) = (extensions.get::<Caller>(), route) {
+    let route = extensions.get::<MatchedPath>();
+
+    if !forwarded
+        && let Some(route) = route
+        && let Some(caller) = extensions.get::<Caller>()
+    {
         let requirement = requirements::of_route(request.method(), route.as_str());
         let target = params.as_ref().map_or(Target { project: None, name: "" }, target_of);
         if let Err(error) = super::authorize(&api, caller, requirement, target.project) {
             return error.into_response();
         }
+
         let operation = registry::by_route(request.method(), route.as_str());
         if let Some(action) = operation.and_then(|operation| operation.audit_action) {
             audit::record_access(caller, action, target);
         }
     }
+
     next.run(request).await
 }

@@ -48,7 +48,7 @@ struct Head {
 
 impl Visibility {
     pub fn of(state: &Snapshot, caller: &Caller) -> Option<Self> {
-        let user = caller.user.clone().filter(|_| limits(caller).is_none());
+        let user = if limits(caller).is_some() { None } else { caller.user.clone() };
         Some(Self { permissions: caller_permissions(state, caller)?, user })
     }
 
@@ -69,10 +69,14 @@ impl Visibility {
 
     /// Narrows an event filter to the events that the caller may read.
     pub fn can_see_event(&self, filter: Filter) -> Option<Filter> {
-        let of = |scope| self.has_permission("event", "read", scope);
+        let can_read = |scope| self.has_permission("event", "read", scope);
         let scope = filter.project.as_deref().map_or(AccessScope::System, AccessScope::Project);
-        let (readable, cluster) = (of(scope), filter.cluster && of(AccessScope::System));
-        readable.then_some(Filter { cluster, ..filter })
+        if !can_read(scope) {
+            return None;
+        }
+
+        let cluster = filter.cluster && can_read(AccessScope::System);
+        Some(Filter { cluster, ..filter })
     }
 
     /// Whether the caller can see an object. `json` is its spec record or the whole object.
@@ -91,6 +95,7 @@ impl Visibility {
             }
             kind::Visibility::PerObject(tenant_kind) => tenant_kind,
         };
+
         let spec = spec_of(json);
         let scope = scope_of(tenant_kind, name, &spec);
         let readable =
@@ -106,12 +111,14 @@ impl Visibility {
     pub fn redact(&self, kind: &str, mut object: RenderedObject) -> ApiResult<RenderedObject> {
         let id = KindId::from_name(kind);
         let id = id.ok_or_else(|| Error::internal(format!("there is no kind {kind}")))?;
+
         if id == KindId::Pool && !self.has_permission(Volume::KIND, "read", AccessScope::System) {
             // The total includes volumes that the caller cannot see.
             let mut pool = object.value()?;
             remove(&mut pool["status"], "provisioned");
             object.json = to_json(&pool)?;
         }
+
         let mut value;
         match id.descriptor().redaction {
             Redaction::None => return Ok(object),
@@ -123,18 +130,21 @@ impl Visibility {
             }
             Redaction::UserDetails => {
                 value = object.value()?;
-                let (name, spec) = (&object.meta.name, &value["spec"]);
+                let name = &object.meta.name;
+                let spec = &value["spec"];
                 let scope = scope_of(TenantKind::User, name, spec);
                 if self.owns(TenantKind::User, name, spec)
                     || self.has_permission(kind, "read", scope)
                 {
                     return Ok(object);
                 }
+
                 value["spec"]["email"] = "".into();
                 remove(&mut value["spec"], "organization");
                 value["status"] = json!({});
             }
         }
+
         value["meta"]["owner"] = "".into();
         remove(&mut value["meta"], "labels");
         remove(&mut value["meta"], "annotations");
@@ -148,32 +158,34 @@ impl Visibility {
         kind: &str,
         mut object: RenderedObject,
     ) -> ApiResult<RenderedObject> {
-        let scope = object
-            .meta
-            .project
-            .as_ref()
-            .map_or(AccessScope::System, |it| AccessScope::Project(it.as_str()));
-        if self.has_permission(kind, "update", scope)
-            || !["\"cloud_init\"", "\"container\""].iter().any(|it| object.json.get().contains(it))
-        {
+        let scope = match &object.meta.project {
+            Some(project) => AccessScope::Project(project.as_str()),
+            None => AccessScope::System,
+        };
+        if self.has_permission(kind, "update", scope) {
             return Ok(object);
         }
+
+        // This avoids parsing an object that has nothing to remove.
+        let json = object.json.get();
+        if !json.contains("\"cloud_init\"") && !json.contains("\"container\"") {
+            return Ok(object);
+        }
+
         let mut value = object.value()?;
         // A template has its VM definition one level down.
-        let path = if value["spec"]["vm"].is_object() {
-            "/spec/vm/cloud_init"
-        } else {
-            "/spec/cloud_init"
-        };
+        let vm_path = if value["spec"]["vm"].is_object() { "/spec/vm" } else { "/spec" };
+
         // A container's environment often holds passwords, too.
-        if let Some(container) = value.pointer_mut(&path.replace("cloud_init", "container")) {
+        if let Some(container) = value.pointer_mut(&format!("{vm_path}/container")) {
             remove(container, "env");
         }
-        if let Some(cloud_init) = value.pointer_mut(path) {
+        if let Some(cloud_init) = value.pointer_mut(&format!("{vm_path}/cloud_init")) {
             for field in audit::SENSITIVE_FIELDS {
                 remove(cloud_init, field);
             }
         }
+
         object.json = to_json(&value)?;
         Ok(object)
     }
@@ -249,6 +261,7 @@ pub fn authorize_object(
 ) -> ApiResult<()> {
     let state = api.store.snapshot();
     let Some(visibility) = Visibility::of(&state, caller) else { return Ok(()) };
+
     let descriptor = row.id.descriptor();
     if matches!(descriptor.write_check, WriteCheck::SystemAdmin) && verb != "read" {
         return require_system_admin(caller, &visibility);
@@ -258,31 +271,48 @@ pub fn authorize_object(
         kind::Visibility::ByTarget | kind::Visibility::ByAlertScope => None,
         kind::Visibility::PerObject(tenant_kind) => Some(tenant_kind),
     };
+
     row.ops.check_name(target.name)?;
     let scope = resource::scope_uid(&state, target.project)?;
     let record = state.get(&format!("{}{}", row.ops.prefix(scope), target.name));
-    let json = record.map(|record| record.value.get());
-    let json = json.filter(|json| visibility.can_see(&state, row.kind, target.name, json));
-    if record.is_some() && json.is_none() {
+    let not_found = || Error::not_found(row.kind, target.name);
+    let json = record.ok_or_else(not_found)?.value.get();
+
+    // The caller must not be able to tell a hidden object from a missing one.
+    if !visibility.can_see(&state, row.kind, target.name, json) {
         audit::denied(caller, &format!("{}:{verb} on \"{}\"", row.kind, target.name));
+        return Err(not_found().into());
     }
-    let json = json.ok_or_else(|| Error::not_found(row.kind, target.name))?;
-    authorize_alert_scope(caller, &visibility, row, verb, &spec_of(json))?;
-    let Some(tenant_kind) = tenant_kind else { return Ok(()) };
+
     let spec = spec_of(json);
+    authorize_alert_scope(caller, &visibility, row, verb, &spec)?;
+    let Some(tenant_kind) = tenant_kind else { return Ok(()) };
+
     let own_token =
         tenant_kind == TenantKind::Token && visibility.owns(tenant_kind, target.name, &spec);
     if verb == "read" || own_token {
         return Ok(());
     }
+
     let scope = scope_of(tenant_kind, target.name, &spec);
     require_permission(caller, &visibility.permissions, permission(row.kind, verb)?, scope)?;
-    if tenant_kind != TenantKind::User {
-        return Ok(());
+    if tenant_kind == TenantKind::User {
+        require_permissions_of_user(&state, caller, &visibility, target.name)?;
     }
-    let Some(user) = object::get::<User>(&state, None, target.name)? else { return Ok(()) };
+    Ok(())
+}
+
+/// Requires every permission that the named user has. Otherwise a caller could gain permissions by
+/// resetting that user's password.
+fn require_permissions_of_user(
+    state: &Snapshot,
+    caller: &Caller,
+    visibility: &Visibility,
+    name: &str,
+) -> ApiResult<()> {
+    let Some(user) = object::get::<User>(state, None, name)? else { return Ok(()) };
     let user = UserRef { name: user.meta.name.parse()?, uid: user.meta.uid };
-    if visibility.permissions.covers(&UserPermissions::of(&state, &user)) {
+    if visibility.permissions.covers(&UserPermissions::of(state, &user)) {
         return Ok(());
     }
     Err(escalation_error(caller, &format!("user \"{}\" has", user.name)))
@@ -297,11 +327,13 @@ fn authorize_alert_scope(
     spec: &Value,
 ) -> ApiResult<()> {
     // Other notations may decode as `cluster` too, so only the plain word counts as the project.
-    let is_omitted = spec.is_null() || spec.as_object().is_some_and(|it| !it.contains_key("scope"));
+    let is_omitted =
+        spec.is_null() || spec.as_object().is_some_and(|fields| !fields.contains_key("scope"));
     let in_project = is_omitted || spec["scope"] == "project";
     if row.id.descriptor().visibility != kind::Visibility::ByAlertScope || in_project {
         return Ok(());
     }
+
     let permission = permission(row.kind, verb)?;
     require_permission(caller, &visibility.permissions, permission, AccessScope::System)
 }
@@ -321,6 +353,7 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
     let Some(visibility) = Visibility::of(&state, caller) else { return Ok(()) };
     let name = draft["meta"]["name"].as_str().unwrap_or_default();
     let spec = &draft["spec"];
+
     let descriptor = row.id.descriptor();
     match descriptor.write_check {
         WriteCheck::SystemAdmin => require_system_admin(caller, &visibility)?,
@@ -334,11 +367,14 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
         }
         WriteCheck::OnCreate { .. } | WriteCheck::None => {}
     }
+
     if row.kind == Vm::KIND && !spec["import_source"].is_null() {
         let export = permission(DiscoveredVm::KIND, "export")?;
         require_permission(caller, &visibility.permissions, export, AccessScope::System)?;
     }
     authorize_alert_scope(caller, &visibility, row, "create", spec)?;
+
+    // The route of these kinds only authenticates, because the scope depends on the draft.
     let kind::Visibility::PerObject(tenant_kind) = descriptor.visibility else { return Ok(()) };
     let scope = match tenant_kind {
         TenantKind::Token => return authorize_token(api, caller, &visibility, spec),
@@ -347,6 +383,7 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
         TenantKind::User | TenantKind::Grant => scope_of(tenant_kind, name, spec),
     };
     require_permission(caller, &visibility.permissions, permission(row.kind, "create")?, scope)?;
+
     match (tenant_kind, scope) {
         (TenantKind::Grant, _) => authorize_grant(api, caller, &visibility, spec, scope),
         (TenantKind::User, AccessScope::Organization(own)) => {
@@ -365,6 +402,7 @@ fn require_name_prefix(visibility: &Visibility, organization: &str, name: &str) 
     {
         return Ok(());
     }
+
     let message = format!("the names of users that you create must begin with \"{prefix}\"");
     Err(Error::invalid("meta.name", message).hint(format!("write {prefix}NAME")).into())
 }
@@ -379,12 +417,12 @@ fn authorize_grant(
 ) -> ApiResult<()> {
     let state = api.store.snapshot();
     let role = spec["role"].as_str().unwrap_or_default();
-    let role_permissions: Option<Permissions> = permissions_of(&state, role, scope.reach());
-    if role_permissions.is_some_and(|role_permissions| {
-        !visibility.permissions.in_scope(scope).covers(role_permissions)
-    }) {
+    if let Some(role_permissions) = permissions_of(&state, role, scope.reach())
+        && !visibility.permissions.in_scope(scope).covers(role_permissions)
+    {
         return Err(escalation_error(caller, &format!("role \"{role}\" gives")));
     }
+
     require_visible_user(&state, visibility, spec)
 }
 
@@ -392,8 +430,8 @@ fn authorize_grant(
 fn require_visible_user(state: &Snapshot, visibility: &Visibility, spec: &Value) -> ApiResult<()> {
     let name = spec["user"]["name"].as_str().unwrap_or_default();
     let record = state.get(&key::object::<User>(None, name));
-    let visible =
-        record.is_some_and(|it| visibility.can_see(state, User::KIND, name, it.value.get()));
+    let visible = record
+        .is_some_and(|record| visibility.can_see(state, User::KIND, name, record.value.get()));
     if visible { Ok(()) } else { Err(user::unknown(name).into()) }
 }
 
@@ -402,6 +440,7 @@ pub fn reject_restricted_token(caller: &Caller) -> ApiResult<()> {
     if limits(caller).is_none() {
         return Ok(());
     }
+
     audit::denied(caller, "issuing a credential with a restricted token");
     let error = Error::new(
         Code::Denied,
@@ -419,25 +458,31 @@ fn authorize_token(
     spec: &Value,
 ) -> ApiResult<()> {
     reject_restricted_token(caller)?;
+
     let project = spec["project"].as_str().map(AccessScope::Project);
-    if let Some(error) =
-        project.filter(|it| !visibility.permissions.can_see_scope(*it)).and_then(scope_not_found)
+    if let Some(project) = project
+        && !visibility.permissions.can_see_scope(project)
+        && let Some(error) = scope_not_found(project)
     {
         return Err(error);
     }
-    let name = spec["user"]["name"].as_str();
-    let own = visibility.user.as_ref().map(|user| user.name.as_str());
-    if name.is_none() || name == own {
+
+    // A draft without a user is for the caller.
+    let Some(name) = spec["user"]["name"].as_str() else { return Ok(()) };
+    let is_for_caller = visibility.user.as_ref().is_some_and(|user| user.name.as_str() == name);
+    if is_for_caller {
         return Ok(());
     }
+
     let state = api.store.snapshot();
     require_visible_user(&state, visibility, spec)?;
-    let Some(other) = object::get::<User>(&state, None, name.unwrap_or_default())? else {
+    let Some(other) = object::get::<User>(&state, None, name)? else {
         return Ok(());
     };
     let organization = other.spec.organization.as_ref().map(Name::as_str);
     let scope = organization.map_or(AccessScope::System, AccessScope::Organization);
     require_permission(caller, &visibility.permissions, permission(User::KIND, "update")?, scope)?;
+
     if visibility.is_admin(project.unwrap_or(AccessScope::System)) {
         return Ok(());
     }
