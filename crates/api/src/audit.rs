@@ -56,6 +56,7 @@ pub fn record(
     if admitted.txn.is_empty() || api.config.upstream.is_some() {
         return Ok(());
     }
+
     append(&api.config.node, caller, audited, request, admitted)?;
     Ok(())
 }
@@ -70,6 +71,7 @@ pub fn append(
 ) -> novacron_model::Result<()> {
     let project = request.project.map(|project| project.meta.uid);
     let object_key = key::prefix_of(audited.kind, audited.scope, project) + audited.name;
+
     let txn = &mut admitted.txn;
     let before = request.state.get(&object_key).and_then(|record| Stored::read(record.value.get()));
     let written = txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
@@ -79,8 +81,10 @@ pub fn append(
         None if deleted => renamed(txn, before.as_ref()),
         None => before.clone(),
     };
+
     let object = after.as_ref().or(before.as_ref()).and_then(|known| known.reference(audited.kind));
-    let also = other_objects(txn.puts.iter().map(|put| &put.key).chain(&txn.deletes), &object_key);
+    let changed_keys = txn.puts.iter().map(|put| &put.key).chain(&txn.deletes);
+    let also = other_objects(changed_keys, &object_key);
     let entry = AuditEntry {
         object,
         changes: changes::between(before.as_ref(), after.as_ref()),
@@ -88,6 +92,7 @@ pub fn append(
         task: admitted.task,
         ..entry(node, caller, &audited.action(), request.now, AuditResult::Done)
     };
+
     // A transaction that only frees space must still count as one with the audit entry added.
     txn.frees = txn.only_frees();
     txn.append_entry(STREAM, KEEP, &entry)
@@ -108,6 +113,7 @@ async fn write(api: &Api, entries: impl IntoIterator<Item = AuditEntry>) {
         Ok(()) => api.store.commit(txn).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
+
     if let Err(error) = result {
         tracing::warn!(error, "failed to write audit entries");
     }
@@ -153,15 +159,18 @@ impl Stored {
             name: String,
             uid: Uuid,
         }
+
         let Identity { project, name, uid } = Identity::deserialize(&self.meta).ok()?;
+
         // Project administrators must see the grants and quota of their project.
-        let about = match kind {
+        let related_project = match kind {
             Grant::KIND => self.spec["project"].as_str(),
             Quota::KIND => name.strip_prefix("project."),
             Project::KIND => Some(&*name),
             _ => None,
         };
-        let project = project.or_else(|| ProjectName::new(about?).ok());
+        let project = project.or_else(|| ProjectName::new(related_project?).ok());
+
         Some(ObjectRef { kind: kind.to_owned(), project, name, uid })
     }
 
@@ -175,10 +184,13 @@ impl Stored {
 fn other_objects<'a>(keys: impl Iterator<Item = &'a Key>, target_key: &str) -> Vec<String> {
     let name = |key: &Key| {
         let mut parts = key.as_str().split('/');
-        let (kind, _scope, name) = (parts.next()?, parts.next()?, parts.next()?);
+        let kind = parts.next()?;
+        let _scope = parts.next()?;
+        let name = parts.next()?;
         let included = key.section().is_none() && key.as_str() != target_key && kind != Task::KIND;
         included.then(|| format!("{kind}/{name}"))
     };
+
     let mut names: Vec<String> = keys.filter_map(name).collect();
     names.sort();
     names.dedup();

@@ -16,29 +16,38 @@ const MAX_BYTES: usize = 8 << 10;
 
 /// Diffs two versions of an object. When deletion starts, all its fields are recorded as removed.
 pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChange> {
-    let remains = |after: &&Stored| !after.is_deleting() || before.is_some_and(Stored::is_deleting);
-    let after = after.filter(remains);
-    let mut found = Vec::new();
+    let was_deleting = before.is_some_and(Stored::is_deleting);
+    let after = after.filter(|after| was_deleting || !after.is_deleting());
+
+    let mut changes = Vec::new();
     if let (Some(before), Some(after)) = (before, after)
         && before.meta["name"] != after.meta["name"]
     {
-        let (before, after) = (before.meta.get("name").cloned(), after.meta.get("name").cloned());
-        found.push(AuditChange { field: "meta.name".to_owned(), before, after });
+        let before = before.meta.get("name").cloned();
+        let after = after.meta.get("name").cloned();
+        changes.push(AuditChange { field: "meta.name".to_owned(), before, after });
     }
-    compare("spec", before.map(|it| &it.spec), after.map(|it| &it.spec), &mut found);
+
+    compare(
+        "spec",
+        before.map(|object| &object.spec),
+        after.map(|object| &object.spec),
+        &mut changes,
+    );
     for part in ["labels", "annotations"] {
         let old = before.and_then(|before| before.meta.get(part));
         let new = after.and_then(|after| after.meta.get(part));
-        compare(&format!("meta.{part}"), old, new, &mut found);
+        compare(&format!("meta.{part}"), old, new, &mut changes);
     }
-    found.truncate(ITEMS_MAX);
+
+    changes.truncate(ITEMS_MAX);
     let mut budget = MAX_BYTES;
-    for change in &mut found {
+    for change in &mut changes {
         for value in [&mut change.before, &mut change.after].into_iter().flatten() {
             fit_to_budget(value, &mut budget);
         }
     }
-    found
+    changes
 }
 
 /// Compares two objects field by field, as deep as both have the field.
@@ -46,34 +55,37 @@ fn compare(
     path: &str,
     before: Option<&Value>,
     after: Option<&Value>,
-    found: &mut Vec<AuditChange>,
+    changes: &mut Vec<AuditChange>,
 ) {
-    let (before, after) = (before.and_then(Value::as_object), after.and_then(Value::as_object));
+    let before = before.and_then(Value::as_object);
+    let after = after.and_then(Value::as_object);
     let names = after.into_iter().flat_map(Map::keys);
     let removed = before.into_iter().flat_map(Map::keys);
     let removed = removed.filter(|name| after.is_none_or(|after| !after.contains_key(*name)));
+
     for name in names.chain(removed) {
         let old = before.and_then(|before| before.get(name));
         let new = after.and_then(|after| after.get(name));
         let path = format!("{path}.{name}");
+
         match (old, new) {
             _ if old == new => {}
             (None, Some(value)) | (Some(value), None) if is_empty_value(value) => {}
             (Some(Value::Object(_)), Some(Value::Object(_)))
                 if !old.into_iter().chain(new).any(mask::is_sealed) =>
             {
-                compare(&path, old, new, found);
+                compare(&path, old, new, changes);
             }
             _ if path.ends_with(".container.env") => {
                 let hashed = |value: Option<&Value>| value.map(|list| digest(&list.to_string()));
-                found.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
+                changes.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
             }
             _ if SENSITIVE_FIELDS.contains(&&**name) => {
                 let hashed = |value: Option<&Value>| value?.as_str().map(digest);
-                found.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
+                changes.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
             }
             _ => {
-                found.push(AuditChange {
+                changes.push(AuditChange {
                     field: path,
                     before: redacted(old),
                     after: redacted(new),

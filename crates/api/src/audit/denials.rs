@@ -28,13 +28,16 @@ pub struct Denials(Mutex<BTreeMap<(String, String, String), AuditEntry>>);
 pub fn denied(caller: &Caller, what: &str) {
     let what = &what[..what.floor_char_boundary(ACTION_BYTES_MAX)];
     tracing::info!(actor = caller.actor, what, "denied");
+
     let Some(api) = trace::api() else { return };
     // Voters do not trust a worker's claims about callers.
     if api.config.upstream.is_some() {
         return;
     }
+
     let entry = super::entry(&api.config.node, caller, what, entropy::now(), AuditResult::Denied);
-    if api.denials.add(entry) {
+    let is_first = api.denials.add(entry);
+    if is_first {
         tokio::spawn(async move {
             // On shutdown, write pending denials immediately.
             api.closing.run_until_cancelled(tokio::time::sleep(FLUSH_INTERVAL)).await;
@@ -47,20 +50,22 @@ impl Denials {
     /// Adds a denial; returns whether it is the first pending one.
     fn add(&self, mut entry: AuditEntry) -> bool {
         let mut pending = self.0.lock();
-        let first = pending.is_empty();
+        let is_first = pending.is_empty();
+
         let address = entry.address.map(|address| address.to_string()).unwrap_or_default();
         let mut key = (entry.actor.clone(), address, entry.action.clone());
         if pending.len() >= DISTINCT_MAX && !pending.contains_key(&key) {
             key = Default::default();
             entry = AuditEntry { actor: "others".to_owned(), user: None, address: None, ..entry };
         }
+
         match pending.entry(key) {
             Entry::Occupied(mut known) => known.get_mut().count += 1,
             Entry::Vacant(slot) => {
                 slot.insert(entry);
             }
         }
-        first
+        is_first
     }
 
     fn take(&self) -> Vec<AuditEntry> {

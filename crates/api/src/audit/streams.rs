@@ -13,14 +13,18 @@ use crate::{entropy, trace};
 /// unavailable.
 pub fn record_access(caller: &Caller, action: &str, target: Target<'_>) {
     let Some(api) = trace::api().filter(|api| api.config.upstream.is_none()) else { return };
-    let (state, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());
+
+    let state = api.store.snapshot();
+    let kind = action.split('.').next().unwrap_or_default();
     let Ok(project) = resource::scope_uid(&state, target.project) else { return };
     let scope = if project.is_some() { Scope::Project } else { Scope::Cluster };
+
     let record = state.get(&(key::prefix_of(kind, scope, project) + target.name));
     let object = record.and_then(|record| Stored::read(record.value.get())?.reference(kind));
     if project.is_some() && object.is_none() {
         return;
     }
+
     let entry = super::entry(&api.config.node, caller, action, entropy::now(), AuditResult::Done);
     tokio::spawn(async move { super::write(&api, [AuditEntry { object, ..entry }]).await });
 }
