@@ -40,14 +40,16 @@ pub async fn change_password(api: &Api, caller: &Caller, input: ChangePassword) 
     check_has_password(&account.user)?;
     password::check("new_password", &input.new_password, account.user.name())?;
     confirm(api, ClientInfo::of(caller), &account, &input.password).await?;
-    let new = api.passwords.hash(&input.new_password).await?;
-    let session = match &caller.credential {
+
+    let new_hash = api.passwords.hash(&input.new_password).await?;
+    let current_session = match &caller.credential {
         Credential::Token(token) if token.purpose == TokenPurpose::Session => Some(&*token.name),
         _ => None,
     };
+
     let audited = AuditedAction::on::<User>("change-password", account.user.name());
     commit::admitted(api, caller, audited, None, |request| {
-        Ok((admit_password(request, &account, &new, session)?, ()))
+        Ok((admit_password(request, &account, &new_hash, current_session)?, ()))
     })
     .await?;
     Ok(())
@@ -74,6 +76,8 @@ pub async fn choose_second_factor(
         }
         (None, _) => (None, Vec::new()),
     };
+
+    // A stolen session alone must not be enough to replace or remove the second factor.
     confirm(api, ClientInfo::of(caller), &account, &input.password).await?;
     let presented = input.second_factor.as_deref();
     let presented = totp::read(keys::ring(api)?, &account.credentials, presented, entropy::now());
@@ -82,6 +86,7 @@ pub async fn choose_second_factor(
     let Some(presented) = presented.map_err(|_| wrong.clone())? else {
         return Err(invalid_credentials(api, ClientInfo::of(caller), &account, wrong).await);
     };
+
     let audited = AuditedAction::on::<User>("second-factor", account.user.name());
     commit::admitted(api, caller, audited, None, |request| {
         Ok((set_second_factor(request, &account, &presented, second_factor.clone())?, ()))

@@ -38,6 +38,7 @@ pub(super) fn candidates(state: &Snapshot, typed: &str) -> Option<Candidates> {
     let login = Login::parse(typed)?;
     let mut providers = object::list::<Provider>(state, None);
     providers.retain(|provider| provider.spec.ldap.is_some());
+
     // A tenant's provider may have the name of another directory's NetBIOS domain, and must not
     // receive the passwords of that domain's users.
     let is_named = |provider: &Object<Provider>| {
@@ -49,11 +50,11 @@ pub(super) fn candidates(state: &Snapshot, typed: &str) -> Option<Candidates> {
     } else {
         providers.retain(|provider| provider.spec.organization.is_none());
     }
-    (!providers.is_empty()).then(|| Candidates {
-        typed: typed.trim().to_lowercase(),
-        login,
-        providers,
-    })
+
+    if providers.is_empty() {
+        return None;
+    }
+    Some(Candidates { typed: typed.trim().to_lowercase(), login, providers })
 }
 
 /// A user, and the open connection to their directory.
@@ -63,7 +64,8 @@ struct Match<'a> {
     entry: UserEntry,
 }
 
-/// Opens a session, and returns its name.
+/// Checks a directory user's password, second factor and groups, opens a session, and
+/// returns its name.
 pub(super) async fn sign_in(
     api: &Api,
     client_info: ClientInfo,
@@ -74,37 +76,44 @@ pub(super) async fn sign_in(
     let typed = &candidates.typed;
     check_lockout(api, client_info, typed, None, entropy::now())?;
     rate_limit::of_sign_in(api, client_info)?;
+
     let Some(Match { provider, mut directory, entry }) = search(api, candidates).await? else {
         return Err(record_failure(api, client_info, typed, None).await);
     };
+
     // All spellings of a user's name count towards one lockout.
-    let counted = format!("{}/{}", provider.meta.uid, entry.user.subject);
+    let lockout_key = format!("{}/{}", provider.meta.uid, entry.user.subject);
     let unlocked_account = || -> ApiResult<Option<Account>> {
         let account = find_account(&api.store.snapshot(), provider, &entry.user.subject)?;
-        check_lockout(api, client_info, &counted, account.as_ref(), entropy::now())?;
+        check_lockout(api, client_info, &lockout_key, account.as_ref(), entropy::now())?;
         Ok(account)
     };
     unlocked_account()?;
+
     let check = directory.check_password(&entry, password).await;
     let check = check.map_err(|error| unavailable(provider, &error))?;
+
     // Concurrent guesses must not reveal which one was correct.
     let account = unlocked_account()?;
     if check == PasswordCheck::Wrong || entry.user.disabled_reason.is_some() {
-        return Err(record_failure(api, client_info, &counted, account.as_ref()).await);
+        return Err(record_failure(api, client_info, &lockout_key, account.as_ref()).await);
     }
     if check == PasswordCheck::Expired {
         let error = Error::new(Code::Unauthenticated, "your password has expired");
         return Err(error.hint("change it in the directory, then sign in again").into());
     }
-    let none = Credentials::default();
-    let credentials = account.as_ref().map_or(&none, |account| &account.credentials);
+
+    let no_credentials = Credentials::default();
+    let credentials = account.as_ref().map_or(&no_credentials, |account| &account.credentials);
     let Some(presented) = totp::read(keys::ring(api)?, credentials, presented, entropy::now())?
     else {
-        return Err(record_failure(api, client_info, &counted, account.as_ref()).await);
+        return Err(record_failure(api, client_info, &lockout_key, account.as_ref()).await);
     };
+
     let groups = directory.groups(&entry).await.map_err(|error| unavailable(provider, &error))?;
     let profile = Profile::from_directory(entry.user.clone(), DirectoryGroup::identifiers(groups));
     providers::require_role(api, client_info, provider, &profile).await?;
+
     let user = name(&api.store.snapshot(), provider, &profile);
     let caller = client_info.named(&user);
     let audited = AuditedAction::on::<User>("sign-in", &user);
@@ -128,6 +137,7 @@ async fn search<'a>(api: &Api, candidates: &'a Candidates) -> Result<Option<Matc
         .iter()
         .map(|provider| search_in(api, provider, &candidates.login))
         .collect();
+
     let mut matches = Vec::new();
     let mut outage = None;
     for (provider, result) in candidates.providers.iter().zip(join_all(searches).await) {
@@ -140,6 +150,7 @@ async fn search<'a>(api: &Api, candidates: &'a Candidates) -> Result<Option<Matc
             Err(error) => outage = Some(unavailable(provider, &error)),
         }
     }
+
     match (matches.len(), outage) {
         (0 | 1, Some(error)) => Err(error),
         (1, None) => Ok(matches.pop()),

@@ -21,24 +21,28 @@ const SIGN_IN_LIFETIME: Seconds = Seconds(5 * 60);
 /// Creates a one-time link that signs a browser in as the caller.
 pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
     visibility::reject_restricted_token(caller)?;
-    if let (Some(_), Credential::Token(token)) = (&caller.user, &caller.credential)
+    if caller.user.is_some()
+        && let Credential::Token(token) = &caller.credential
         && token.purpose == TokenPurpose::Api
     {
         // The session would outlive the token.
         let error = Error::new(Code::Denied, "an API token cannot create a session for its user");
         return Err(error.hint("sign in with name and password").into());
     }
+
     let expires = entropy::now().plus(SIGN_IN_LIFETIME);
     let user = caller.user.as_ref().and_then(|user| user::active(&api.store.snapshot(), user));
+
+    // Directory and SSO users must go through their provider: a chain of links would keep a removed
+    // user signed in.
     if user.as_ref().is_some_and(|user| directory_of(&api.store.snapshot(), user).is_some()) {
         return Ok(SignInLink { url: format!("{}/signin", api.base_url), expires });
     }
     if let Some(identity) = user.and_then(|user| user.status.identity) {
-        // SSO users must go through the provider; chained links would keep a removed user signed
-        // in.
         let url = super::providers::redirect_uri(api, identity.provider.as_str());
         return Ok(SignInLink { url, expires });
     }
+
     let code = entropy::random_secret()?;
     let name = format!("signin-{}", entropy::fresh_uid().simple());
     let meta = DraftMeta { name, ..DraftMeta::default() };
@@ -49,6 +53,7 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
         expires: Some(expires),
         ..TokenSpec::default()
     };
+
     let hash = entropy::sha256_hex(&code);
     let audited = AuditedAction::on::<Token>("create", &meta.name);
     commit::admitted(api, caller, audited, None, |request| {
@@ -56,6 +61,7 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
         Ok((token::issue(request, draft, &hash)?, ()))
     })
     .await?;
+
     Ok(SignInLink { url: format!("{}/signin#code={code}", api.base_url), expires })
 }
 
@@ -73,6 +79,7 @@ pub async fn invite(
         let error = Error::new(Code::Denied, "only another administrator can reset your password");
         return Err(error.hint("change it with `novacron account password`").into());
     }
+
     let code = entropy::random_secret()?;
     let hash = entropy::sha256_hex(&code);
     let audited = AuditedAction::on::<User>("reset-password", target.name);
@@ -84,7 +91,9 @@ pub async fn invite(
         let fragment = format!("#invitation={code}&user={}", found.name());
         Ok((user::account::invite(request, target.name, reset, &hash)?, fragment))
     });
-    let url = format!("{}/signin{}", api.base_url, committed.await?.0);
+    let (fragment, _) = committed.await?;
+
+    let url = format!("{}/signin{fragment}", api.base_url);
     let meta = object::expect::<User>(&api.store.snapshot(), None, target.name)?.meta;
     let expires = entropy::now().plus(user::account::INVITATION_LIFETIME);
     Ok(RenderedObject { meta, json: to_json(&SignInLink { url, expires })? })

@@ -36,6 +36,7 @@ impl Attempts {
         backoff::locked_until(self.lock().get(source)?, now)
     }
 
+    /// Counts a failed sign-in. A full table evicts the source whose lockout ends first.
     pub fn failed(&self, source: Source, now: Time) {
         let mut locks = self.lock();
         if locks.len() >= SOURCES_MAX {
@@ -47,11 +48,12 @@ impl Attempts {
                 locks.remove(&first);
             }
         }
-        let free = match source {
+
+        let free_attempts = match source {
             Source::Address(_) => FREE_FOR_ADDRESS,
             Source::Name(_) => FREE_FOR_USER,
         };
-        let lock = backoff::next(locks.get(&source), free, now);
+        let lock = backoff::next(locks.get(&source), free_attempts, now);
         locks.insert(source, lock);
     }
 

@@ -43,7 +43,8 @@ impl Default for Passwords {
 impl Passwords {
     /// Whether a password matches a hash.
     pub async fn verify(&self, password: &str, hash: &str) -> ApiResult<bool> {
-        let (password, hash) = (password.to_owned(), hash.to_owned());
+        let password = password.to_owned();
+        let hash = hash.to_owned();
         self.run(move || {
             Argon2::default().verify_password(password.as_bytes(), hash.as_str()).is_ok()
         })
@@ -52,7 +53,8 @@ impl Passwords {
 
     /// The hash of a new password.
     pub async fn hash(&self, password: &str) -> ApiResult<String> {
-        let (password, salt) = (password.to_owned(), entropy::random_bytes::<16>()?);
+        let password = password.to_owned();
+        let salt = entropy::random_bytes::<16>()?;
         Ok(self.run(move || hash(&password, &salt)).await??)
     }
 
@@ -63,6 +65,7 @@ impl Passwords {
         let slot = self.queue.clone().try_acquire_owned().map_err(|_| busy())?;
         let closed = |_| Error::internal("password hashing is unavailable");
         let permit = self.hashing.clone().acquire_owned().await.map_err(closed)?;
+
         // Hold both permits until the work is done, even if the client disconnects.
         let done = spawn(work, [slot, permit])?;
         Ok(done.await.map_err(|_| Error::internal("a password could not be hashed"))?)
@@ -93,6 +96,7 @@ fn hash(password: &str, salt: &[u8]) -> Result<String> {
     let (memory, passes, lanes) = COST;
     let cost = Params::new(memory, passes, lanes, None).map_err(|error| failed(&error))?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, cost);
+
     let hashed: PasswordHash = argon2
         .hash_password_with_salt(password.as_bytes(), salt)
         .map_err(|error| failed(&error))?;

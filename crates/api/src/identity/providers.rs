@@ -41,11 +41,11 @@ const LIFETIME: Seconds = Seconds(15 * 60);
 
 /// Lists the public providers. Those of organizations are omitted because they would reveal
 /// tenants, and directories because their users sign in with a password.
-pub fn offered(api: &Api) -> SignInProviders {
+pub fn list_public(api: &Api) -> SignInProviders {
     let all = object::list::<Provider>(&api.store.snapshot(), None).into_iter();
-    let open =
+    let public =
         all.filter(|provider| provider.spec.organization.is_none() && provider.spec.ldap.is_none());
-    SignInProviders { providers: open.map(|provider| provider.meta.name).collect() }
+    SignInProviders { providers: public.map(|provider| provider.meta.name).collect() }
 }
 
 /// The console page that a provider redirects to. It is unique per provider to prevent mix-up
@@ -54,6 +54,7 @@ pub fn redirect_uri(api: &Api, provider: &str) -> String {
     format!("{}/signin/{provider}", api.base_url)
 }
 
+/// Starts a browser or device sign-in, and returns the URL that the user must open.
 pub async fn start(
     api: &Api,
     client_info: ClientInfo,
@@ -63,10 +64,12 @@ pub async fn start(
     let provider =
         object::expect::<Provider>(&api.store.snapshot(), None, input.provider.as_str())?;
     let client = client(api, &provider, input.device).await?;
+
     let uses_pkce = input.device
         && matches!(provider.spec.kind, ProviderKind::Oidc)
         && client.uses_device_pkce();
-    let device_verifier = uses_pkce.then(entropy::random_secret).transpose()?;
+    let device_verifier = if uses_pkce { Some(entropy::random_secret()?) } else { None };
+
     let (flow, url, user_code, interval) = if input.device {
         let device = client.authorize_device(device_verifier.as_deref()).await?;
         let url = device.verification_uri_complete.unwrap_or(device.verification_uri);
@@ -76,6 +79,7 @@ pub async fn start(
         let url = client.authorization_url(&browser)?;
         (Flow::Browser(browser), url, None, None)
     };
+
     let expires = entropy::now().plus(LIFETIME);
     let attempt = Attempt { provider: provider.meta.uid, expires, flow, device_verifier }
         .seal(&keys::current(api)?)?;
@@ -90,6 +94,7 @@ pub(super) async fn finish(
 ) -> ApiResult<String> {
     rate_limit::of_sign_in(api, client_info)?;
     let provider = object::expect::<Provider>(&api.store.snapshot(), None, response.name.as_str())?;
+
     let result = match identify(api, &provider, response).await {
         Ok(profile) => open_session(api, client_info, &provider, &profile).await,
         Err(error) => Err(error.into()),
@@ -101,6 +106,7 @@ pub(super) async fn finish(
     })
 }
 
+/// Exchanges the provider's response for tokens, and reads the user's profile with them.
 async fn identify(
     api: &Api,
     provider: &Object<Provider>,
@@ -109,10 +115,12 @@ async fn identify(
     let Attempt { flow, device_verifier, .. } =
         Attempt::open(&keys::current(api)?, &response.attempt, provider.meta.uid, entropy::now())?;
     let client = client(api, provider, matches!(flow, Flow::Device(_))).await?;
+
     let (tokens, nonce) = match &flow {
         Flow::Browser(browser) => (client.redeem(browser, response).await?, Some(&*browser.nonce)),
         Flow::Device(code) => (client.poll(code, device_verifier.as_deref()).await?, None),
     };
+
     match provider.spec.kind {
         ProviderKind::Oidc => oidc::profile(&client, &provider.spec, &tokens, nonce).await,
         ProviderKind::Github => github::profile(&provider.spec.issuer, &tokens).await,
@@ -135,21 +143,18 @@ pub(super) async fn require_role(
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> ApiResult<()> {
-    if !sign_in::is_allowed(provider, profile) {
-        commit::admitted(
-            api,
-            &client_info.anonymous(),
-            AuditedAction::on::<User>("refuse", ""),
-            None,
-            |request| Ok((sign_in::deny_sign_in(request, provider, profile)?, ())),
-        )
-        .await?;
-        let error = Error::new(Code::Denied, "none of your groups is mapped to a role");
-        return Err(error
-            .hint("an administrator can see your groups in the `user.refused` event")
-            .into());
+    if sign_in::is_allowed(provider, profile) {
+        return Ok(());
     }
-    Ok(())
+
+    let audited = AuditedAction::on::<User>("refuse", "");
+    commit::admitted(api, &client_info.anonymous(), audited, None, |request| {
+        Ok((sign_in::deny_sign_in(request, provider, profile)?, ()))
+    })
+    .await?;
+
+    let error = Error::new(Code::Denied, "none of your groups is mapped to a role");
+    Err(error.hint("an administrator can see your groups in the `user.refused` event").into())
 }
 
 async fn open_session(
@@ -159,8 +164,10 @@ async fn open_session(
     profile: &Profile,
 ) -> ApiResult<String> {
     require_role(api, client_info, provider, profile).await?;
+
     let name = sign_in::name(&api.store.snapshot(), provider, profile);
-    let (caller, audited) = (client_info.named(&name), AuditedAction::on::<User>("sign-in", &name));
+    let caller = client_info.named(&name);
+    let audited = AuditedAction::on::<User>("sign-in", &name);
     let opened = commit::admitted(api, &caller, audited, None, |request| {
         Ok(sign_in::complete_sign_in(request, provider, profile, client_info.address)?)
     });
@@ -174,9 +181,14 @@ async fn client(api: &Api, provider: &Object<Provider>, device: bool) -> Result<
         ProviderKind::Github => (github::server(&spec.issuer), github::SCOPES),
         ProviderKind::Ldap => return Err(has_no_redirect(provider)),
     };
-    let registration = spec.device_client.as_ref().filter(|_| device).unwrap_or(&spec.client);
+
+    let registration = match &spec.device_client {
+        Some(device_client) if device => device_client,
+        _ => &spec.client,
+    };
     let secret =
         registration.secret.as_ref().map(|secret| keys::ring(api)?.open(secret)).transpose()?;
+
     let scope = spec.scopes.iter().fold(default_scopes.to_owned(), |all, scope| all + " " + scope);
     Ok(Client { server, id: registration.id.clone(), secret, scope })
 }

@@ -50,6 +50,7 @@ pub fn sign(key: &DataKey, session: &str, now: Time) -> Result<(String, Time)> {
     let seconds = now.0.div_euclid(1000);
     let expires = Time(seconds * 1000).plus(LIFETIME);
     let day = seconds.div_euclid(DAY_S);
+
     let header = Header { alg: ALGORITHM.into(), typ: TYPE.into(), kid: day.to_string() };
     let claims = Claims {
         iss: ISSUER.into(),
@@ -58,6 +59,7 @@ pub fn sign(key: &DataKey, session: &str, now: Time) -> Result<(String, Time)> {
         nbf: seconds,
         exp: expires.0 / 1000,
     };
+
     let message = format!("{}.{}", part(&header)?, part(&claims)?);
     let signature = URL_SAFE_NO_PAD.encode(key_pair(key, day)?.sign(message.as_bytes()));
     Ok((format!("{message}.{signature}"), expires))
@@ -67,22 +69,25 @@ pub fn sign(key: &DataKey, session: &str, now: Time) -> Result<(String, Time)> {
 pub fn verify(key: &DataKey, token: &str, now: Time) -> Option<String> {
     let (message, signature) = token.rsplit_once('.')?;
     let (header, claims) = message.split_once('.')?;
+
     let header: Header = read(header)?;
     let day: i64 = header.kid.parse().ok()?;
     let seconds = now.0.div_euclid(1000);
     // Accept adjacent days: tokens can span midnight, and clocks differ.
-    let near = seconds.div_euclid(DAY_S).abs_diff(day) <= 1;
-    if header.alg != ALGORITHM || header.typ != TYPE || !near {
+    let is_current_key = seconds.div_euclid(DAY_S).abs_diff(day) <= 1;
+    if header.alg != ALGORITHM || header.typ != TYPE || !is_current_key {
         return None;
     }
+
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
     let key_pair = key_pair(key, day).ok()?;
     let public = UnparsedPublicKey::new(&ED25519, key_pair.public_key().as_ref());
     public.verify(message.as_bytes(), &signature).ok()?;
+
     let claims: Claims = read(claims)?;
     let addressed_to_us = claims.iss == ISSUER && claims.aud == AUDIENCE;
-    let timely = claims.nbf <= seconds + CLOCK_SKEW_S && seconds < claims.exp;
-    (addressed_to_us && timely).then_some(claims.sid)
+    let is_valid_now = claims.nbf <= seconds + CLOCK_SKEW_S && seconds < claims.exp;
+    (addressed_to_us && is_valid_now).then_some(claims.sid)
 }
 
 /// Creates a refresh token: session name, refresh number and HMAC.
@@ -97,6 +102,7 @@ pub fn verify_refresh(key: &DataKey, token: &str) -> Option<(String, u64)> {
     let (text, mac_tag) = token.rsplit_once('.')?;
     let mac_tag = URL_SAFE_NO_PAD.decode(mac_tag).ok()?;
     hmac::verify(&refresh_key(key), text.as_bytes(), &mac_tag).ok()?;
+
     let (session, number) = text.split_once('.')?;
     Some((session.to_owned(), number.parse().ok()?))
 }

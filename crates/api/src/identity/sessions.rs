@@ -7,8 +7,8 @@ use novacron_control::identity::session::{self, LIFETIME, Renewal};
 use novacron_control::identity::user::credentials::Credentials;
 use novacron_model::identity::session::{Account, Session, SessionTokens};
 use novacron_model::identity::token::TokenPurpose;
-use novacron_model::{Code, Error, Provider, Token, User};
-use novacron_store::object;
+use novacron_model::{Code, Error, Provider, Token, User, UserRef};
+use novacron_store::{Snapshot, object};
 
 use super::session_tokens;
 use crate::audit::AuditedAction;
@@ -43,38 +43,46 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
     let permissions = crate::authz::caller_permissions(&state, caller);
     let system =
         permissions.is_none_or(|permissions| !permissions.in_scope(AccessScope::System).is_none());
-    let account = caller.user.as_ref().and_then(|user| {
-        let found = object::get::<User>(&state, None, user.name.as_str()).ok()??;
-        let factor = Credentials::of(&state, &found).ok()?.second_factor;
-        let left = factor.map_or(0, |factor| factor.recovery.len());
-        let provider = found.status.identity.map(|identity| identity.provider);
-        let provider_kind = provider.as_ref().and_then(|name| {
-            Some(object::get::<Provider>(&state, None, name.as_str()).ok()??.spec.kind)
-        });
-        Some(Account {
-            name: user.name.clone(),
-            full_name: found.spec.full_name,
-            kind: found.spec.kind,
-            provider,
-            provider_kind,
-            second_factor: found.status.second_factor,
-            recovery_codes: u32::try_from(left).unwrap_or(u32::MAX),
-        })
+    let account = caller.user.as_ref().and_then(|user| describe_account(&state, user));
+
+    Session { user: caller.actor.clone(), expires: caller.expires(), system, account, tokens: None }
+}
+
+/// `None` if the user does not exist or cannot be read.
+fn describe_account(state: &Snapshot, user: &UserRef) -> Option<Account> {
+    let stored = object::get::<User>(state, None, user.name.as_str()).ok()??;
+    let factor = Credentials::of(state, &stored).ok()?.second_factor;
+    let codes_left = factor.map_or(0, |factor| factor.recovery.len());
+
+    let provider = stored.status.identity.map(|identity| identity.provider);
+    let provider_kind = provider.as_ref().and_then(|name| {
+        let provider = object::get::<Provider>(state, None, name.as_str()).ok()??;
+        Some(provider.spec.kind)
     });
-    let (user, expires) = (caller.actor.clone(), caller.expires());
-    Session { user, expires, system, account, tokens: None }
+
+    Some(Account {
+        name: user.name.clone(),
+        full_name: stored.spec.full_name,
+        kind: stored.spec.kind,
+        provider,
+        provider_kind,
+        second_factor: stored.status.second_factor,
+        recovery_codes: u32::try_from(codes_left).unwrap_or(u32::MAX),
+    })
 }
 
 /// Refreshes a session with its refresh token.
 pub async fn renew(api: &Api, client_info: ClientInfo, refresh: &str) -> ApiResult<Granted> {
     let verified = session_tokens::verify_refresh(&keys::current(api)?, refresh);
     let (name, number) = verified.ok_or_else(ApiError::unauthenticated)?;
+
     let caller = client_info.anonymous();
     let audited = AuditedAction::on::<Token>("renew", &name);
     let renewed = commit::admitted(api, &caller, audited, None, |request| {
         Ok(session::renew(request, &name, number)?)
     })
     .await;
+
     let renewal = match renewed {
         Ok((renewal, _)) => renewal,
         // Keep sessions alive without quorum or with a full disk, when operators most need access.
@@ -86,6 +94,7 @@ pub async fn renew(api: &Api, client_info: ClientInfo, refresh: &str) -> ApiResu
         }
         Err(api_error) => return Err(api_error),
     };
+
     match renewal {
         Renewal::Next(number) => grant(api, &name, number),
         Renewal::Stolen => {
@@ -102,6 +111,7 @@ pub async fn sign_out(api: &Api, caller: &Caller) -> ApiResult<()> {
     if token.purpose != TokenPurpose::Session {
         return Ok(());
     }
+
     let target = Target { project: None, name: &token.name };
     let options = novacron_control::DeleteOptions::default();
     let operations: &dyn Operations = Typed::<Token>::OPERATIONS;
@@ -119,6 +129,7 @@ pub fn cookies(tokens: Option<&SessionTokens>, tls: bool) -> [String; 2] {
         let secret = secret.unwrap_or_default();
         format!("{name}={secret}; Path={path}; Max-Age={age}; HttpOnly; SameSite=Strict{secure}")
     };
+
     let access = tokens.map(|tokens| tokens.access.as_str());
     let refresh = tokens.map(|tokens| tokens.refresh.as_str());
     [

@@ -24,6 +24,7 @@ use crate::problem::{ApiError, ApiResult};
 use crate::resource::commit;
 use crate::state::Api;
 
+/// Opens a session by the method that the input selects, and issues its first credentials.
 pub async fn sign_in(api: &Api, client_info: ClientInfo, input: SignIn) -> ApiResult<Granted> {
     let presented = input.second_factor.as_deref();
     let name = match (&input.code, &input.user, &input.password, &input.provider) {
@@ -41,6 +42,7 @@ pub async fn sign_in(api: &Api, client_info: ClientInfo, input: SignIn) -> ApiRe
             return Err(Error::new(Code::Invalid, message).into());
         }
     };
+
     sessions::grant(api, &name, 0)
 }
 
@@ -49,66 +51,83 @@ fn sign_in_action(user: &str) -> AuditedAction<'_> {
 }
 
 async fn by_link(api: &Api, client_info: ClientInfo, code: &str) -> ApiResult<String> {
-    let (hash, caller) = (entropy::sha256_hex(code), client_info.browser());
+    let hash = entropy::sha256_hex(code);
+    let caller = client_info.browser();
     let opened = commit::admitted(api, &caller, sign_in_action(""), None, |request| {
         Ok(session::exchange_code(request, &hash, client_info.address)?)
     });
     Ok(opened.await?.0)
 }
 
+/// Sets an invited user's password, and returns the name of their new session.
 async fn by_invitation(
     api: &Api,
     client_info: ClientInfo,
     code: &str,
-    new: &str,
+    new_password: &str,
     presented: Option<&str>,
 ) -> ApiResult<String> {
-    let (hash, now) = (entropy::sha256_hex(code), entropy::now());
-    let (_, account) = invited(&api.store.snapshot(), now, &hash)?;
-    password::check("password", new, account.user.name())?;
+    let code_hash = entropy::sha256_hex(code);
+    let now = entropy::now();
+    let (_, account) = invited(&api.store.snapshot(), now, &code_hash)?;
+    password::check("password", new_password, account.user.name())?;
+
     check_lockout(api, client_info, account.user.name(), Some(&account), now)?;
     let Some(presented) = totp::read(keys::ring(api)?, &account.credentials, presented, now)?
     else {
         return Err(record_failure(api, client_info, account.user.name(), Some(&account)).await);
     };
-    let new = api.passwords.hash(new).await?;
+
+    let password_hash = api.passwords.hash(new_password).await?;
     let caller = client_info.named(account.user.name());
     let opened =
         commit::admitted(api, &caller, sign_in_action(account.user.name()), None, |request| {
-            Ok(accept(request, &hash, &account, (&new, &presented), client_info.address)?)
+            Ok(accept(
+                request,
+                &code_hash,
+                &account,
+                (&password_hash, &presented),
+                client_info.address,
+            )?)
         });
     Ok(opened.await?.0)
 }
 
+/// Checks the password and second factor, and returns the name of the new session.
 async fn by_password(
     api: &Api,
     client_info: ClientInfo,
     user: &str,
-    given: &str,
+    password: &str,
     presented: Option<&str>,
 ) -> ApiResult<String> {
     // Phones capitalize the first letter. An invalid name is treated as an unknown user.
     let name =
-        Name::new(user.trim().to_lowercase()).map_or_else(|_| String::new(), |it| it.to_string());
+        Name::new(user.trim().to_lowercase()).map(|name| name.to_string()).unwrap_or_default();
     let now = entropy::now();
     let account = Account::find(&api.store.snapshot(), &name)?;
+
     // A local user's password never reaches a directory, and their sign-in does not wait for one.
     let is_local = account.as_ref().is_some_and(|Account { user, .. }| {
         user.spec.kind == UserKind::Person && user.status.identity.is_none()
     });
     if !is_local && let Some(candidates) = ldap::candidates(&api.store.snapshot(), user) {
-        return Box::pin(ldap::sign_in(api, client_info, &candidates, given, presented)).await;
+        return Box::pin(ldap::sign_in(api, client_info, &candidates, password, presented)).await;
     }
+
+    // An unknown user takes the same steps, so that the timing does not reveal who exists.
     check_lockout(api, client_info, &name, account.as_ref(), now)?;
-    let correct = verify_password(api, client_info, &name, account.as_ref(), given).await?;
+    let correct = verify_password(api, client_info, &name, account.as_ref(), password).await?;
     let account = match account {
         Some(account) if correct => account,
         account => return Err(record_failure(api, client_info, &name, account.as_ref()).await),
     };
+
     let Some(presented) = totp::read(keys::ring(api)?, &account.credentials, presented, now)?
     else {
         return Err(record_failure(api, client_info, &name, Some(&account)).await);
     };
+
     open_session(api, client_info, &account, &presented).await
 }
 
@@ -155,6 +174,7 @@ pub async fn confirm(
 ) -> ApiResult<()> {
     let name = account.user.name();
     check_lockout(api, client_info, name, Some(account), entropy::now())?;
+
     let is_correct = match directory_of(&api.store.snapshot(), &account.user) {
         Some((provider, spec)) => {
             crate::rate_limit::of_sign_in(api, client_info)?;
@@ -168,6 +188,7 @@ pub async fn confirm(
     if is_correct {
         return Ok(());
     }
+
     let wrong = Error::new(Code::Denied, "the password is wrong").at("password");
     Err(invalid_credentials(api, client_info, account, wrong).await)
 }
@@ -197,7 +218,11 @@ pub(super) fn check_lockout(
         None => api.attempts.locked(&Source::Name(name.to_owned()), now),
     };
     let address = client_info.source().and_then(|source| api.attempts.locked(&source, now));
-    user.max(address).map_or(Ok(()), |until| Err(too_many(until, now)))
+
+    match user.max(address) {
+        Some(until) => Err(too_many(until, now)),
+        None => Ok(()),
+    }
 }
 
 /// Counts a wrong password or code and returns the same error in every case.
@@ -208,17 +233,23 @@ pub(super) async fn record_failure(
     account: Option<&Account>,
 ) -> ApiError {
     let now = entropy::now();
-    let name = account.is_none().then(|| Source::Name(name.to_owned()));
-    for source in [client_info.source(), name].into_iter().flatten() {
+    if let Some(source) = client_info.source() {
         api.attempts.failed(source, now);
     }
-    let (caller, audited) = (client_info.anonymous(), AuditedAction::on::<User>("refuse", ""));
+    // The failures of an existing account are counted in the store.
+    if account.is_none() {
+        api.attempts.failed(Source::Name(name.to_owned()), now);
+    }
+
+    let caller = client_info.anonymous();
+    let audited = AuditedAction::on::<User>("refuse", "");
     let recorded = commit::admitted(api, &caller, audited, None, |request| {
         Ok((refuse(request, account, client_info.address)?, ()))
     });
     if let Err(api_error) = recorded.await {
         return api_error;
     }
+
     let error = Error::new(Code::Unauthenticated, "incorrect user name or password");
     error
         .hint("an administrator can reset the password: `novacron user reset-password USER`")

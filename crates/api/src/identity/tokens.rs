@@ -30,26 +30,31 @@ pub async fn create(
             Error::invalid("spec.purpose", "only tokens with purpose api can be created directly");
         return Err(error.hint("POST /v1/sign-in-links creates a sign-in link").into());
     }
+
     draft.spec.user = draft.spec.user.or_else(|| caller.user.clone());
     if let Some(user) = &caller.user {
         draft.meta.name = qualified_name(user.name.as_str(), &draft.meta.name)?;
     }
+
     let secret = format!("{PREFIX}{}", entropy::random_secret()?);
     let hash = entropy::sha256_hex(&secret);
     let name = draft.meta.name.clone();
-    let repeated = idempotency.is_some();
+    let may_be_replay = idempotency.is_some();
     let created = create_from::<Token>(api, caller, None, idempotency, name, |request| {
         Ok(token::issue(request, draft.clone(), &hash)?)
     })
     .await?;
+
+    // A replayed request returns the earlier token, whose secret is not the new one.
     let state = api.store.snapshot();
     let stored = token::find(&state, entropy::now(), &hash);
-    if repeated && stored.is_none_or(|token| token.meta.uid != created.rendered.meta.uid) {
+    if may_be_replay && stored.is_none_or(|token| token.meta.uid != created.rendered.meta.uid) {
         let error = Error::conflict(
             "this idempotency key already created a token; its secret was shown once",
         );
         return Err(error.hint("revoke that token and create another").into());
     }
+
     add_secret(created, &secret)
 }
 

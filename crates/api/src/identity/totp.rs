@@ -17,6 +17,7 @@ const FIELD: &str = "second_factor";
 pub fn offer(user: &str) -> Result<SecondFactorOffer> {
     let secret = totp_rs::Secret::from(entropy::random_bytes::<20>()?.to_vec()).to_base32();
     let uri = format!("otpauth://totp/NovaCron:{user}?secret={secret}&issuer=NovaCron");
+
     let qr = QrCode::encode_text(&uri, QrCodeEcc::Medium)
         .map_err(|_| Error::internal("the secret does not fit in a QR code"))?;
     let row = |y| (0..qr.size()).map(|x| if qr.get_module(x, y) { '#' } else { ' ' }).collect();
@@ -34,6 +35,7 @@ pub fn set_up(
         Error::invalid("code", "the code does not match the secret")
             .hint("check the clocks of your device and the server, and enter the latest code")
     })?;
+
     let codes: Vec<String> = (0..RECOVERY_CODES).map(|_| recovery_code()).collect::<Result<_>>()?;
     let recovery = codes.iter().map(entropy::sha256_hex).collect();
     let secret = entropy::seal(key, &Secret::Plain(secret.to_owned()))?;
@@ -56,10 +58,12 @@ pub fn read(
         let error = Error::new(Code::Unauthenticated, message).at(FIELD);
         return Err(error.hint("a recovery code also works"));
     };
+
     let totp = totp(&keys.open(&factor.secret)?)?;
     if let Some(step) = totp.check(&digits(presented), seconds(now)) {
         return Ok(Some(PresentedFactor::Step(step)));
     }
+
     let hash = entropy::sha256_hex(presented.trim().to_lowercase());
     Ok(factor.recovery.contains(&hash).then_some(PresentedFactor::Recovery(hash)))
 }

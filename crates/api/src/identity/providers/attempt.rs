@@ -39,7 +39,9 @@ pub struct Browser {
 
 impl Browser {
     pub fn new(redirect_uri: String) -> Result<Self> {
-        let (state, nonce, verifier) = (random_secret()?, random_secret()?, random_secret()?);
+        let state = random_secret()?;
+        let nonce = random_secret()?;
+        let verifier = random_secret()?;
         Ok(Self { redirect_uri, state, nonce, verifier })
     }
 }

@@ -46,20 +46,26 @@ pub async fn profile(site: &str, tokens: &Tokens) -> Result<Profile> {
         enterprise => format!("{enterprise}/api/v3/user"),
     };
     let user: Account = http::get(&url, Some(&tokens.access_token)).await?;
-    let organizations = all::<Account>(&format!("{url}/orgs"), tokens).await?;
-    let teams = all::<Team>(&format!("{url}/teams"), tokens).await?;
+
+    let organizations = get_all_pages::<Account>(&format!("{url}/orgs"), tokens).await?;
+    let teams = get_all_pages::<Team>(&format!("{url}/teams"), tokens).await?;
     let teams = teams.iter().map(|team| format!("{}/{}", team.organization.login, team.slug));
+
     Ok(Profile {
         // Use the id: anyone can claim a login name after it is released.
         subject: user.id.to_string(),
         login: user.login,
         full_name: user.name.unwrap_or_default(),
         email: user.email.unwrap_or_default(),
-        groups: organizations.into_iter().map(|it| it.login).chain(teams).collect(),
+        groups: organizations
+            .into_iter()
+            .map(|organization| organization.login)
+            .chain(teams)
+            .collect(),
     })
 }
 
-async fn all<T: DeserializeOwned>(url: &str, tokens: &Tokens) -> Result<Vec<T>> {
+async fn get_all_pages<T: DeserializeOwned>(url: &str, tokens: &Tokens) -> Result<Vec<T>> {
     let mut all = Vec::new();
     for page in 1..=PAGES_MAX {
         let url = format!("{url}?per_page={PAGE}&page={page}");

@@ -42,7 +42,10 @@ pub fn request(method: Method, to: &str) -> Result<RequestBuilder> {
 
 /// Fetches a JSON document, optionally with an access token.
 pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<T> {
-    let request = token.into_iter().fold(request(Method::GET, url)?, RequestBuilder::bearer_auth);
+    let mut request = request(Method::GET, url)?;
+    if let Some(token) = token {
+        request = request.bearer_auth(token);
+    }
     read(url, send(request).await?)
 }
 
@@ -50,6 +53,7 @@ pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<
 pub async fn send(request: RequestBuilder) -> Result<(StatusCode, Value)> {
     let busy = |_| Error::unavailable("too many concurrent sign-ins").hint("try again");
     let _permit = PERMITS.try_acquire().map_err(busy)?;
+
     let response = request.send().await.map_err(unreachable)?;
     let status = response.status();
     let body = read_body(response, RESPONSE_BYTES_MAX).await.map_err(|error| match error {

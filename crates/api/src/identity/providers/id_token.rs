@@ -22,6 +22,7 @@ impl Expected<'_> {
         self.claims(token, keys).map_err(|why| refused(format!("the ID token is not valid: {why}")))
     }
 
+    /// Checks the token's signature, issuer, audience, validity period and nonce.
     fn claims(
         &self,
         token: &str,
@@ -31,6 +32,7 @@ impl Expected<'_> {
         if header.alg.family() == AlgorithmFamily::Hmac {
             return Err("it is signed with a shared secret".into());
         }
+
         let key = (keys["keys"].as_array().into_iter().flatten())
             .filter(|key| {
                 key["use"] != "enc" && header.kid.as_ref().is_none_or(|id| key["kid"] == *id)
@@ -38,16 +40,23 @@ impl Expected<'_> {
             .filter_map(|key| DecodingKey::from_jwk(&Jwk::deserialize(key).ok()?).ok())
             .find(|key| key.family() == header.alg.family())
             .ok_or("the provider has no such key")?;
+
         let mut rules = Validation::new(header.alg);
         rules.set_required_spec_claims(&["iss", "aud", "sub", "exp"]);
         rules.set_issuer(&[self.issuer]);
         rules.set_audience(&[self.client]);
         rules.validate_nbf = true;
         let claims: Value = jsonwebtoken::decode(token, &key, &rules)?.claims;
-        let shared = claims["aud"].as_array().is_some_and(|audiences| audiences.len() > 1);
-        if claims.get("azp").map_or(shared, |party| party != self.client) {
+
+        // A token with several audiences must name the party that it was issued to.
+        let is_for_another_client = match claims.get("azp") {
+            Some(party) => party != self.client,
+            None => claims["aud"].as_array().is_some_and(|audiences| audiences.len() > 1),
+        };
+        if is_for_another_client {
             return Err("it was issued to another client".into());
         }
+
         if self.nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
             return Err("its nonce belongs to another sign-in".into());
         }

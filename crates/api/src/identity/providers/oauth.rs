@@ -86,11 +86,16 @@ impl Client {
         if response.state.as_ref() != Some(&browser.state) {
             return Err(refused("the provider's response belongs to another sign-in"));
         }
+
         // RFC 9207, section 2.4.
-        let iss_required = self.server.authorization_response_iss_parameter_supported;
-        if response.iss.as_ref().map_or(iss_required, |issuer| *issuer != self.server.issuer) {
+        let is_wrong_issuer = match &response.iss {
+            Some(issuer) => *issuer != self.server.issuer,
+            None => self.server.authorization_response_iss_parameter_supported,
+        };
+        if is_wrong_issuer {
             return Err(refused("the response is not from the expected provider"));
         }
+
         let code = response
             .code
             .as_deref()
@@ -115,6 +120,7 @@ impl Client {
             Error::conflict("this provider supports only browser sign-in")
                 .hint("sign in to the console and create a token there")
         })?;
+
         let challenge = verifier.map(challenge);
         let mut form = vec![("scope", self.scope.as_str())];
         if let Some(challenge) = challenge.as_deref() {
@@ -131,30 +137,36 @@ impl Client {
         self.post(&self.server.token_endpoint, &form).await
     }
 
+    /// Posts a form with the client's credentials, and decodes the response.
     async fn post<T: DeserializeOwned>(&self, url: &str, fields: &[(&str, &str)]) -> Result<T> {
         let mut request = http::request(Method::POST, url)?;
         let mut fields = fields.to_vec();
-        let methods = &self.server.token_endpoint_auth_methods_supported;
-        let supports = |method| methods.iter().any(|supported| supported == method);
-        let in_form = self.server.issuer == GOOGLE
-            || (supports(SECRET_IN_FORM) && !supports(SECRET_IN_HEADER));
-        let in_header = self.secret.as_ref().filter(|_| !in_form);
-        match in_header {
+
+        let header_secret = if self.sends_secret_in_form() { None } else { self.secret.as_ref() };
+        match header_secret {
             Some(secret) => request = request.basic_auth(encoded(&self.id), Some(encoded(secret))),
             None => fields.extend(self.secret.as_deref().map(|secret| ("client_secret", secret))),
         }
         // Some token endpoints treat `client_id` next to the header as a second credential.
-        if in_header.is_none() || url != self.server.token_endpoint {
+        if header_secret.is_none() || url != self.server.token_endpoint {
             fields.push(("client_id", &self.id));
         }
+
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let (status, body) = http::send(request.body(form)).await?;
+
         // Ignore the status: GitHub reports errors with 200.
         match body["error"].as_str() {
             None => http::read(url, (status, body)),
             Some(error) => Err(failure(error, body["error_description"].as_str())),
         }
+    }
+
+    fn sends_secret_in_form(&self) -> bool {
+        let methods = &self.server.token_endpoint_auth_methods_supported;
+        let supports = |method| methods.iter().any(|supported| supported == method);
+        self.server.issuer == GOOGLE || (supports(SECRET_IN_FORM) && !supports(SECRET_IN_HEADER))
     }
 }
 
@@ -171,6 +183,7 @@ fn encoded(text: &str) -> String {
 fn failure(error: &str, description: Option<&str>) -> Error {
     let detail = description.map_or_else(|| error.to_owned(), |more| format!("{error} ({more})"));
     let detail: String = detail.chars().filter(|letter| !letter.is_control()).take(300).collect();
+
     let pending = Error::conflict("this sign-in has not been approved yet");
     match error {
         "authorization_pending" => pending.at(PENDING).hint("poll again after the interval"),

@@ -32,31 +32,34 @@ pub async fn profile(
     let token =
         tokens.id_token.as_ref().ok_or_else(|| http::unusable("it returned no ID token"))?;
     let keys = http::get(&client.server.jwks_uri, None).await?;
-    let verified =
+    let id_claims =
         Expected { issuer: &spec.issuer, client: &client.id, nonce }.verify(token, &keys)?;
+
     let groups_claim = spec.groups_claim.as_deref().unwrap_or("groups");
     // Entra omits groups beyond 200. Treating that as no groups would revoke the user's roles and
     // tokens.
-    if verified["_claim_names"].get(groups_claim).is_some() {
+    if id_claims["_claim_names"].get(groups_claim).is_some() {
         return Err(http::unusable("it omitted your groups because there are too many"));
     }
+
     let mut userinfo = Value::Null;
     if let Some(url) = &client.server.userinfo_endpoint
-        && (claim(&verified, groups_claim).is_none() || login(&verified).is_none())
+        && (claim(&id_claims, groups_claim).is_none() || login(&id_claims).is_none())
     {
         userinfo = http::get(url, Some(&tokens.access_token)).await?;
-        if userinfo["sub"] != verified["sub"] {
+        if userinfo["sub"] != id_claims["sub"] {
             return Err(refused("the provider's userinfo and ID token name different users"));
         }
     }
-    let either = |name| claim(&verified, name).or_else(|| claim(&userinfo, name));
-    let text = |name| either(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+
+    let find_claim = |name| claim(&id_claims, name).or_else(|| claim(&userinfo, name));
+    let text = |name| find_claim(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     Ok(Profile {
         subject: text("sub"),
-        login: login(&verified).or_else(|| login(&userinfo)).unwrap_or_default().to_owned(),
+        login: login(&id_claims).or_else(|| login(&userinfo)).unwrap_or_default().to_owned(),
         full_name: text("name"),
         email: text("email"),
-        groups: either(groups_claim).map(texts).unwrap_or_default(),
+        groups: find_claim(groups_claim).map(texts).unwrap_or_default(),
     })
 }
 

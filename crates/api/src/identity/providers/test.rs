@@ -24,6 +24,7 @@ pub async fn run(
     if input.user.is_none() && input.password.is_some() {
         return Err(Error::invalid("user", "a password needs a user"));
     }
+
     let steps = match (&provider.spec.ldap, provider.spec.kind) {
         (Some(spec), _) => Box::pin(test_directory(keys::ring(api)?, provider, spec, input)).await,
         (None, _) if input.user.is_some() => {
@@ -39,9 +40,11 @@ pub async fn run(
             return Err(error);
         }
     };
+
     Ok(ProviderTest { passed: steps.iter().all(|step| step.passed), steps })
 }
 
+/// Tests every server, and then the user's sign-in on the first server that works.
 async fn test_directory(
     keys: &Keyring,
     provider: &Object<Provider>,
@@ -55,14 +58,18 @@ async fn test_directory(
         steps.extend(server_steps);
         first_working = first_working.or(directory);
     }
-    let (Some(mut directory), Some(typed)) = (first_working, &input.user) else { return steps };
+    let Some(mut directory) = first_working else { return steps };
+
+    let Some(typed) = &input.user else { return steps };
     let entry = find_user(&mut directory, provider, typed).await;
     steps.push(ProviderTestStep::new("user", entry.clone().map(|entry| entry.user.dn)));
     let Ok(entry) = entry else { return steps };
+
     if let Some(password) = &input.password {
         let checked = directory.check_password(&entry, password).await.and_then(describe_password);
         steps.push(ProviderTestStep::new("password", checked));
     }
+
     let groups = directory.groups(&entry).await;
     steps.push(ProviderTestStep::new("groups", groups.clone().map(|all| describe_groups(&all))));
     if let Ok(groups) = groups {
@@ -79,7 +86,9 @@ async fn test_server(
 ) -> (Vec<ProviderTestStep>, Option<Directory>) {
     let mut steps = Vec::new();
     let connected = Directory::connect_to(url, spec, keys, &mut steps).await;
-    if let (Err(error), true) = (&connected, steps.is_empty()) {
+    if let Err(error) = &connected
+        && steps.is_empty()
+    {
         steps.push(ProviderTestStep::new("connect", Err(error.clone())));
     }
     (steps, connected.ok())
@@ -96,6 +105,7 @@ async fn find_user(
     };
     let login = Login::parse(typed).ok_or_else(missing)?.within(provider.name());
     let entry = directory.find_user(&login, entropy::now()).await?.ok_or_else(missing)?;
+
     match &entry.user.disabled_reason {
         Some(reason) => Err(Error::conflict(format!("{}: {reason}", entry.user.dn))),
         None => Ok(entry),
@@ -127,6 +137,7 @@ fn describe_roles(provider: &Object<Provider>, roles: &[GroupRole]) -> Result<St
         return Err(Error::conflict("none of these groups has a role")
             .hint(format!("use `novacron role grant ROLE --provider {name} --group GROUP`")));
     }
+
     let describe = |mapping: &GroupRole| {
         let scope = match (&mapping.project, &mapping.organization) {
             (Some(project), _) => format!("project \"{project}\""),

@@ -37,6 +37,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     };
     let providers = Schema::of::<SignInProviders>();
     let attempt = Schema::of::<SignInAttempt>();
+
     let mut all = vec![
         Operation::get(SESSION, Authenticated)
             .doc("sessions", "get_session", "Shows the caller's session.")
@@ -90,6 +91,7 @@ fn account_operations() -> [Operation; 4] {
     let offer = "Generates a TOTP secret for an authenticator app.";
     let choice = "Enables or disables two-factor authentication.";
     let sign_in_link = "Creates a one-time browser sign-in link, valid for 5 minutes.";
+
     [
         Operation::post("/v1/session/password", Authenticated)
             .doc("sessions", "change_password", password)
@@ -126,15 +128,16 @@ async fn open(
     body: Payload,
 ) -> ApiResult<Response> {
     require_ready(&api)?;
+
     let input: SignIn = body.into()?;
-    let tokens = input.tokens;
+    let wants_tokens = input.tokens;
     let granted = sign_in::sign_in(&api, client_info, input).await?;
-    session_response(StatusCode::CREATED, granted, tokens, client_info)
+    session_response(StatusCode::CREATED, granted, wants_tokens, client_info)
 }
 
 async fn offer_providers(State(api): State<Arc<Api>>) -> ApiResult<Response> {
     require_ready(&api)?;
-    Ok(Json(providers::offered(&api)).into_response())
+    Ok(Json(providers::list_public(&api)).into_response())
 }
 
 async fn start_sign_in(
@@ -143,7 +146,8 @@ async fn start_sign_in(
     body: Payload,
 ) -> ApiResult<Response> {
     require_ready(&api)?;
-    Ok(uncacheable(Json(providers::start(&api, client_info, &body.into()?).await?).into_response()))
+    let attempt = providers::start(&api, client_info, &body.into()?).await?;
+    Ok(uncacheable(Json(attempt).into_response()))
 }
 
 /// Browsers send a cookie and no body.
@@ -154,15 +158,17 @@ async fn renew(
     body: Payload,
 ) -> ApiResult<Response> {
     require_ready(&api)?;
-    let tokens = !body.is_absent();
-    let refresh_token = if tokens {
+
+    let wants_tokens = !body.is_absent();
+    let refresh_token = if wants_tokens {
         body.into::<RefreshSession>()?.refresh
     } else {
         let cookie = guard::cookie(&headers, REFRESH_COOKIE);
         cookie.ok_or_else(ApiError::unauthenticated)?.to_owned()
     };
+
     let granted = sessions::renew(&api, client_info, &refresh_token).await?;
-    session_response(StatusCode::OK, granted, tokens, client_info)
+    session_response(StatusCode::OK, granted, wants_tokens, client_info)
 }
 
 async fn sign_out(
@@ -185,14 +191,15 @@ fn require_ready(api: &Api) -> ApiResult<()> {
 fn session_response(
     status: StatusCode,
     granted: Granted,
-    tokens: bool,
+    wants_tokens: bool,
     client_info: ClientInfo,
 ) -> ApiResult<Response> {
     let Granted { mut session, tokens: issued } = granted;
-    if tokens {
+    if wants_tokens {
         session.tokens = Some(issued);
         return Ok(uncacheable((status, Json(session)).into_response()));
     }
+
     let mut response = (status, Json(session)).into_response();
     set_cookies(&mut response, sessions::cookies(Some(&issued), client_info.tls))?;
     Ok(response)
