@@ -24,9 +24,10 @@ pub fn check_queries(api: &Api, kind: KindId, body: &Value) -> ApiResult<()> {
     if kind != KindId::ScalingGroup {
         return Ok(());
     }
+
     for list in ["targets", "steps"] {
-        let rules = body["spec"]["policy"][list].as_array().into_iter().flatten();
-        for (position, rule) in rules.enumerate() {
+        let Some(rules) = body["spec"]["policy"][list].as_array() else { continue };
+        for (position, rule) in rules.iter().enumerate() {
             let Some(query) = rule["query"].as_str() else { continue };
             let field = format!("spec.policy.{list}[{position}].query");
             match api.config.metrics.validate(query) {
@@ -62,17 +63,22 @@ async fn simulate(
 ) -> ApiResult<ScalingSimulation> {
     resource::scope_uid(&call.api.store.snapshot(), call.project())?;
     replay::check_request(&request)?;
+
     let permit = SIMULATIONS.acquire().await.map_err(|error| Error::internal(error.to_string()))?;
     let simulation = tokio::task::spawn_blocking(move || {
+        // The thread holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
+
         let millis = |seconds: Seconds| Time(0).plus(seconds).0;
         let step = millis(request.step);
         // A value is seen at its end, and a new member serves from the start of a later one.
         let lead = step + millis(Seconds(request.startup.0.next_multiple_of(request.step.0)));
+
         let mut predictor = DemandPredictor::new(step, request.policy.season.map(millis));
         let mut predict = |time: Time, load| predictor.observe(Sample::new(time.0, load), lead);
         replay::simulate(&request, &mut predict)
     });
+
     let failed = |error| Error::internal(format!("the simulation failed: {error}"));
     Ok(simulation.await.map_err(failed)??)
 }

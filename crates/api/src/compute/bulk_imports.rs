@@ -24,6 +24,7 @@ const PNG: &str = "image/png";
 
 pub(crate) fn operations() -> Vec<Operation> {
     let path = |end: &str| format!("/v1/projects/{{project}}/bulk-imports/{{name}}/{end}");
+
     vec![
         Operation::get(path("check"), InProject("bulk-import:check"))
             .doc(TAG, "check_bulk_import", "Finds what would make an import plan fail.")
@@ -56,22 +57,24 @@ async fn check(call: RequestContext) -> ApiResult<BulkImportCheck> {
 async fn progress(call: RequestContext) -> ApiResult<BulkImportProgress> {
     let of_vm = |entry: &ImportedVm| {
         let live = call.api.agents.live_on(&entry.job.as_ref()?.node, entry.vm_uid?)?;
-        let (done, total) = (Bytes(live.done), Bytes(live.total));
+        let done = Bytes(live.done);
+        let total = Bytes(live.total);
         Some(ImportProgress { name: entry.name.clone(), activity: live.step, done, total })
     };
-    Ok(BulkImportProgress {
-        vms: call.find::<BulkImport>()?.status.vms.iter().filter_map(of_vm).collect(),
-    })
+
+    let plan = call.find::<BulkImport>()?;
+    Ok(BulkImportProgress { vms: plan.status.vms.iter().filter_map(of_vm).collect() })
 }
 
 async fn screenshot(call: RequestContext) -> ApiResult<Response> {
     let plan = call.find::<BulkImport>()?;
     let entry = plan.status.vm(call.params.text("vm").unwrap_or_default());
     let entry = entry.filter(|entry| entry.last_test.is_some_and(|test| test.has_screenshot));
-    let key = entry.map(|entry| screenshot_key(plan.meta.uid, entry.name.as_str()));
-    let stored = key.map(|key| call.api.store.snapshot().read::<String>(&key)).transpose()?;
-    let png = stored.flatten().and_then(|text| STANDARD.decode(text).ok());
-    let png =
-        png.ok_or_else(|| Error::new(Code::NotFound, "the plan has no screenshot of this VM"))?;
+    let not_found = || Error::new(Code::NotFound, "the plan has no screenshot of this VM");
+    let entry = entry.ok_or_else(not_found)?;
+
+    let key = screenshot_key(plan.meta.uid, entry.name.as_str());
+    let stored = call.api.store.snapshot().read::<String>(&key)?;
+    let png = stored.and_then(|text| STANDARD.decode(text).ok()).ok_or_else(not_found)?;
     Ok(([(header::CONTENT_TYPE, PNG)], png).into_response())
 }

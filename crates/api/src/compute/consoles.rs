@@ -48,6 +48,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     };
     let replay = "Bytes of earlier output to send first. Default: 65536.";
     let ticket = "Creates a ticket that opens one WebSocket within 30 seconds.";
+
     vec![
         on_guest(Method::POST, "tickets", "vm:console")
             .doc("guests", "create_ticket", ticket)
@@ -65,12 +66,14 @@ pub(crate) fn operations() -> Vec<Operation> {
 
 async fn create_ticket(call: RequestContext, request: TicketRequest) -> ApiResult<Ticket> {
     call.find::<Vm>()?;
+
     let stream = match request.stream {
         GuestStream::Serial => "serial",
         GuestStream::Screen => "screen",
     };
     let project = call.project().unwrap_or_default();
     let path = format!("/v1/projects/{project}/vms/{}/{stream}", call.name);
+
     let (ticket, expires) = call.api.tickets.issue(&call.caller, &path, entropy::now())?;
     let url = format!("{path}?ticket={ticket}");
     Ok(Ticket { ticket, url, expires })
@@ -110,7 +113,8 @@ fn open(upgrade: WebSocketUpgrade, call: RequestContext, stream: Box<dyn Duplex>
 async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, stream: Box<dyn Duplex>) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_guest, mut to_guest) = tokio::io::split(stream);
-    let outward = async {
+
+    let copy_output = async {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(count @ 1..) = from_guest.read(&mut buffer).await {
             let bytes = bytes::Bytes::copy_from_slice(&buffer[..count]);
@@ -119,7 +123,8 @@ async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, stream: Box<dy
             }
         }
     };
-    let inward = async {
+
+    let copy_input = async {
         while let Some(Ok(message)) = from_client.next().await {
             let bytes = match message {
                 Message::Binary(bytes) => bytes,
@@ -132,9 +137,10 @@ async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, stream: Box<dy
             }
         }
     };
+
     let frame = tokio::select! {
-        () = outward => None,
-        () = inward => None,
+        () = copy_output => None,
+        () = copy_input => None,
         ended = stream_expiry::ended(api, caller) => Some(close_frame(ended)),
     };
     // Both halves are dropped first if the client has gone; a failed close changes nothing.

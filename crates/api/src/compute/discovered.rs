@@ -20,6 +20,7 @@ const DISK_MAX: u64 = 63;
 pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Exports a discovered VM's definition, or one of its disks.";
     let disk = "The position of a disk in `spec.vm.disks`.";
+
     vec![
         Operation::get("/v1/discovered-vms/{name}/export", System("discovered-vm:export"))
             .doc("discovered-vms", "export_discovered_vm", summary)
@@ -44,13 +45,18 @@ async fn export(call: RequestContext) -> ApiResult<Response> {
         // The inventory has fewer settings, but it has them for every hypervisor and at any time.
         let definition = match sources::inspect_one(&call.api, &spec).await {
             Ok(source) => source.definition,
-            Err(_) => vmx::definition(&spec.vm),
+            Err(error) => {
+                tracing::warn!(vm = %call.name, %error, "cannot inspect; using the inventory");
+                vmx::definition(&spec.vm)
+            }
         };
         return Ok((media, definition).into_response());
     };
+
     let missing =
         || Error::invalid("disk", format!("the VM has {}", count(spec.vm.disks.len(), "disk")));
     let size = spec.vm.disks.get(position).ok_or_else(missing)?.size.0;
+
     let (sources, hypervisor) = sources::connect(&call.api, &spec.hypervisor)?;
     let bytes = sources.read_disk(&hypervisor, spec.vm, position).await?;
     Ok(file(&call, Content { size, bytes }, &format!("{}-{position}.raw", call.name)))

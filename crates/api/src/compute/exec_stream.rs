@@ -56,7 +56,7 @@ async fn open(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     let vm = call.find::<Vm>()?;
     Ok(websocket(upgrade)?.max_message_size(FRAME_MAX).on_upgrade(move |socket| async move {
         let (mut to_client, mut from_client) = socket.split();
-        let last = tokio::select! {
+        let last_message = tokio::select! {
             result = serve(&call.api, &vm, &mut to_client, &mut from_client) => match result {
                 Ok(()) => Message::Close(None),
                 Err(error) => frame(ExecItem::Event(ExecEvent::Error { error })),
@@ -65,14 +65,17 @@ async fn open(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
                 Message::Close(Some(close_frame(ended)))
             }
         };
+
         // The client may have gone.
-        let _ = timeout(CLIENT_TIMEOUT, to_client.send(last)).await;
+        let _ = timeout(CLIENT_TIMEOUT, to_client.send(last_message)).await;
+
         // Closing a socket with unread input resets it, which would discard the last output.
         let drain = async { while let Some(Ok(_)) = from_client.next().await {} };
         let _ = timeout(CLIENT_TIMEOUT, drain).await;
     }))
 }
 
+/// Starts the program that the first message names, and relays its input and output.
 async fn serve(
     api: &Api,
     vm: &Object<Vm>,
@@ -80,18 +83,20 @@ async fn serve(
     from_client: &mut FromClient,
 ) -> Result<()> {
     let program = match timeout(CLIENT_TIMEOUT, from_client.next()).await {
-        Ok(Some(Ok(Message::Text(text)))) => Some(control(&text)?),
+        Ok(Some(Ok(Message::Text(text)))) => Some(parse_control(&text)?),
         _ => None,
     };
     let Some(ExecControl::Start(program)) = program else {
         return Err(Error::new(Code::Invalid, "the first message must be `start`"));
     };
     program.validate()?;
+
     let (stdin, stdin_receiver) = mpsc::channel(INPUT_WINDOW);
     let (signals, signal_receiver) = mpsc::channel(8);
     // Declared before `items` and so dropped after it: a disconnect is not an end of the input.
     let mut stdin = Some(stdin);
     let mut items = api.agents.exec_stream(vm, program, stdin_receiver, signal_receiver).await?;
+
     tokio::select! {
         () = send_output(&mut items, to_client) => Ok(()),
         result = receive_input(from_client, &mut stdin, &signals) => result,
@@ -108,7 +113,8 @@ async fn send_output(items: &mut Receiver<ExecItem>, to_client: &mut ToClient) {
     }
 }
 
-/// Returns when the client disconnects. Input for a program that has exited is discarded.
+/// Passes the client's input and signals to the program. Returns when the client disconnects. Input
+/// for a program that has exited is discarded.
 async fn receive_input(
     from_client: &mut FromClient,
     stdin: &mut Option<Sender<Vec<u8>>>,
@@ -117,10 +123,12 @@ async fn receive_input(
     while let Some(Ok(message)) = from_client.next().await {
         match message {
             Message::Binary(bytes) => {
-                let closed = || Error::new(Code::Invalid, "input was sent after `eof`");
-                let _ = stdin.as_ref().ok_or_else(closed)?.send(bytes.into()).await;
+                let Some(sender) = stdin.as_ref() else {
+                    return Err(Error::new(Code::Invalid, "input was sent after `eof`"));
+                };
+                let _ = sender.send(bytes.into()).await;
             }
-            Message::Text(text) => match control(&text)? {
+            Message::Text(text) => match parse_control(&text)? {
                 ExecControl::Eof => *stdin = None,
                 ExecControl::Signal { number: number @ 1..=SIGNAL_MAX } => {
                     let _ = signals.send(number).await;
@@ -137,7 +145,7 @@ async fn receive_input(
     Ok(())
 }
 
-fn control(text: &str) -> Result<ExecControl> {
+fn parse_control(text: &str) -> Result<ExecControl> {
     serde_json::from_str(text)
         .map_err(|error| Error::new(Code::Invalid, format!("invalid exec message: {error}")))
 }

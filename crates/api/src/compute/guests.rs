@@ -39,10 +39,12 @@ pub(crate) fn operations() -> Vec<Operation> {
             .forwarded_to(Owner::Vm)
             .audited(action)
     };
+
     let mode = |text| Param::text(MODE_HEADER.0, text).pattern("^0?[0-7]{3}$").in_header();
     let file_mode = "Permission bits in octal, such as `640`. Without this header a new file gets \
         644 and an existing file keeps its mode.";
     let vm = Schema::object::<Vm>();
+
     vec![
         on_guest(Method::POST, "exec", "vm:exec")
             .doc("guests", "exec_vm", "Runs a program in the guest, through its guest agent.")

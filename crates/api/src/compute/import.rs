@@ -36,29 +36,35 @@ pub(crate) fn operations() -> Vec<Operation> {
     ]
 }
 
+/// Translates the definition. A VM that could not be imported still gets a plan, with the reason in
+/// `refusal`.
 async fn plan(call: RequestContext, request: ImportRequest) -> ApiResult<ImportPlan> {
     let RequestContext { api, caller, .. } = &call;
     let project_name = call.project().unwrap_or_default();
     let state = api.store.snapshot();
     resource::project_uid(&state, project_name)?;
     let project = object::expect::<Project>(&state, None, project_name)?;
+
     let mut plan = translate(&state, &project, &request)?;
     plan.warnings.extend(duplicate_uuid(&state, &project, &plan.spec));
     let source = match &request.discovered_vm {
         Some(name) => Some(add_source(&call, name, &mut plan).await?),
         None => None,
     };
+
     // Empty disks stand in for the images that have not been uploaded yet.
     let run = if request.start { Run::Running } else { Run::Stopped };
     let mut spec = VmSpec { run, ..plan.spec.clone() };
     for (disk, imported) in spec.disks.iter_mut().zip(&plan.disks) {
         disk.size = Some(imported.size.unwrap_or_default().max(Bytes::mib(1)));
     }
+
     let draft = json!({"meta": {"name": plan.name}, "spec": spec});
     let row = route_table::row_of(Vm::KIND);
     let admitted = row.preview_create(api, caller, Some(project_name), draft).await;
-    plan.refusal =
-        source.as_ref().and_then(obstacle).or(admitted.err().map(|refused| refused.error));
+    let admission_error = admitted.err().map(|refused| refused.error);
+    plan.refusal = source.as_ref().and_then(obstacle).or(admission_error);
+
     // A worker knows only its own part of the cluster.
     if plan.refusal.is_none() && api.config.upstream.is_none() {
         let preview = Preview::new(&state, &project, entropy::now());
@@ -71,8 +77,8 @@ async fn plan(call: RequestContext, request: ImportRequest) -> ApiResult<ImportP
 fn duplicate_uuid(state: &Snapshot, project: &Object<Project>, spec: &VmSpec) -> Option<String> {
     let uuid = spec.smbios_uuid?;
     let vms = object::list::<Vm>(state, Some(project.meta.uid));
-    let twin = vms.iter().find(|vm| vm.spec.smbios_uuid.unwrap_or(vm.meta.uid) == uuid)?;
-    Some(format!("VM \"{}\" has the same UUID; --new-uuid gives this one another", twin.name()))
+    let other = vms.iter().find(|vm| vm.spec.smbios_uuid.unwrap_or(vm.meta.uid) == uuid)?;
+    Some(format!("VM \"{}\" has the same UUID; --new-uuid gives this one another", other.name()))
 }
 
 /// Reads the VM that the definition was exported from, and completes the plan with it.
@@ -86,6 +92,7 @@ async fn add_source(
         let permission = visibility::permission(DiscoveredVm::KIND, "export")?;
         authz::require_permission(&call.caller, &granted, permission, AccessScope::System)?;
     }
+
     let discovered: Object<DiscoveredVm> = object::expect(&state, None, name)?;
     let source = sources::inspect_one(&call.api, &discovered.spec).await?;
     for disk in &mut plan.disks {
@@ -93,8 +100,10 @@ async fn add_source(
             source.disks.iter().find(|original| disk.source.as_ref() == Some(&original.path));
         disk.size = original.map(|original| original.size).or(disk.size);
     }
+
     if version::active(state.state()) >= version::BULK_IMPORTS {
-        let (id, uuid) = (source.id.clone(), source.uuid.clone());
+        let id = source.id.clone();
+        let uuid = source.uuid.clone();
         plan.spec.import_source =
             Some(ImportSource { hypervisor: discovered.spec.hypervisor, id, uuid });
     }
@@ -110,6 +119,7 @@ fn obstacle(source: &SourceVm) -> Option<Error> {
     first.or_else(|| (source.power != PowerState::Stopped).then(running))
 }
 
+/// Fails if no node fits the VM. A lack of pool space only adds a warning to the plan.
 fn place(
     mut preview: Preview<'_>,
     request: &ImportRequest,
@@ -118,8 +128,12 @@ fn place(
     plan: &mut ImportPlan,
 ) -> Result<(), Error> {
     let node = preview.add(&plan.name, spec)?;
+
     let pool = request.pool.clone().map_or_else(|| Name::new(pool::DEFAULT), Ok)?;
-    let shortage = source.and_then(|source| preview.take_space(&pool, &node, source.used).err());
-    plan.warnings.extend(shortage.map(|error| error.message));
+    if let Some(source) = source
+        && let Err(shortage) = preview.take_space(&pool, &node, source.used)
+    {
+        plan.warnings.push(shortage.message);
+    }
     Ok(())
 }

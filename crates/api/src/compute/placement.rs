@@ -27,6 +27,7 @@ use crate::rest::payload::Payload;
 pub(crate) fn operations() -> Vec<Operation> {
     let failure = "Shows where a node's VMs would go if it failed.";
     let drain = "Shows where a node's VMs would go if it were drained, and which cannot move.";
+
     let mut all = vec![
         // The response reveals nodes and their free capacity.
         Operation::get("/v1/projects/{project}/vms/{name}/explain", System("node:read"))
@@ -66,6 +67,7 @@ fn balance_operations() -> [Operation; 4] {
         Param::integer("max_moves", 1..=u32::MAX.into(), moves).graphql_only(),
     ];
     let task = "The task that runs the migrations.";
+
     [
         Operation::get("/v1/cluster/balance", System("cluster:read"))
             .doc("nodes", "propose_balance", "Proposes migrations that even out node load.")
@@ -144,11 +146,13 @@ async fn apply(call: &RequestContext, goal: &BalanceRequest) -> ApiResult<Render
     let task_project = Some(project::DEFAULT);
     let state = api.store.snapshot();
     let usage = usage::of_vms(&*api.config.metrics, &state, goal.load, entropy::now()).await?;
+
     let admit =
         |request: &mut Request<'_>| Ok((balance::apply_for(request, goal, usage.as_ref())?, ()));
     let audited =
         AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
     let ((), task) = commit::admitted(api, &call.caller, audited, task_project, admit).await?;
+
     let task = task.ok_or_else(|| Error::internal("a balance without a task"))?;
     objects::task(api, task_project, &task.to_string())
 }

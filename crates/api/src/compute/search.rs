@@ -45,13 +45,15 @@ async fn find(call: RequestContext) -> ApiResult<SearchResults> {
         return Err(bad("query", &limits));
     }
     let limit = call.params.number("limit").unwrap_or(LIMIT);
+
     let state = call.api.store.snapshot();
     let mut projects = object::list::<Project>(&state, None);
     if let Some(visibility) = Visibility::of(&state, &call.caller) {
         let vms = route_table::row_of(Vm::KIND);
         projects.retain(|project| visibility.can_read_kind(&vms, Some(project.name())));
     }
-    // It reads every VM.
+
+    // The search reads every VM, which would block the runtime.
     let results =
         tokio::task::spawn_blocking(move || search::search(&state, &projects, &query, limit));
     Ok(results.await.map_err(|error| Error::internal(error.to_string()))?)

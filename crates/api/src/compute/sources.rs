@@ -42,6 +42,7 @@ pub(crate) fn connect<'a>(api: &'a Api, name: &Name) -> Result<(&'a dyn Sources,
         return Err(Error::unavailable(format!("hypervisor \"{name}\" is not reachable"))
             .hint(format!("see `novacron hypervisor show {name}`")));
     }
+
     let unsupported = || Error::unsupported("this server cannot connect to hypervisors");
     Ok((api.config.sources.as_deref().ok_or_else(unsupported)?, hypervisor.spec))
 }
@@ -58,6 +59,7 @@ pub(crate) async fn inspect_plan(api: &Api, plan: &Object<BulkImport>) -> Result
     let (sources, hypervisor) = connect(api, &plan.spec.hypervisor)?;
     let has_folders = !plan.spec.folders.is_empty();
     let folders = if has_folders { sources.folders(&hypervisor).await? } else { BTreeMap::new() };
+
     let ids = wanted_sources(&api.store.snapshot(), &plan.spec, &folders);
     let inspected = sources.inspect(&hypervisor, &ids).await?;
     Ok(Inspection { folders, sources: ids.into_iter().zip(inspected).collect() })
