@@ -22,6 +22,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .param(Param::text("path", PATH).max_length(PATH_BYTES_MAX))
             .problems(&[404, 409, 422, 504])
     };
+
     vec![
         get("files")
             .doc("backups", "get_backup_files", "Lists a directory inside a backup.")
@@ -51,6 +52,7 @@ async fn download(call: RequestContext) -> ApiResult<Response> {
     let path = split_path(call.params.text("path").unwrap_or_default())?;
     let backup = call.find::<Backup>()?;
     let (content, is_archive) = call.api.agents.download_backup_file(&backup, &path).await?;
+
     let name = path.last().cloned().unwrap_or_default() + if is_archive { ".tar" } else { "" };
     let mut response = exports::file(&call, content, "download");
     if let Ok(value) = HeaderValue::try_from(disposition(&name)) {

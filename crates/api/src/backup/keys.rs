@@ -42,6 +42,8 @@ pub async fn create(
         }
         _ => generate()?,
     };
+
+    // The caller already has a copy of an imported key, so it counts as exported.
     let is_imported = spec.key.is_some();
     create_from::<BackupKey>(api, caller, project, claim, meta.name.clone(), |request| {
         let draft = Draft { meta: meta.clone(), spec: spec_of(&key) };
@@ -87,12 +89,14 @@ pub async fn generate_default(
     if name != DEFAULT {
         return Ok(());
     }
+
     let audited = AuditedAction::on::<BackupKey>("create", DEFAULT);
     commit::admitted(api, caller, audited, project, |request| {
         let scope = request.project.map(|project| project.meta.uid);
         if object::get::<BackupKey>(request.state, scope, DEFAULT)?.is_some() {
             return Ok((commit::nothing(), ()));
         }
+
         let meta = DraftMeta { name: DEFAULT.to_owned(), ..DraftMeta::default() };
         Ok((BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?, ()))
     })
@@ -109,6 +113,7 @@ pub async fn export(api: &Api, caller: &Caller, target: Target<'_>) -> ApiResult
         Ok((admission::export(request, &stored)?, stored))
     })
     .await?;
+
     let secret = stored.spec.key.ok_or_else(|| Error::internal("the backup key is empty"))?;
     let key = keys::ring(api)?.open(&secret)?;
     let json = to_json(&ExportedBackupKey { key, fingerprint: stored.spec.fingerprint })?;

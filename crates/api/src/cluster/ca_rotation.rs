@@ -46,18 +46,22 @@ pub(crate) async fn rotate(api: Arc<Api>, caller: Caller) -> ApiResult<CaStatus>
     rotation.await.map_err(|error| Error::internal(error.to_string()))?
 }
 
+/// Replaces the CA, and then the data key.
 async fn run_steps(api: &Api, caller: &Caller) -> ApiResult<CaStatus> {
     let audited = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
     let ca = cluster_ca(api)?;
     ca_rotation::check_version(&api.store.snapshot())?;
+
     let members = object::list::<Member>(&api.store.snapshot(), None);
-    let seen = ca.survey(&members).await?;
+    let highest_serial = ca.survey(&members).await?;
     let begun = commit::admitted(api, caller, audited("rotate-ca"), None, |request| {
-        Ok(ca_rotation::begin(request, seen)?)
+        Ok(ca_rotation::begin(request, highest_serial)?)
     });
-    let rotation = begun.await?.0;
+    let (rotation, _) = begun.await?;
+
     let fingerprint = ca.replace(&rotation).await?;
     keys::rotate(api, caller).await?;
+
     commit::admitted(api, caller, audited("finish-ca-rotation"), None, |request| {
         Ok((ca_rotation::finish(request, rotation.serial, &fingerprint)?, ()))
     })

@@ -21,6 +21,7 @@ use crate::rest::context::RequestContext;
 pub(crate) fn operations() -> Vec<Operation> {
     let key = "Shows the id of the active data key and when it was activated.";
     let rotation = "Re-encrypts all secrets with a new key and ends all sessions.";
+
     vec![
         Operation::get("/v1/cluster", System("cluster:read"))
             .doc("members", "get_cluster", "Shows the cluster's members, leader and quorum.")

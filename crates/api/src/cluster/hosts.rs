@@ -25,6 +25,7 @@ const UPDATE_HOSTS: &str = "cluster:update-hosts";
 
 pub(crate) fn operations() -> Vec<Operation> {
     let bundle = "Downloads the versions, settings, status and recent logs of all nodes.";
+
     let mut all = update_operations();
     all.extend([
         Operation::post("/v1/cluster/shutdown", System("cluster:shutdown"))
@@ -48,6 +49,7 @@ pub(crate) fn operations() -> Vec<Operation> {
 
 fn update_operations() -> Vec<Operation> {
     let task = "The update's task.";
+
     vec![
         Operation::get("/v1/cluster/update", System("cluster:read"))
             .doc("nodes", "get_cluster_update", "Shows the running update of the hosts.")
@@ -115,6 +117,7 @@ async fn submit(
     let audited = AuditedAction { kind: "cluster", scope: Scope::Cluster, verb, name: "" };
     let admit = |request: &mut Request<'_>| Ok((admit(request)?, ()));
     let ((), task) = commit::admitted(&call.api, &call.caller, audited, project, admit).await?;
+
     let task = task.ok_or_else(|| Error::internal("the request has no task"))?;
     objects::task(&call.api, project, &task.to_string())?.value()
 }

@@ -26,17 +26,21 @@ pub async fn create_token(
     let invite = api.config.cluster.invite(draft.spec.loopback).await?;
     let secret = entropy::random_secret()?;
     let join_string = JoinString::new(&invite.address, &invite.fingerprint, &secret)?;
+
     let hash = entropy::sha256_hex(&secret);
     let name = draft.meta.name.clone();
     let created = create_from::<JoinToken>(api, caller, None, idempotency, name, |request| {
         Ok(join_token::issue(request, draft.clone(), &hash)?)
     })
     .await?;
+
+    // A replayed request returns the earlier token, whose secret is not the new one.
     let stored = join_token::find(&api.store.snapshot(), entropy::now(), &hash);
     if stored.is_none_or(|token| token.meta.uid != created.rendered.meta.uid) {
         let error =
             Error::conflict("this idempotency key already created a join token; it was shown once");
         return Err(error.hint("delete that token and create another").into());
     }
+
     add_secret(created, &join_string.to_string())
 }

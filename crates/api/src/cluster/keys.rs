@@ -65,20 +65,25 @@ pub(crate) fn status(api: &Api) -> ApiResult<KeyStatus> {
 /// Activates a new key and re-encrypts all secrets with it.
 pub(crate) async fn rotate(api: &Api, caller: &Caller) -> ApiResult<KeyStatus> {
     let audited = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
-    let (key, keys) = (DataKey::new(entropy::random_bytes()?), key_store(api)?);
+    let key = DataKey::new(entropy::random_bytes()?);
+    let keys = key_store(api)?;
     version::require(&api.store.snapshot(), SSO_AND_KEY_ROTATION, "another data key")?;
+
+    // Every member that holds keys must have stored the new one before any secret depends on it.
     let holders = data_key::key_holders(&api.store.snapshot());
     keys.distribute(&key, &holders).await?;
     commit::admitted(api, caller, audited("rotate-key"), None, |request| {
         Ok((data_key::switch(request, &key, &holders)?, ()))
     })
     .await?;
-    let mut next = Some(Key::new(""));
-    while let Some(from) = next {
+
+    let mut next_batch = Some(Key::new(""));
+    while let Some(from) = next_batch {
         let resealed = commit::admitted(api, caller, audited("reseal"), None, |request| {
             Ok(data_key::reseal(request, keys.ring(), &from)?)
         });
-        next = resealed.await?.0;
+        next_batch = resealed.await?.0;
     }
+
     status(api)
 }

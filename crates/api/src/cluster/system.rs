@@ -22,6 +22,7 @@ const PEM: &str = "application/x-pem-file";
 
 pub(crate) fn operations() -> Vec<Operation> {
     let backup_summary = "Downloads a backup of the cluster state, including the data key.";
+
     let mut all = vec![
         Operation::get("/v1/system", Access::Authenticated)
             .doc("system", "get_system", "Shows the server's status.")
@@ -142,6 +143,7 @@ async fn readyz(State(api): State<Arc<Api>>) -> ApiResult<&'static str> {
 async fn ca(State(api): State<Arc<Api>>, headers: HeaderMap) -> ApiResult<Response> {
     let none = || Error::new(Code::NotFound, "this server has no certificate authority of its own");
     let authority = api.authority.as_ref().ok_or_else(none)?;
+
     let wants_text = headers.get(header::ACCEPT).is_some_and(|accepted| accepted == TEXT);
     let media = [(header::CONTENT_TYPE, if wants_text { TEXT } else { PEM })];
     Ok((media, authority.borrow().pem().to_owned()).into_response())

@@ -16,6 +16,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     let protocol = "Defaults to tcp with a port, ip with a number, or else icmp.";
     let icmp_type = "The type of ICMP or ICMPv6. Defaults to an echo request.";
     let summary = "Shows whether a new connection passes, and which rule decides.";
+
     vec![
         Operation::get("/v1/projects/{project}/network-check", InProject("security-group:read"))
             .doc("networks", "get_network_check", summary)
@@ -51,6 +52,7 @@ async fn check(call: RequestContext) -> ApiResult<NetworkCheck> {
         protocol_number: params.number("protocol_number"),
         icmp_type: params.number("icmp_type"),
     };
+
     let state = call.api.store.snapshot();
     let project = scope_uid(&state, call.project())?;
     let project = project.ok_or_else(|| Error::invalid("project", "a check needs a project"))?;

@@ -15,6 +15,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Gets a load balancer's counters, blocked sources and access log.";
     let after = "Only log entries with a higher sequence number.";
     let limit = "How many of the most recent log entries; none by default.";
+
     vec![
         Operation::get(path, InProject("load-balancer:read"))
             .doc("metrics", "get_load_balancer_traffic", summary)
@@ -52,6 +53,7 @@ async fn fetch(call: RequestContext) -> ApiResult<Traffic> {
     let Some(node) = balancer.status.node().filter(|node| !nodes.serves(node.as_str())) else {
         return Ok(call.api.agents.traffic(&balancer, query).await?);
     };
+
     let path = format!(
         "/v1/projects/{}/load-balancers/{}/traffic?log_after={}&log_limit={}",
         call.project().unwrap_or_default(),

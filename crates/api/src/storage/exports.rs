@@ -28,6 +28,7 @@ const SNAPSHOT: &str = "A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) to ex
 
 pub(crate) fn operations() -> Vec<Operation> {
     let snapshot = Param::text("snapshot", SNAPSHOT).pattern(format!("^{LABEL}(\\.{LABEL})?$"));
+
     vec![
         Operation::get("/v1/projects/{project}/volumes/{name}/export", InProject("volume:export"))
             .doc("volumes", "export_volume", "Exports a volume as one disk file.")
@@ -39,7 +40,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[404, 409, 422, 507])
             .response(200, "The file.")
             .with_content(BYTES, Schema::Binary)
-            .served_by(of_volume)
+            .served_by(export_volume)
             .graphql_url_on(&Schema::object::<Volume>()),
         on_guest(Method::GET, "export", "vm:export")
             .doc(
@@ -54,24 +55,24 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[507])
             .response(200, "A tar archive.")
             .with_content(BYTES, Schema::Binary)
-            .served_by(of_vm)
+            .served_by(export_vm)
             .graphql_url_on(&Schema::object::<Vm>()),
     ]
 }
 
-async fn of_volume(call: RequestContext) -> ApiResult<Response> {
+async fn export_volume(call: RequestContext) -> ApiResult<Response> {
     let format = call.params.variant("format")?.unwrap_or_default();
     let snapshot = snapshot(&call.params)?;
     let volume = call.find::<Volume>()?;
     let content = call.api.agents.export_volume(&volume, snapshot, format).await?;
-    Ok(file(&call, content, &named(&call.name, snapshot, format.as_str())))
+    Ok(file(&call, content, &file_name(&call.name, snapshot, format.as_str())))
 }
 
-async fn of_vm(call: RequestContext) -> ApiResult<Response> {
+async fn export_vm(call: RequestContext) -> ApiResult<Response> {
     let snapshot = snapshot(&call.params)?;
     let vm = call.find::<Vm>()?;
     let content = call.api.agents.export_vm(&vm, snapshot).await?;
-    Ok(file(&call, content, &named(&call.name, snapshot, "tar")))
+    Ok(file(&call, content, &file_name(&call.name, snapshot, "tar")))
 }
 
 /// `SNAPSHOT` or `VM.SNAPSHOT`.
@@ -84,7 +85,7 @@ fn snapshot(params: &Params) -> ApiResult<Option<&str>> {
 }
 
 /// The download file name: `data.qcow2`, `data-before.qcow2`.
-fn named(name: &str, snapshot: Option<&str>, end: &str) -> String {
+fn file_name(name: &str, snapshot: Option<&str>, end: &str) -> String {
     match snapshot.and_then(|snapshot| snapshot.rsplit('.').next()) {
         Some(snapshot) => format!("{name}-{snapshot}.{end}"),
         None => format!("{name}.{end}"),

@@ -29,9 +29,10 @@ async fn discover(call: RequestContext, body: SanDiscoveryRequest) -> ApiResult<
     };
 
     let config = &call.api.config;
-    let unsupported = || Error::unsupported("this node has no iSCSI initiator");
-    let discover_luns =
-        config.discover_luns.filter(|_| !config.simulated).ok_or_else(unsupported)?;
+    let discover_luns = match config.discover_luns {
+        Some(discover_luns) if !config.simulated => discover_luns,
+        _ => return Err(Error::unsupported("this node has no iSCSI initiator").into()),
+    };
 
     // A client that gives up must not leave a session or a record of a target on the host.
     let discovery = tokio::spawn(discover_luns(portals, chap)).await;

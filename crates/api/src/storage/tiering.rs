@@ -15,6 +15,7 @@ use crate::rest::context::RequestContext;
 pub(crate) fn operations() -> Vec<Operation> {
     let summary = "Shows the use of each tier and the next moves of each tiering policy.";
     let step = "The length of a step; by default that of the volume's policy, or `1h`.";
+
     vec![
         Operation::get("/v1/cluster/tiering-plan", System("tiering-policy:read"))
             .doc("tiering-policies", "get_tiering_plan", summary)
@@ -44,8 +45,11 @@ async fn plan(call: RequestContext) -> ApiResult<TieringReport> {
 
 async fn heat(call: RequestContext) -> ApiResult<VolumeHeat> {
     let step = call.params.duration("step")?;
-    step.map_or(Ok(()), |step| check_step(step, "step"))?;
+    if let Some(step) = step {
+        check_step(step, "step")?;
+    }
     check_name::<Volume>(&call.name)?;
+
     let state = call.api.store.snapshot();
     let volume = call.target().find::<Volume>(&state)?;
     Ok(tiering::heat(&*call.api.config.metrics, &state, volume, step, entropy::now()).await?)

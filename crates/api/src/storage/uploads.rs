@@ -44,6 +44,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     let bytes = |name, text| Param::integer(name, 0..=i64::MAX as u64, text).in_header();
     let from = "A file descriptor is passed over the unix socket.";
     let task = "The upload is complete; the task tracks the import.";
+
     vec![
         Operation::put(path, InProject("image:create"))
             .doc("images", "upload_image", "Uploads the content of an image.")
@@ -73,20 +74,24 @@ pub(crate) fn operations() -> Vec<Operation> {
     ]
 }
 
+/// Receives an image as a file descriptor, as one part, or as the whole body.
 async fn upload(
     call: RequestContext,
     passed_fd: Option<Extension<ReceivedFd>>,
     body: Body,
 ) -> ApiResult<Response> {
     let image = call.find::<Image>()?;
+
     if let Some(from) = call.headers.get(FROM) {
-        let file = file(from, passed_fd.and_then(|Extension(passed_fd)| passed_fd.take()))?;
+        let file = passed_file(from, passed_fd.and_then(|Extension(passed_fd)| passed_fd.take()))?;
         call.api.agents.upload_file(&image, file).await?;
         return accepted(&call, &image);
     }
-    if let Some(offset) = number(&call, &OFFSET)? {
-        return part(&call, &image, offset, body).await;
+
+    if let Some(offset) = byte_count_header(&call, &OFFSET)? {
+        return upload_part(&call, &image, offset, body).await;
     }
+
     if body.is_end_stream() {
         let error = Error::new(Code::Invalid, "the request needs the image as its body");
         return Err(error.into());
@@ -97,7 +102,7 @@ async fn upload(
     accepted(&call, &image)
 }
 
-fn file(from: &HeaderValue, passed_fd: Option<File>) -> ApiResult<File> {
+fn passed_file(from: &HeaderValue, passed_fd: Option<File>) -> ApiResult<File> {
     if from.as_bytes() != DESCRIPTOR {
         let error = Error::invalid("Upload-From", "the header must be `descriptor` or absent");
         return Err(ApiError::malformed(error));
@@ -114,24 +119,25 @@ async fn uploaded(call: RequestContext) -> ApiResult<Response> {
     Ok(progress(uploaded))
 }
 
-async fn part(
+async fn upload_part(
     call: &RequestContext,
     image: &Object<Image>,
     offset: u64,
     body: Body,
 ) -> ApiResult<Response> {
-    let total = number(call, &LENGTH)?.ok_or_else(|| {
+    let total = byte_count_header(call, &LENGTH)?.ok_or_else(|| {
         let error = Error::invalid("Upload-Length", "a partial upload needs the total length");
         ApiError::malformed(error.hint("send Upload-Length with Upload-Offset"))
     })?;
+
     let uploaded = call.api.agents.upload_part(image, offset, total, request_stream(body)).await?;
     if uploaded.complete { accepted(call, image) } else { Ok(progress(uploaded)) }
 }
 
 fn progress(uploaded: Uploaded) -> Response {
-    let never = (header::CACHE_CONTROL, "no-store".to_owned());
+    let no_store = (header::CACHE_CONTROL, "no-store".to_owned());
     let offset = (OFFSET, uploaded.offset.0.to_string());
-    ([never, offset], Json(uploaded)).into_response()
+    ([no_store, offset], Json(uploaded)).into_response()
 }
 
 fn accepted(call: &RequestContext, image: &Object<Image>) -> ApiResult<Response> {
@@ -140,7 +146,7 @@ fn accepted(call: &RequestContext, image: &Object<Image>) -> ApiResult<Response>
     Ok(objects::object(StatusCode::ACCEPTED, &rendered))
 }
 
-fn number(call: &RequestContext, name: &HeaderName) -> ApiResult<Option<u64>> {
+fn byte_count_header(call: &RequestContext, name: &HeaderName) -> ApiResult<Option<u64>> {
     let Some(value) = call.headers.get(name) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
     let field = if *name == OFFSET { "Upload-Offset" } else { "Upload-Length" };

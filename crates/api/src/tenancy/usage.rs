@@ -51,10 +51,12 @@ pub(crate) fn operations() -> Vec<Operation> {
 async fn json_or_csv(call: RequestContext) -> ApiResult<Response> {
     let is_csv = call.params.variant("format")? == Some(Format::Csv);
     call.accepts(if is_csv { "text/csv" } else { "application/json" })?;
+
     let report = report(call).await?;
     if !is_csv {
         return Ok(Json(report).into_response());
     }
+
     let headers = [
         (header::CONTENT_TYPE, "text/csv"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"novacron-usage.csv\""),
@@ -62,7 +64,8 @@ async fn json_or_csv(call: RequestContext) -> ApiResult<Response> {
     Ok((headers, csv(&report)).into_response())
 }
 
-/// Without a project, the report covers all projects, including deleted ones.
+/// Sums the usage by period and project. Without a project, the report covers all projects,
+/// including deleted ones.
 async fn report(call: RequestContext) -> ApiResult<UsageReport> {
     let api = &call.api;
     let period: UsagePeriod = call.params.variant("by")?.unwrap_or_default();
@@ -70,14 +73,20 @@ async fn report(call: RequestContext) -> ApiResult<UsageReport> {
     let now = entropy::now();
     let uid = resource::scope_uid(&state, call.project())?;
     let (since, until) = hours(&call.params, now)?;
+
     let object = call.project.clone().map(|name| (Project::KIND.to_owned(), name));
     let filter = Filter { object, since: Some(since), until: Some(until), ..Filter::default() };
     let selected = |entry: &MeterEntry| {
         (since..until).contains(&entry.time) && uid.is_none_or(|uid| uid == entry.uid)
     };
-    let (mut sums, mut total) = (BTreeMap::new(), Consumption::default());
-    // Read both from one snapshot, so that an hour that ends meanwhile is counted once.
-    let (mut entries, mut before) = (metering::pending(&state, now), state.stream_next(STREAM));
+
+    let mut sums = BTreeMap::new();
+    let mut total = Consumption::default();
+
+    // The current hour and the end of the history come from one snapshot, so that an hour that
+    // ends meanwhile is counted once.
+    let mut entries = metering::pending(&state, now);
+    let mut before = state.stream_next(STREAM);
     loop {
         for entry in entries.into_iter().filter(selected) {
             total += entry.used;
@@ -87,6 +96,7 @@ async fn report(call: RequestContext) -> ApiResult<UsageReport> {
             let error = Error::invalid("by", format!("the report exceeds {ROWS_MAX} rows"));
             return Err(error.hint("group by day or month, or choose a shorter period").into());
         }
+
         let batch = api.history.newest(Stream::Metering, &filter, before, BATCH).await?;
         let Some(last) = batch.last() else { break };
         before = last.sequence;
@@ -96,6 +106,7 @@ async fn report(call: RequestContext) -> ApiResult<UsageReport> {
                 .hint("see `novacron db verify`")
         })?;
     }
+
     let rows = sums.into_iter().map(|((start, project), used)| UsageRow { start, project, used });
     Ok(UsageReport { since, until, rows: rows.collect(), total })
 }
