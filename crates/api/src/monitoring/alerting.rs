@@ -51,6 +51,7 @@ pub(crate) fn check_queries(api: &Api, row: &Row, body: &Value) -> ApiResult<()>
             Err(error) => Err(error.at(field)),
         }
     };
+
     if row.id == KindId::AlertRule {
         check("spec.expr".to_owned(), &body["spec"]["expr"])?;
     } else if row.id == KindId::Dashboard {

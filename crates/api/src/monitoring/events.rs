@@ -52,11 +52,14 @@ impl Filter {
             (Some(_), None) => self.cluster,
             (Some(wanted), Some(actual)) => actual.as_str() == wanted,
         };
+
         let of_object = self.object.as_ref().is_none_or(|(kind, name)| {
             subject.is_some_and(|object| object.kind == *kind && object.name == *name)
         });
         let in_time = self.since.is_none_or(|since| event.time >= since);
-        in_time && in_project && of_object && self.level.is_none_or(|level| event.level >= level)
+        let has_level = self.level.is_none_or(|level| event.level >= level);
+
+        in_time && in_project && of_object && has_level
     }
 }
 
@@ -98,6 +101,7 @@ async fn list_or_watch(call: RequestContext) -> ApiResult<Response> {
         resource::project_uid(&call.api.store.snapshot(), project)?;
     }
     let from = objects::resume(&call)?;
+
     if call.params.flag("watch") {
         call.accepts(EVENT_STREAM)?;
         let revision = call.api.store.snapshot().revision();
@@ -106,6 +110,7 @@ async fn list_or_watch(call: RequestContext) -> ApiResult<Response> {
         let feed = Feed::open(&call.api, &call.caller, wanted).await?;
         return Ok(sse::respond(call.api, call.caller, feed, Form::Plain, call.project));
     }
+
     call.accepts(JSON)?;
     Ok(Json(page(&call.api, &query)?).into_response())
 }
@@ -146,11 +151,14 @@ fn page(api: &Api, query: &Query) -> ApiResult<Value> {
             })?
         }
     };
+
     let entries = state.stream(event::STREAM, 0).rev().filter(|entry| entry.sequence < before);
     let mut events = entries.filter_map(read).filter(|event| filter.matches(event));
     let items: Vec<Event> = events.by_ref().take(query.limit).collect();
+    let has_more = events.next().is_some();
+
     let mut page = json!({ "items": items, "revision": state.revision() });
-    if let (Some(last), true) = (items.last(), events.next().is_some()) {
+    if has_more && let Some(last) = items.last() {
         page["next_page_token"] = last.sequence.to_string().into();
     }
     Ok(page)

@@ -51,6 +51,7 @@ impl History for Streams {
             chained.sequence < before
                 && filter.matches(&EntryAttributes::of(stream, chained.entry.get()))
         };
+
         let mut entries: Vec<ChainEntry> =
             state.chain_entries(stream.name(), 0).filter(matches).collect();
         entries.reverse();

@@ -31,6 +31,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .response(200, "The log.")
             .with_content(TEXT, Schema::Text)
     };
+
     let sources = &["serial", "qemu", "agent"];
     let vm_log = on_guest(Method::GET, "logs", "vm:read")
         .doc("guests", "vm_logs", "Shows the VM's serial, hypervisor or node agent log.")
@@ -38,6 +39,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         .forwarded_to(Owner::Vm)
         .served_by(of_vm)
         .graphql_url_on(&Schema::object::<Vm>());
+
     let node_log = Operation::get("/v1/nodes/{name}/logs", System("node:read"))
         .doc("nodes", "node_logs", "Shows the log of a node's daemon since it started.")
         .describe(NODE_LOG)
@@ -45,30 +47,31 @@ pub(crate) fn operations() -> Vec<Operation> {
         .problems(&[404])
         .served_by(of_node)
         .graphql_url_on(&Schema::object::<Node>());
+
     vec![log(vm_log), log(node_log)]
 }
 
 async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let source: LogSource = call.params.variant("source")?.unwrap_or_default();
-    let (tail, follow) = extent(&call.params);
+    let (tail, follow) = tail_and_follow(&call.params);
     let vm = call.find::<Vm>()?;
     let log = call.api.agents.log(&vm, source, tail, follow).await?;
-    Ok(plain(&call, log))
+    Ok(text_response(&call, log))
 }
 
 async fn of_node(call: RequestContext) -> ApiResult<Response> {
-    let (tail, follow) = extent(&call.params);
+    let (tail, follow) = tail_and_follow(&call.params);
     let node = call.find::<Node>()?;
     let log = call.api.agents.node_log(&node, tail, follow).await?;
-    Ok(plain(&call, log))
+    Ok(text_response(&call, log))
 }
 
 /// The number of trailing bytes, and whether to follow.
-fn extent(params: &Params) -> (u64, bool) {
+fn tail_and_follow(params: &Params) -> (u64, bool) {
     (params.number("tail").unwrap_or(TAIL), params.flag("follow"))
 }
 
-fn plain(call: &RequestContext, log: ByteStream) -> Response {
+fn text_response(call: &RequestContext, log: ByteStream) -> Response {
     let media = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     (media, response_body(call, log)).into_response()
 }

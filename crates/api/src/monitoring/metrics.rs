@@ -35,6 +35,7 @@ pub fn install() {
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
         metrics::set_global_recorder(recorder).ok()?;
+
         for metric in catalog::SECTIONS.iter().flat_map(|(_, metrics)| *metrics) {
             if metric.metric_type == MetricType::Histogram {
                 metrics::describe_histogram!(metric.name, metrics::Unit::Seconds, metric.help);
@@ -75,9 +76,12 @@ pub async fn observe(request: Request, next: Next) -> Response {
     let route = route.unwrap_or_else(|| "other".to_owned());
     let method = method_label(request.method().as_str());
     let path = request.uri().path().to_owned();
+
     let start = Instant::now();
     let response = next.run(request).await;
-    let (took, status) = (start.elapsed(), response.status().as_u16());
+    let took = start.elapsed();
+    let status = response.status().as_u16();
+
     let labels = [
         ("method", method.to_owned()),
         ("route", route),

@@ -43,8 +43,9 @@ pub(crate) fn hide_nodes(api: &Api, caller: &Caller, mut result: QueryResult) ->
     let permissions = authz::caller_permissions(&api.store.snapshot(), caller);
     let sees_nodes = permissions.is_none_or(|granted| {
         Permission::find("node", "read")
-            .is_some_and(|it| granted.in_scope(AccessScope::System).has(it))
+            .is_some_and(|needed| granted.in_scope(AccessScope::System).has(needed))
     });
+
     if result.is_partial() && !sees_nodes {
         for node in std::mem::take(&mut result.missing_nodes) {
             result.warnings.retain(|warning| !warning.contains(&format!("\"{node}\"")));
@@ -63,19 +64,25 @@ pub fn visible_projects(api: &Api, caller: &Caller, project: Option<&str>) -> Ap
             Permission::find(kind, verb).is_some_and(|needed| granted.in_scope(scope).has(needed))
         })
     };
+
     let system = AccessScope::System;
     let reads_all = has(system, "system", "metrics")
         || (has(system, "node", "read") && has(system, "vm", "read"));
+
     let Some(project) = project else {
         if reads_all {
             return Ok(Projects::All);
         }
-        let names = object::list::<Project>(&state, None).into_iter().map(|it| it.meta.name);
+        let names =
+            object::list::<Project>(&state, None).into_iter().map(|project| project.meta.name);
         let readable = names.filter(|name| has(AccessScope::Project(name), "vm", "read"));
         return Ok(Projects::Only(readable.collect()));
     };
+
+    // The permission comes first, so that an outsider cannot tell whether the project exists.
     if !reads_all
-        && let (Some(granted), Some(needed)) = (&permissions, Permission::find("vm", "read"))
+        && let Some(granted) = &permissions
+        && let Some(needed) = Permission::find("vm", "read")
     {
         authz::require_permission(caller, granted, needed, AccessScope::Project(project))?;
     }
@@ -83,18 +90,22 @@ pub fn visible_projects(api: &Api, caller: &Caller, project: Option<&str>) -> Ap
     Ok(Projects::Only(vec![project.to_owned()]))
 }
 
+/// Builds a range query if `start` is given, and an instant query otherwise.
 fn parse(params: &QueryParams<'_>, now: Time) -> ApiResult<Query> {
     let expression = params.query.ok_or_else(|| bad("query", "missing"))?;
-    let time =
-        |name: &str, text: Option<&str>| text.map_or(Ok(now), |it| parse_time(name, it, now));
+    let time_or_now =
+        |name: &str, text: Option<&str>| text.map_or(Ok(now), |text| parse_time(name, text, now));
+
     let mut query = if let Some(start) = params.start {
         if params.time.is_some() {
             return Err(bad("time", "cannot be combined with start"));
         }
-        let (start, end) = (parse_time("start", start, now)?, time("end", params.end)?);
+        let start = parse_time("start", start, now)?;
+        let end = time_or_now("end", params.end)?;
         if end < start {
             return Err(bad("end", "before start"));
         }
+
         let step = match params.step {
             Some(step) => parse_duration("step", step)?,
             // About 250 points, as many as a chart shows.
@@ -105,8 +116,9 @@ fn parse(params: &QueryParams<'_>, now: Time) -> ApiResult<Query> {
         if params.end.is_some() || params.step.is_some() {
             return Err(bad("start", "missing; a range query needs it"));
         }
-        Query::instant(expression, time("time", params.time)?)
+        Query::instant(expression, time_or_now("time", params.time)?)
     };
+
     query.timeout = params.timeout.map(|text| parse_duration("timeout", text)).transpose()?;
     // As in Prometheus, zero selects the default.
     let lookback = params.lookback_delta.filter(|text| !["0", "0s"].contains(text));

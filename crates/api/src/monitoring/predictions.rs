@@ -19,6 +19,7 @@ use crate::rest::context::RequestContext;
 
 pub(crate) fn operations() -> Vec<Operation> {
     let growth = "The history whose growth is extrapolated; `14d` by default.";
+
     vec![
         Operation::get("/v1/anomalies", Authenticated)
             .doc("metrics", "get_anomalies", "Lists the anomalies of the last 30 days.")
@@ -68,9 +69,13 @@ async fn detect(_call: RequestContext, request: DetectionRequest) -> ApiResult<D
 
 async fn forecast(call: RequestContext, request: ForecastRequest) -> ApiResult<Forecast> {
     let RequestContext { api, caller, .. } = &call;
-    let of_vm = request.vm.as_ref().map(|_| project::DEFAULT);
-    let project = request.project.as_deref().or(of_vm).filter(|_| request.node.is_none());
+    let project = match request.project.as_deref() {
+        _ if request.node.is_some() => None,
+        None if request.vm.is_some() => Some(project::DEFAULT),
+        named => named,
+    };
     let projects = visible_projects(api, caller, project)?;
+
     let state = api.store.snapshot();
     if let Some(node) = &request.node {
         if projects != Projects::All {
@@ -81,6 +86,7 @@ async fn forecast(call: RequestContext, request: ForecastRequest) -> ApiResult<F
     } else if let Some(vm) = &request.vm {
         object::expect::<Vm>(&state, scope_uid(&state, project)?, vm.as_str())?;
     }
+
     let metrics = &*api.config.metrics;
     Ok(analytics::forecast::forecast(metrics, projects, &request, entropy::now()).await?)
 }

@@ -44,6 +44,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         Operation::new(method.clone(), format!("{ROOT}/{path}"), Authenticated).ignores_params()
     };
     let get = |path| route(&Method::GET, path);
+
     let mut all = vec![
         get("label/{name}/values").served_by(label_values),
         get("metadata").served_by(async |form: Form| metadata(&form)),
@@ -75,11 +76,13 @@ impl FromRequest<Arc<Api>> for Form {
     async fn from_request(request: Request, api: &Arc<Api>) -> Result<Self, Failure> {
         let (mut parts, body) = request.into_parts();
         let call = RequestContext::from_request_parts(&mut parts, api).await?;
+
         let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, BODY_MAX)).await;
         let Ok(Ok(body)) = read else {
             let message = format!("the body is incomplete or larger than {} KiB", BODY_MAX >> 10);
             return Err(Failure(Error::new(Code::TooLarge, message).into()));
         };
+
         let query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
         let pairs = form_urlencoded::parse(&body).chain(query);
         let pairs = pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect();
@@ -137,6 +140,7 @@ impl Form {
         if selectors.is_empty() {
             selectors.push(r#"{__name__!=""}"#.to_owned());
         }
+
         let time = |name: &str, default: i64| {
             let is_bounded = |text: &&str| {
                 let is_extreme = |seconds: f64| !(0.0..1e11).contains(&seconds);
@@ -145,7 +149,9 @@ impl Form {
             let text = self.text(name).filter(is_bounded);
             text.map_or(Ok(Time(default)), |text| parse_time(name, text, entropy::now()))
         };
-        let (start, end) = (time("start", 0)?, time("end", TIME_MAX)?);
+        let start = time("start", 0)?;
+        let end = time("end", TIME_MAX)?;
+
         let api = &self.call.api;
         let projects = visible_projects(api, &self.call.caller, self.text("project"))?;
         let found = api.config.metrics.series(selectors, start, end, projects).await?;
@@ -153,7 +159,8 @@ impl Form {
     }
 
     fn list(&self, items: BTreeSet<&str>, warnings: &[String]) -> Reply {
-        let (mut items, mut warnings) = (Vec::from_iter(items), warnings.to_vec());
+        let mut items = Vec::from_iter(items);
+        let mut warnings = warnings.to_vec();
         self.truncate(&mut items, &mut warnings)?;
         Ok(success(&items, &warnings))
     }
@@ -197,6 +204,7 @@ fn metadata(form: &Form) -> Response {
     let scrape = form.call.api.config.metrics.last_scrape();
     // Unlike the other routes, this one spells "no limit" as a negative number.
     let limit = form.text("limit").and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
+
     let mut all = Map::new();
     for (name, family) in &scrape.families {
         if all.len() < limit && form.text("metric").is_none_or(|wanted| wanted == *name) {

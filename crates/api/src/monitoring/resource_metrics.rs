@@ -44,6 +44,8 @@ async fn series(
     }
     let Item { summary, created, .. } = items.swap_remove(0);
     let MetricSummary { name, cpus, memory_max, now, .. } = summary;
+
+    // Samples from before the creation belong to a deleted object with the same name.
     let from = from.unwrap_or_default().max(start_of_hour()).max(created);
     let points = usage.history(name.as_str(), from).await?;
     Ok(MetricSeries { step: Seconds(STEP), cpus, memory_max, now, points })
@@ -65,11 +67,13 @@ pub async fn of_vms(
         Some(names) => {
             let check = |name: &String| Typed::<Vm>::OPERATIONS.check_name(name);
             names.iter().try_for_each(check)?;
+
             // Skip VMs that cannot be read.
             let get = |name: &String| object::get::<Vm>(&state, scope, name).ok().flatten();
             names.iter().filter_map(get).collect()
         }
     };
+
     Ok(list(&Usage::of_vms(api, project), vm_items(api, &vms).await?).await)
 }
 
@@ -130,11 +134,11 @@ pub fn size_of_vm(vm: &Object<Vm>) -> (u32, Bytes) {
 
 /// A node's reported CPUs and memory.
 pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
-    let remote = node.status.remote.as_ref().map(|remote| (remote.host.cpus, remote.host.memory));
-    node.status
-        .report
-        .as_ref()
-        .map_or(remote.unwrap_or_default(), |report| (report.cpus, report.memory))
+    if let Some(report) = &node.status.report {
+        return (report.cpus, report.memory);
+    }
+    let remote = node.status.remote.as_ref();
+    remote.map(|remote| (remote.host.cpus, remote.host.memory)).unwrap_or_default()
 }
 
 /// A time in the first of the last [`POINTS`] steps.

@@ -47,29 +47,38 @@ async fn task_trace(call: RequestContext) -> ApiResult<Trace> {
     let row = route_table::row_of(Task::KIND);
     row.ops.check_name(target.name)?;
     visibility::authorize_object(api, caller, &row, "read", target)?;
+
     let task = call.find::<Task>()?;
     let Some(context) = task.status.traceparent.as_deref().and_then(Context::parse) else {
         let error = Error::new(Code::NotFound, format!("task \"{}\" has no trace", target.name));
         return Err(error.hint("only tasks that an API request started are traced").into());
     };
-    let trace = collect(api, context.trace, false).await;
+
+    let trace = collect(api, context.trace).await;
     Ok(Trace { spans: arrange(trace.spans, Some(&context.span_id())), ..trace })
 }
 
 /// All spans of a trace, or with `local` only those of this node.
 async fn whole_trace(call: RequestContext) -> ApiResult<Trace> {
     let id = Context::parse_trace_id(&call.name).ok_or_else(|| bad("name", "not 32 hex digits"))?;
-    let trace = collect(&call.api, id, call.params.flag("local")).await;
+    let trace =
+        if call.params.flag("local") { local_trace(id) } else { collect(&call.api, id).await };
     Ok(Trace { spans: arrange(trace.spans, None), ..trace })
 }
 
-async fn collect(api: &Api, id: u128, local: bool) -> Trace {
-    let mut trace =
-        Trace { id: format!("{id:032x}"), spans: recorder::spans(id), missing_nodes: Vec::new() };
+fn local_trace(id: u128) -> Trace {
+    Trace { id: format!("{id:032x}"), spans: recorder::spans(id), missing_nodes: Vec::new() }
+}
+
+/// Gathers the spans of all members, and names those that do not respond.
+async fn collect(api: &Api, id: u128) -> Trace {
+    let mut trace = local_trace(id);
+
     let mut members = object::list::<Member>(&api.store.snapshot(), None);
-    members.retain(|member| !local && member.name() != recorder::node());
+    members.retain(|member| member.name() != recorder::node());
     let path = format!("/v1/traces/{}?local=true", trace.id);
     let responses = join_all(members.iter().map(|member| fetch(api, member.name(), &path))).await;
+
     for (member, spans) in members.iter().zip(responses) {
         match spans {
             Some(spans) => trace.spans.extend(spans),
@@ -83,6 +92,7 @@ async fn fetch(api: &Api, node: &str, path: &str) -> Option<Vec<TraceSpan>> {
     let body = get_from_node(&*api.config.nodes, node, recorder::node(), path);
     let body = tokio::time::timeout(NODE_TIMEOUT, body).await.ok()?.ok()?;
     let spans = serde_json::from_slice::<Trace>(&body).ok()?.spans.into_iter();
+
     // A worker is not trusted to name itself.
     let named = spans.map(|span| TraceSpan { node: node.to_owned(), ..span });
     Some(named.take(recorder::SPANS_MAX).collect())

@@ -45,6 +45,7 @@ fn list_operations(stream: Stream) -> [Operation; 2] {
         }
     };
     let level = "Only this level or above; denied requests and cancelled tasks are warnings.";
+
     Operation::get(format!("/v1/history/{name}"), READS)
         .doc("history", format!("list_{name}_history"), summary)
         .params(Param::paging())
@@ -65,6 +66,7 @@ fn verify_operation(stream: Stream) -> Operation {
     let name = stream.name();
     let summary = "Verifies the hash chain from the oldest to the newest entry.";
     let head = "A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain.";
+
     Operation::get(format!("/v1/history/{name}/verification"), READS)
         .doc("history", format!("verify_{name}_history"), summary)
         .describe(
@@ -81,6 +83,7 @@ fn export_operation(stream: Stream) -> Operation {
     let name = stream.name();
     let summary = "Exports all entries as JSON Lines, oldest first.";
     let max = i64::MAX as u64;
+
     Operation::get(format!("/v1/history/{name}/export"), READS)
         .doc("history", format!("export_{name}_history"), summary)
         .describe(
@@ -120,6 +123,7 @@ async fn page(stream: Stream, call: RequestContext) -> ApiResult<Value> {
         let created = object::expect::<Project>(&state, None, name)?.meta.created;
         filter.since = filter.since.max(Some(created));
     }
+
     let before = match call.params.text("page_token") {
         None => u64::MAX,
         Some(token) => token.parse().map_err(|_| {
@@ -128,13 +132,16 @@ async fn page(stream: Stream, call: RequestContext) -> ApiResult<Value> {
         })?,
     };
     let limit = call.params.number("limit").unwrap_or(list::LIMIT);
+
+    // One extra entry shows whether another page follows.
     let mut entries = api.history.newest(stream, &filter, before, limit + 1).await?;
-    let more = entries.len() > limit;
+    let has_more = entries.len() > limit;
     entries.truncate(limit);
+
     let items: Vec<Value> =
         entries.iter().filter_map(|chained| render_entry(stream, chained)).collect();
     let mut page = json!({ "items": items, "revision": state.revision() });
-    if let (Some(last), true) = (entries.last(), more) {
+    if has_more && let Some(last) = entries.last() {
         page["next_page_token"] = last.sequence.to_string().into();
     }
     Ok(page)
@@ -155,9 +162,11 @@ async fn verify(stream: Stream, call: RequestContext) -> ApiResult<Verification>
     Ok(super::verify(&call.api, stream, head).await?)
 }
 
+/// Streams the entries as JSON Lines, reading one batch at a time.
 fn export(stream: Stream, call: &RequestContext) -> Response {
     let after = call.params.number("after").unwrap_or(0);
     let limit = call.params.number("limit").unwrap_or(u64::MAX);
+
     let api = call.api.clone();
     let chunks = futures::stream::unfold((after, limit), move |(after, left)| {
         let api = api.clone();
@@ -166,15 +175,19 @@ fn export(stream: Stream, call: &RequestContext) -> Response {
             if count == 0 {
                 return None;
             }
+
             match api.history.after(stream, after, count).await {
                 Ok(entries) => {
                     let last = entries.last()?.sequence;
-                    Some((text(&entries), (last, left - entries.len() as u64)))
+                    let remaining = left - entries.len() as u64;
+                    Some((to_json_lines(&entries), (last, remaining)))
                 }
+                // With nothing left, the stream ends after the error.
                 Err(error) => Some((Err(error), (after, 0))),
             }
         }
     });
+
     let wants_bytes = call.accepts(JSON_LINES).is_err() && call.accepts(BYTES).is_ok();
     let headers = [
         (header::CONTENT_TYPE, if wants_bytes { BYTES } else { JSON_LINES }.to_owned()),
@@ -187,7 +200,7 @@ fn export(stream: Stream, call: &RequestContext) -> Response {
     (headers, response_body(call, chunks.boxed())).into_response()
 }
 
-fn text(entries: &[ChainEntry]) -> Result<Bytes> {
+fn to_json_lines(entries: &[ChainEntry]) -> Result<Bytes> {
     let mut text = Vec::new();
     for chained in entries {
         serde_json::to_writer(&mut text, chained)

@@ -20,6 +20,7 @@ pub(crate) fn operations() -> Vec<Operation> {
     let names =
         Param::comma_separated("names", "Comma-separated VM names; unknown names are ignored.")
             .pattern(format!("^{LABEL}(,{LABEL}){{0,199}}$"));
+
     let of_vm = series("/v1/projects/{project}/vms/{name}/metrics", InProject("vm:read"))
         .doc("metrics", "get_vm_metrics", "Gets a VM's metrics for the last hour.")
         .forwarded_to(Owner::Vm)
@@ -28,6 +29,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         .doc("metrics", "get_node_metrics", "Gets a node's metrics for the last hour.")
         .forwarded_to(Owner::Node)
         .returns(200, "The metrics.", node);
+
     let of_vms = Operation::get("/v1/projects/{project}/vm-metrics", InProject("vm:read"))
         .doc(
             "metrics",
@@ -42,7 +44,9 @@ pub(crate) fn operations() -> Vec<Operation> {
         .doc("metrics", "get_nodes_metrics", summary)
         .problems(&[406])
         .returns(200, "The metrics.", nodes);
+
     let mut all = vec![query_operation()];
+    // Each of these was first released under the name "figures", which remains as an alias.
     for (operation, subject, old_path) in [
         (of_vm, "vm", "/v1/projects/{project}/vms/{name}/figures"),
         (of_node, "node", "/v1/nodes/{name}/figures"),

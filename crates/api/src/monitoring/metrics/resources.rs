@@ -47,17 +47,20 @@ const METRICS: [Usage; 10] = [
 /// Renders the metrics of running nodes and VMs.
 pub async fn render(api: &Api) -> String {
     let mut text = String::new();
-    head(&mut text, REVISION);
+    write_help_and_type(&mut text, REVISION);
     let _ = writeln!(text, "{REVISION} {}", api.store.snapshot().revision());
     write_all(&mut text, "novacron_node_", &nodes(api).await);
+
     let mut vms = vms(api).await;
     let included = vms.len().min(api.config.metrics_vms);
     let left_out = vms.split_off(included).len();
     write_all(&mut text, "novacron_vm_", &vms);
+
     let name = "novacron_vms_left_out";
-    head(&mut text, name);
+    write_help_and_type(&mut text, name);
     // Writing to a string cannot fail.
     let _ = writeln!(text, "{name} {left_out}");
+
     let included = (left_out > 0).then(|| vms.iter().map(|row| row.labels.as_str()).collect());
     write_scrape(&mut text, &api.config.metrics.last_scrape(), included.as_ref());
     text
@@ -66,21 +69,26 @@ pub async fn render(api: &Api) -> String {
 /// Writes the other series that this node collects. With `vms`, those of other VMs are omitted.
 fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>) {
     for (name, family) in &scrape.families {
+        // `render` has already written the revision and the usage metrics.
         let suffix = name.strip_prefix("novacron_vm_").or(name.strip_prefix("novacron_node_"));
         if *name == REVISION || METRICS.iter().any(|(usage, _)| Some(*usage) == suffix) {
             continue;
         }
+
         // The families are sorted by name, so a histogram's buckets precede its count and sum.
         if *name == family.metric.name || name.ends_with("_bucket") {
-            head(text, name);
+            write_help_and_type(text, name);
         }
+
         for series in &family.values {
-            if let (Some(vms), Some(project), Some(vm)) =
-                (vms, series.label("project"), series.label("vm"))
+            if let Some(vms) = vms
+                && let Some(project) = series.label("project")
+                && let Some(vm) = series.label("vm")
                 && !vms.contains(vm_labels(project, vm).as_str())
             {
                 continue;
             }
+
             let pairs = series.labels.iter().map(|(label, value)| {
                 let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
                 format!("{label}=\"{value}\"")
@@ -98,6 +106,7 @@ fn vm_labels(project: &str, vm: &str) -> String {
 async fn nodes(api: &Api) -> Vec<Row> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
     let readings = api.agents.node_readings(&nodes).await;
+
     let row = |(node, reading): (&Object<Node>, Reading)| {
         let (cpus, memory_max) = size_of_node(node);
         let labels = format!("node=\"{}\"", node.meta.name);
@@ -111,6 +120,7 @@ async fn vms(api: &Api) -> Vec<Row> {
     let mut vms = object::list::<Vm>(&api.store.snapshot(), None);
     vms.sort_by(|a, b| (&a.meta.project, &a.meta.name).cmp(&(&b.meta.project, &b.meta.name)));
     let readings = api.agents.vm_readings(&vms).await;
+
     let row = |(vm, reading): (&Object<Vm>, Reading)| {
         let (cpus, memory_max) = size_of_vm(vm);
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -124,7 +134,7 @@ async fn vms(api: &Api) -> Vec<Row> {
 fn write_all(text: &mut String, prefix: &str, rows: &[Row]) {
     for (suffix, value) in METRICS {
         let name = format!("{prefix}{suffix}");
-        head(text, &name);
+        write_help_and_type(text, &name);
         for row in rows {
             if let Some(value) = value(row) {
                 let _ = writeln!(text, "{name}{{{}}} {value}", row.labels);
@@ -133,7 +143,7 @@ fn write_all(text: &mut String, prefix: &str, rows: &[Row]) {
     }
 }
 
-fn head(text: &mut String, series: &str) {
+fn write_help_and_type(text: &mut String, series: &str) {
     if let Some(Metric { name, metric_type, help, .. }) = Metric::of_series(series) {
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n", metric_type.name());
     }

@@ -20,30 +20,16 @@ use crate::route_table;
 /// time for a rule that has not been evaluated.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
+/// Lists the rules that match the request's filters, grouped by project and scope.
 pub fn rules(form: &Form) -> Reply {
     let wants_alerting = match form.text("type").map(str::to_ascii_lowercase).as_deref() {
         None | Some("alert") => true,
         Some("record") => false,
         Some(_) => return Err(bad("type", "neither alert nor record").into()),
     };
-    let state = form.call.api.store.snapshot();
-    let mut alerts = BTreeMap::<_, Vec<_>>::new();
-    for alert in active_alerts(form, &state) {
-        alerts.entry(alert.spec.rule_uid).or_default().push(alert);
-    }
-    let mut entries = Vec::new();
-    for rule in readable::<AlertRule>(form, &state) {
-        let own = alerts.remove(&rule.meta.uid).unwrap_or_default();
-        if !rule.spec.disabled {
-            entries.push((file_of(&rule.meta), rule.spec.scope, rule_json(&rule, &own)));
-        }
-    }
-    // A tenant sees the alerts of the cluster's rules about their project, but not those rules.
-    for own in alerts.values() {
-        entries.push((file_of(&own[0].meta), AlertScope::Cluster, entry(&own[0].spec.rule, own)));
-    }
+
     let mut groups = BTreeMap::<_, Vec<Value>>::new();
-    for (file, scope, mut entry) in entries {
+    for RuleEntry { file, scope, json: mut entry } in rule_entries(form) {
         let group = if scope == AlertScope::Cluster { "cluster" } else { "project" };
         let name = entry["name"].as_str().unwrap_or_default();
         let filters = [("file[]", file.as_str()), ("rule_group[]", group), ("rule_name[]", name)];
@@ -54,6 +40,7 @@ pub fn rules(form: &Form) -> Reply {
             groups.entry((file, group)).or_default().push(entry);
         }
     }
+
     let groups = groups.into_iter().map(|((file, name), rules)| {
         json!({
             "name": name, "file": file, "rules": rules, "interval": 0, "limit": 0,
@@ -61,6 +48,39 @@ pub fn rules(form: &Form) -> Reply {
         })
     });
     Ok(success(&json!({ "groups": groups.collect::<Vec<_>>() }), &[]))
+}
+
+/// A rule in Prometheus's format, and where it is listed.
+struct RuleEntry {
+    file: String,
+    scope: AlertScope,
+    json: Value,
+}
+
+/// The enabled rules that the caller may read, each with its active alerts.
+fn rule_entries(form: &Form) -> Vec<RuleEntry> {
+    let state = form.call.api.store.snapshot();
+    let mut alerts_by_rule = BTreeMap::<_, Vec<_>>::new();
+    for alert in active_alerts(form, &state) {
+        alerts_by_rule.entry(alert.spec.rule_uid).or_default().push(alert);
+    }
+
+    let mut entries = Vec::new();
+    for rule in readable::<AlertRule>(form, &state) {
+        let alerts = alerts_by_rule.remove(&rule.meta.uid).unwrap_or_default();
+        if !rule.spec.disabled {
+            let json = rule_json(&rule, &alerts);
+            entries.push(RuleEntry { file: file_of(&rule.meta), scope: rule.spec.scope, json });
+        }
+    }
+
+    // A tenant sees the alerts of the cluster's rules about their project, but not those rules.
+    for alerts in alerts_by_rule.values() {
+        let first = &alerts[0];
+        let json = entry(&first.spec.rule, alerts);
+        entries.push(RuleEntry { file: file_of(&first.meta), scope: AlertScope::Cluster, json });
+    }
+    entries
 }
 
 pub fn alerts(form: &Form) -> axum::response::Response {
@@ -71,6 +91,7 @@ pub fn alerts(form: &Form) -> axum::response::Response {
 fn active_alerts(form: &Form, state: &Snapshot) -> Vec<Object<Alert>> {
     let mut alerts = readable::<Alert>(form, state);
     alerts.retain(|alert| alert.status.state != AlertState::Resolved);
+
     // A cluster rule's alert about a project has a copy in that project.
     let mut seen = BTreeSet::new();
     alerts.retain(|alert| seen.insert((alert.spec.rule_uid, alert.spec.fingerprint.clone())));
@@ -90,6 +111,7 @@ where
         form.text("project").is_none_or(|wanted| Some(wanted) == name)
             && visibility.as_ref().is_none_or(|visibility| visibility.can_read_kind(&row, name))
     });
+
     let objects =
         projects.iter().flat_map(|project| object::list::<K>(state, Some(project.meta.uid)));
     let is_visible = |object: &Object<K>| {
@@ -112,6 +134,7 @@ fn entry(name: &str, alerts: &[Object<Alert>]) -> Value {
         (false, false) => "pending",
         (false, true) => "inactive",
     };
+
     json!({
         "type": "alerting", "name": name, "query": "", "state": state,
         "duration": 0, "keepFiringFor": 0, "labels": {}, "annotations": {},
@@ -129,6 +152,7 @@ fn rule_json(rule: &Object<AlertRule>, alerts: &[Object<Alert>]) -> Value {
     entry["labels"] = json!(spec.labels);
     entry["labels"][SEVERITY_LABEL] = spec.severity.as_str().into();
     entry["annotations"]["summary"] = json!(spec.summary);
+
     if let Some(error) = &rule.status.error {
         entry["health"] = "err".into();
         entry["lastError"] = error.as_str().into();

@@ -34,6 +34,7 @@ impl IntoResponse for Failure {
             Code::Internal => (status, "internal"),
             _ => (status, "bad_data"),
         };
+
         let body =
             json!({ "status": "error", "errorType": error_type, "error": error.with_hint() });
         (status, Json(body)).into_response()
@@ -87,20 +88,23 @@ fn pair(point: &Point) -> (f64, String) {
 pub fn query_result(result: &QueryResult) -> Response {
     let QueryResult { result_type, series, text, warnings, .. } = result;
     let result_type = *result_type;
-    let first = |series: &Series| series.points.first().map(pair).unwrap_or_default();
+    let first_point = |series: &Series| series.points.first().map(pair).unwrap_or_default();
+
     match result_type {
         ResultType::Scalar | ResultType::String => {
-            let (time, value) = series.first().map(first).unwrap_or_default();
+            let (time, value) = series.first().map(first_point).unwrap_or_default();
             success(&Data { result_type, result: (time, text.clone().unwrap_or(value)) }, warnings)
         }
         ResultType::Vector => {
-            let items = series.iter().map(|it| VectorItem { metric: &it.labels, value: first(it) });
+            let items = series
+                .iter()
+                .map(|series| VectorItem { metric: &series.labels, value: first_point(series) });
             success(&Data { result_type, result: items.collect::<Vec<_>>() }, warnings)
         }
         ResultType::Matrix => {
             let items = series
                 .iter()
-                .map(|it| MatrixItem { metric: &it.labels, values: Pairs(&it.points) });
+                .map(|series| MatrixItem { metric: &series.labels, values: Pairs(&series.points) });
             success(&Data { result_type, result: items.collect::<Vec<_>>() }, warnings)
         }
     }

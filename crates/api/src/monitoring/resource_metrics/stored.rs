@@ -67,6 +67,7 @@ impl<'a> Usage<'a> {
         if from > now {
             return Ok(Vec::new());
         }
+
         let result = self.run(steps(self.all_fields(name), from, now)).await?;
         let mut samples = BTreeMap::new();
         for series in &result.series {
@@ -86,7 +87,8 @@ impl<'a> Usage<'a> {
         let trends = pattern(items.iter()).map(|names| steps(self.field(CPU, &names), from, now));
         let elsewhere = pattern(items.iter().filter(|item| item.is_elsewhere));
         let current = elsewhere.map(|names| Query::instant(self.all_fields(&names), now));
-        let (trends, current) = tokio::join!(self.run_briefly(trends), self.run_briefly(current));
+        let (trends, current) =
+            tokio::join!(self.run_best_effort(trends), self.run_best_effort(current));
 
         let mut items: BTreeMap<String, &mut Item> =
             items.iter_mut().map(|item| (item.summary.name.to_string(), item)).collect();
@@ -95,9 +97,11 @@ impl<'a> Usage<'a> {
                 item.summary.trend = trend(series, end_of_step(from), item.created);
             }
         }
+
         for series in &current {
             if let Some(item) = series.label(self.kind).and_then(|name| items.get_mut(name))
-                && let Some(point) = series.points.first().filter(|_| item.is_elsewhere)
+                && item.is_elsewhere
+                && let Some(point) = series.points.first()
             {
                 let empty = MetricSample { time: point.time, ..MetricSample::default() };
                 set_field(item.summary.now.get_or_insert(empty), series, point);
@@ -131,7 +135,7 @@ impl<'a> Usage<'a> {
     }
 
     /// The series of a query, or none if it fails.
-    async fn run_briefly(&self, query: Option<Query>) -> Vec<Series> {
+    async fn run_best_effort(&self, query: Option<Query>) -> Vec<Series> {
         let Some(query) = query else { return Vec::new() };
         self.run(Query { timeout: Some(TIMEOUT), ..query }).await.unwrap_or_default().series
     }
