@@ -70,6 +70,7 @@ fn build_schema() -> Result<Schema, SchemaError> {
     let builder = Schema::build("Query", Some("Mutation"), Some("Subscription"));
     let result_types = subscription::change_types().into_iter().chain(mutation::created_types());
     let builder = result_types.fold(builder, SchemaBuilder::register);
+
     types
         .register(builder)
         .register(query::root(&types))
@@ -91,6 +92,7 @@ async fn execute(call: RequestContext, body: Payload) -> ApiResult<Response> {
     let request: Request = serde_json::from_value(body).map_err(|error| {
         ApiError::malformed(Error::new(Code::Invalid, format!("not a GraphQL request: {error}")))
     })?;
+
     let response = schema().await?.execute(request.data(call.caller).data(call.api)).await;
     Ok(Json(response).into_response())
 }
@@ -104,19 +106,22 @@ async fn subscribe(
         let error = Error::new(Code::Invalid, "send queries with POST, subscribe by WebSocket");
         return Err(ApiError::new(StatusCode::UPGRADE_REQUIRED, error));
     };
+
     let RequestContext { api, caller, .. } = call;
-    let id = trace::current().unwrap_or_default();
+    let trace_id = trace::current().unwrap_or_default();
     let schema = schema().await?.clone();
+
     let serve = move |socket| async move {
         let mut data = async_graphql::Data::default();
         data.insert(caller.clone());
         data.insert(api.clone());
         let connection = GraphQLWebSocket::new(socket, schema, protocol).with_data(data);
         tokio::select! {
-            () = trace::resume(id, api.clone(), connection.serve()) => {}
+            () = trace::resume(trace_id, api.clone(), connection.serve()) => {}
             _ = stream_expiry::ended(api, caller) => {}
         }
     };
+
     Ok(upgrade.protocols(ALL_WEBSOCKET_PROTOCOLS).max_message_size(1 << 20).on_upgrade(serve))
 }
 
@@ -148,9 +153,12 @@ fn caller<'a>(
 ) -> async_graphql::Result<&'a Caller> {
     let caller = ctx.ctx.data::<Caller>()?;
     let operation = registry::by_field(ctx.ctx.field().name());
+
     let named = inputs::text(ctx, "project")?;
-    let of_all = operation.is_some_and(|operation| operation.graphql.spans_projects);
-    let project = named.as_deref().or((!of_all).then_some(project::DEFAULT));
+    let spans_projects = operation.is_some_and(|operation| operation.graphql.spans_projects);
+    let default_project = if spans_projects { None } else { Some(project::DEFAULT) };
+    let project = named.as_deref().or(default_project);
+
     let requirement = operation.and_then(|operation| operation.requirement);
     authz::authorize(api(ctx)?, caller, requirement, project).map_err(failed)?;
     Ok(caller)

@@ -1,6 +1,6 @@
 //! Declares and reads field arguments, and maps their names to the JSON names.
 
-use async_graphql::dynamic::{InputValue, ResolverContext, TypeRef};
+use async_graphql::dynamic::{Field, InputValue, ResolverContext, TypeRef};
 use async_graphql::{Error, Result};
 use novacron_model::Scope;
 use novacron_model::tenancy::project;
@@ -13,6 +13,14 @@ use crate::route_table::Row;
 pub(super) fn project_argument(scope: Scope) -> Option<InputValue> {
     let value = InputValue::new("project", TypeRef::named(TypeRef::STRING));
     (scope == Scope::Project).then(|| value.default_value(project::DEFAULT))
+}
+
+/// Adds the `project` argument to a field of a project-scoped kind.
+pub(super) fn with_project_argument(field: Field, scope: Scope) -> Field {
+    match project_argument(scope) {
+        Some(project) => field.argument(project),
+        None => field,
+    }
 }
 
 pub(super) fn argument(name: &str, kind: &str) -> InputValue {
@@ -76,13 +84,14 @@ pub(super) fn body(
     };
     let json =
         value.as_value().clone().into_json().map_err(|error| Error::new(error.to_string()))?;
-    Ok(renamed(types, &Shape::Object(schema.to_owned()), json))
+    Ok(with_json_names(types, &Shape::Object(schema.to_owned()), json))
 }
 
-fn renamed(components: &Map<String, Value>, shape: &Shape, value: Value) -> Value {
+/// Converts the camel-case field names of an input to their JSON names, at any depth.
+fn with_json_names(components: &Map<String, Value>, shape: &Shape, value: Value) -> Value {
     match (shape, value) {
         (Shape::List(item), Value::Array(items)) => {
-            items.into_iter().map(|element| renamed(components, item, element)).collect()
+            items.into_iter().map(|element| with_json_names(components, item, element)).collect()
         }
         (Shape::Object(name), Value::Object(mut fields)) => {
             let known = components.get(name).and_then(|schema| schema["properties"].as_object());
@@ -91,7 +100,7 @@ fn renamed(components: &Map<String, Value>, shape: &Shape, value: Value) -> Valu
                 for name in input_names(json, property) {
                     if let Some(value) = fields.remove(&camel(name)) {
                         let shape = Shape::of(components, property);
-                        out.insert(name.to_owned(), renamed(components, &shape, value));
+                        out.insert(name.to_owned(), with_json_names(components, &shape, value));
                     }
                 }
             }

@@ -54,9 +54,10 @@ fn check(document: &ExecutableDocument) -> ServerResult<()> {
     if aliases > ALIASES_MAX {
         return Err(refuse(format!("more than {ALIASES_MAX} aliases")));
     }
+
     let mut sizes = Sizes { document, known: BTreeMap::new() };
     for (_, operation) in document.operations.iter() {
-        if sizes.of(&operation.node.selection_set.node)? > SELECTIONS_MAX {
+        if sizes.count_selections(&operation.node.selection_set.node)? > SELECTIONS_MAX {
             return Err(refuse(format!("more than {SELECTIONS_MAX} fields with all fragments")));
         }
     }
@@ -71,14 +72,16 @@ struct Sizes<'a> {
 }
 
 impl<'a> Sizes<'a> {
-    fn of(&mut self, set: &'a SelectionSet) -> ServerResult<usize> {
+    fn count_selections(&mut self, set: &'a SelectionSet) -> ServerResult<usize> {
         let mut size = 0_usize;
         for item in &set.items {
             let inner = match &item.node {
-                Selection::Field(field) => self.of(&field.node.selection_set.node)?,
-                Selection::InlineFragment(part) => self.of(&part.node.selection_set.node)?,
+                Selection::Field(field) => self.count_selections(&field.node.selection_set.node)?,
+                Selection::InlineFragment(part) => {
+                    self.count_selections(&part.node.selection_set.node)?
+                }
                 Selection::FragmentSpread(spread) => {
-                    self.of_fragment(&spread.node.fragment_name.node)?
+                    self.count_in_fragment(&spread.node.fragment_name.node)?
                 }
             };
             size = size.saturating_add(1).saturating_add(inner);
@@ -86,16 +89,17 @@ impl<'a> Sizes<'a> {
         Ok(size)
     }
 
-    fn of_fragment(&mut self, name: &'a str) -> ServerResult<usize> {
+    fn count_in_fragment(&mut self, name: &'a str) -> ServerResult<usize> {
         match self.known.get(name) {
             Some(Some(size)) => return Ok(*size),
             Some(None) => return Err(refuse(format!("fragment {name} contains itself"))),
             None => {}
         }
+
         // Validation rejects an unknown fragment and reports its position.
         let Some(fragment) = self.document.fragments.get(name) else { return Ok(0) };
         self.known.insert(name, None);
-        let size = self.of(&fragment.node.selection_set.node)?;
+        let size = self.count_selections(&fragment.node.selection_set.node)?;
         self.known.insert(name, Some(size));
         Ok(size)
     }

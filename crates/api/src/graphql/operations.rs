@@ -31,6 +31,7 @@ fn field(operation: &'static Operation, components: Components) -> Option<Field>
     let resolver = operation.resolver.as_ref()?;
     let output = resolver.output.as_ref().and_then(Schema::name).unwrap_or(TypeRef::BOOLEAN);
     let name = operation.graphql.fields.first()?;
+
     let mut field = Field::new(name, TypeRef::named_nn(output), move |ctx| {
         let components = Arc::clone(&components);
         FieldFuture::new(async move { resolve(&ctx, operation, resolver, &components).await })
@@ -49,6 +50,7 @@ fn arguments(operation: &Operation, resolver: &Resolver) -> Vec<InputValue> {
     } else if is_in_project(operation) {
         all.extend(project_argument(Scope::Project));
     }
+
     all.extend(operation.params.iter().filter(|param| param.is_argument()).map(declare));
     let input = resolver.input.as_ref().and_then(Schema::name);
     all.extend(input.map(|schema| required_argument("input", &input_name(schema))));
@@ -92,9 +94,11 @@ async fn resolve(
         Some(schema) => body(ctx, components, "input", schema)?,
         None => Value::Null,
     };
+
     if let Some(action) = operation.audit_action {
         audit::record_access(&call.caller, action, call.target());
     }
+
     let output = resolver.run(call, input).await.map_err(failed)?;
     Ok(Some(match resolver.output {
         Some(_) => FieldValue::owned_any(output.to_value().map_err(failed)?),
@@ -108,9 +112,14 @@ fn context(
     operation: &'static Operation,
 ) -> async_graphql::Result<RequestContext> {
     let caller = caller(ctx)?.clone();
-    let default = (!operation.graphql.spans_projects).then(|| project::DEFAULT.to_owned());
-    let project = text(ctx, "project")?.or(default).filter(|_| is_in_project(operation));
+
+    let project = match text(ctx, "project")? {
+        _ if !is_in_project(operation) => None,
+        None if !operation.graphql.spans_projects => Some(project::DEFAULT.to_owned()),
+        given => given,
+    };
     let name = name_argument(operation).map(|argument| text(ctx, argument)).transpose()?;
+
     let mut params = Params::empty(&operation.params);
     for param in operation.params.iter().filter(|param| param.is_argument()) {
         let Some(given) = ctx.args.get(&camel(param.name)) else { continue };
@@ -123,6 +132,7 @@ fn context(
         let invalid = |refusal: ApiError| Error::invalid(camel(param.name), refusal.error.message);
         params.add(param, values).map_err(|refusal| failed(invalid(refusal).into()))?;
     }
+
     Ok(RequestContext {
         api: api(ctx)?.clone(),
         caller,

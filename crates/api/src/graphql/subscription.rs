@@ -62,11 +62,13 @@ fn changes(row: Row) -> SubscriptionField {
                 from: number(&ctx, "from")?,
                 ..FeedSpec::default()
             };
+
             Ok(open_feed(&ctx, spec)
                 .await?
                 .filter_map(|item| async { change_value(item).map(field_value) }))
         })
     });
+
     let labels = InputValue::new("label", TypeRef::named_nn_list(TypeRef::STRING));
     let field = field.argument(labels).argument(argument("from", LONG));
     project_argument(row.scope).into_iter().fold(field, SubscriptionField::argument)
@@ -79,6 +81,7 @@ fn events() -> SubscriptionField {
             let from = Some(number(&ctx, "from")?.unwrap_or(now));
             let events = Some(event_filter(&ctx)?);
             let spec = FeedSpec { from, events, ..FeedSpec::default() };
+
             Ok(open_feed(&ctx, spec).await?.filter_map(|item| async {
                 match item.notice {
                     Notice::Event(event) => Some(field_value(event)),
@@ -115,6 +118,7 @@ fn progress() -> SubscriptionField {
         SubscriptionFieldFuture::new(async move {
             let project = project_of(&ctx, &row)?;
             let spec = FeedSpec { rows: vec![row], project, live: true, ..FeedSpec::default() };
+
             Ok(open_feed(&ctx, spec).await?.filter_map(|item| async {
                 match item.notice {
                     Notice::Live { task, live } => {
@@ -125,6 +129,7 @@ fn progress() -> SubscriptionField {
             }))
         })
     });
+
     project_argument(Scope::Project).into_iter().fold(field, SubscriptionField::argument)
 }
 
@@ -143,7 +148,8 @@ fn change_value(item: FeedItem) -> Option<Value> {
     let revision = item.id;
     match item.notice {
         Notice::Object { object, .. } => {
-            let (name, uid) = (&object.meta.name, object.meta.uid);
+            let name = &object.meta.name;
+            let uid = object.meta.uid;
             let object = object.value().ok()?;
             Some(json!({
                 "type": "object", "object": object, "name": name, "uid": uid, "revision": revision,

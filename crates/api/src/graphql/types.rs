@@ -94,12 +94,14 @@ impl Types {
 
     fn output_field(&self, name: &str, property: &Value, required: bool) -> Field {
         let shape = self.shape(property);
-        let (key, reads) = (name.to_owned(), shape.clone());
+        let key = name.to_owned();
+
         Field::new(camel(name), shape.output(required), move |ctx| {
-            let (key, reads) = (key.clone(), reads.clone());
+            let key = key.clone();
+            let shape = shape.clone();
             FieldFuture::new(async move {
                 let parent = ctx.parent_value.try_downcast_ref::<Value>()?;
-                Ok(parent.get(&key).and_then(|value| reads.borrowed(value)))
+                Ok(parent.get(&key).and_then(|value| shape.borrowed(value)))
             })
         })
     }
@@ -122,23 +124,27 @@ impl Shape {
         if schema.get("enum").is_some() {
             return Self::Enum(name.to_owned());
         }
+
         let fields = schema.get("properties").and_then(Value::as_object);
         if fields.is_some_and(|fields| !fields.is_empty()) {
             return Self::Object(name.to_owned());
         }
+
         if schema.get("type").is_some_and(|kind| kind != "object") {
             return Self::of(components, schema);
         }
         Self::Scalar(JSON)
     }
 
+    /// Maps a JSON schema to its GraphQL type. A schema without an equivalent becomes `JSON`.
     pub fn of(components: &Map<String, Value>, schema: &Value) -> Self {
         if let Some(name) = schemas::nested(schema) {
             return Self::named(components, &name);
         }
-        if let Some(inner) = unwrapped(schema) {
+        if let Some(inner) = non_null_alternative(schema) {
             return Self::of(components, inner);
         }
+
         let kind = match &schema["type"] {
             Value::Array(kinds) => kinds.iter().find(|kind| *kind != "null"),
             kind => Some(kind),
@@ -148,15 +154,16 @@ impl Shape {
             "boolean" => Self::Scalar(TypeRef::BOOLEAN),
             "number" => Self::Scalar(TypeRef::FLOAT),
             "integer" => {
-                let small =
+                let fits_int =
                     schema["maximum"].as_i64().is_some_and(|max| max <= i64::from(i32::MAX));
-                Self::Scalar(if small { TypeRef::INT } else { LONG })
+                Self::Scalar(if fits_int { TypeRef::INT } else { LONG })
             }
             "array" => {
                 let item = Box::new(Self::of(components, &schema["items"]));
                 let kinds = schema["items"]["type"].as_array();
-                let sparse = kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "null"));
-                if sparse { Self::Sparse(item) } else { Self::List(item) }
+                let has_null_items =
+                    kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "null"));
+                if has_null_items { Self::Sparse(item) } else { Self::List(item) }
             }
             _ => Self::Scalar(JSON),
         }
@@ -220,7 +227,7 @@ pub(super) fn input_names<'a>(
 }
 
 /// The only non-null alternative of a nullable schema.
-fn unwrapped(schema: &Value) -> Option<&Value> {
+fn non_null_alternative(schema: &Value) -> Option<&Value> {
     let parts = ["oneOf", "anyOf"].into_iter().find_map(|key| schema.get(key)?.as_array())?;
     let mut others = parts.iter().filter(|part| part["type"] != "null");
     let only = others.next()?;
@@ -239,13 +246,13 @@ pub(super) fn graph(value: &Value) -> Graph {
 /// `next_page_token` → `nextPageToken`, `join-tokens` → `joinTokens`.
 pub(crate) fn camel(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
-    let mut up = false;
+    let mut starts_word = false;
     for letter in name.chars() {
         match letter {
-            '_' | '-' => up = true,
-            _ if up => {
+            '_' | '-' => starts_word = true,
+            _ if starts_word => {
                 out.extend(letter.to_uppercase());
-                up = false;
+                starts_word = false;
             }
             _ => out.push(letter),
         }
