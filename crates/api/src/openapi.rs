@@ -17,13 +17,15 @@ pub(crate) use operation::LABEL;
 /// The document as a value.
 pub fn document() -> Value {
     let rows = route_table::rows();
-    let mut all = Map::new();
+    let mut paths = Map::new();
     for definition in registry::all() {
-        operation::add(&mut all, definition);
+        operation::add(&mut paths, definition);
     }
+
     let mut components = schemas::components(&rows);
-    requests::add_input_schemas(&mut components, &mut all);
+    requests::add_input_schemas(&mut components, &mut paths);
     unions::name_inner_objects(&mut components);
+
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -35,7 +37,7 @@ pub fn document() -> Value {
         "servers": [{ "url": "/" }],
         "security": [{ "token": [] }, { "session": [] }],
         "tags": tags(&rows),
-        "paths": all,
+        "paths": paths,
         "components": {
             "schemas": components,
             "responses": operation::problem_responses(),

@@ -147,7 +147,8 @@ impl Operation {
 
     /// Lists the operation in the OpenAPI document.
     pub fn doc(mut self, tag: &'static str, id: impl Into<String>, summary: &str) -> Self {
-        let (id, summary) = (id.into(), summary.to_owned());
+        let id = id.into();
+        let summary = summary.to_owned();
         self.doc =
             Some(Documentation { tag, id, summary, description: None, is_deprecated: false });
         self
@@ -325,6 +326,7 @@ impl Operation {
         if let Some(doc) = &mut of_project.doc {
             doc.id = id.into();
         }
+
         self.graphql = Graphql::default();
         [self, of_project]
     }
@@ -338,6 +340,7 @@ impl Operation {
             doc.summary = format!("Deprecated: use `{}`.", self.path);
             doc.is_deprecated = true;
         }
+
         let successor = self.graphql.fields.first();
         alias.graphql.deprecation = successor.map(|name| format!("Use `{name}`."));
         alias.graphql.fields = vec![field.to_owned()];

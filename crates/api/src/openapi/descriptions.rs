@@ -15,6 +15,7 @@ pub(super) fn tidy(schema: &mut Value) {
             if let Some(Value::String(text)) = fields.get_mut("description") {
                 *text = for_users(text);
             }
+
             let alternatives = fields.get_mut("oneOf").and_then(Value::as_array_mut);
             if let Some([first, second]) = alternatives.map(Vec::as_mut_slice)
                 && second["type"] == "null"
@@ -23,6 +24,7 @@ pub(super) fn tidy(schema: &mut Value) {
             {
                 fields.entry("description").or_insert(text);
             }
+
             fields.retain(|key, value| key != "description" || value != "");
         }
         _ => {}

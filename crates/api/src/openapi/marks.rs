@@ -48,12 +48,15 @@ pub(super) fn add(all: &mut Components, rows: &[Row]) {
             }
         }
     }
+
     for field in SERVER_META {
         property(all, "Meta", field)["readOnly"] = true.into();
     }
     for (schema, released, standard) in STANDARD_NAMES {
         property(all, schema, released)[STANDARD_NAME] = (*standard).into();
     }
+
+    // The empty path marks the whole spec of a kind that cannot be updated.
     for row in rows {
         let is_frozen = row.allows.create && !row.allows.update;
         let whole = is_frozen.then_some(FieldRule::immutable(""));
@@ -68,12 +71,14 @@ fn add_rule(all: &mut Components, spec: &str, rule: &FieldRule) {
         let fields = all[spec]["properties"].as_object_mut().into_iter().flatten();
         return fields.for_each(|(_, property)| mark(property, rule));
     }
+
     let mut segments = rule.path.split('.');
     let field = segments.next_back().unwrap_or_default();
-    let schema = segments.fold(spec.to_owned(), |schema, segment| {
+    let mut schema = spec.to_owned();
+    for segment in segments {
         let parent = property(all, &schema, segment);
-        nested(parent.get("items").unwrap_or(parent)).unwrap_or_default()
-    });
+        schema = nested(parent.get("items").unwrap_or(parent)).unwrap_or_default();
+    }
     mark(property(all, &schema, field), rule);
 }
 
@@ -92,6 +97,7 @@ fn mark(property: &mut Value, rule: &FieldRule) {
             property["x-changed-by"] = json!(verbs);
         }
     }
+
     match rule.source {
         ValueSource::Client => {}
         ValueSource::ClientOrServer => property["x-server-default"] = true.into(),

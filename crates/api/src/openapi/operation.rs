@@ -47,6 +47,7 @@ pub(super) fn add(paths: &mut Map<String, Value>, operation: &Operation) {
         "parameters": operation.params.iter().filter_map(parameter).collect::<Value>(),
         "responses": responses(operation),
     });
+
     if let Some(description) = doc.description {
         entry["description"] = description.into();
     }
@@ -60,6 +61,7 @@ pub(super) fn add(paths: &mut Map<String, Value>, operation: &Operation) {
         let content = content_map(&body.content);
         entry["requestBody"] = json!({ "required": body.is_required, "content": content });
     }
+
     let new_item = || json!({ "parameters": path_params(operation) });
     let item = paths.entry(&operation.path).or_insert_with(new_item);
     item[operation.method.as_str().to_lowercase()] = entry;
@@ -71,6 +73,7 @@ fn parameter(param: &Param) -> Option<Value> {
         Place::Header => "header",
         Place::Argument => return None,
     };
+
     let mut parameter = json!({
         "name": param.name, "in": place, "description": param.description, "schema": param.schema(),
     });
@@ -89,9 +92,10 @@ fn responses(operation: &Operation) -> Map<String, Value> {
             all.insert(status.to_string(), reference);
         }
     }
-    all.extend(
-        operation.responses.iter().map(|success| (success.status.to_string(), response(success))),
-    );
+
+    for success in &operation.responses {
+        all.insert(success.status.to_string(), response(success));
+    }
     all
 }
 
@@ -127,32 +131,29 @@ fn path_params(operation: &Operation) -> Value {
     let path = &operation.path;
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let items = names.map(|name| {
-        let is_owned = path.contains("/snapshots/") || path.contains("/discovered-vms/");
-        let label = LABEL;
-        let project = format!("^({label}:)?{label}$");
-        let schema = match name {
-            "name" if let Some((_, pattern)) = operation.identifier => {
-                json!({ "type": "string", "pattern": pattern })
-            }
-            "name" if path.contains("/tasks/") || path.contains("/grants/") => {
-                json!({ "type": "string", "format": "uuid" })
-            }
-            "name" if path.contains("/tokens/") => {
-                json!({ "type": "string", "pattern": format!("^{label}(\\.{label})?$") })
-            }
-            "project" => json!({ "type": "string", "pattern": project }),
-            "name" if path.contains("/v1/projects/{name}") => {
-                json!({ "type": "string", "pattern": project })
-            }
-            "name" if path.contains("/quotas/") => {
-                json!({ "type": "string", "pattern": holder_pattern() })
-            }
-            "name" if is_owned => {
-                json!({ "type": "string", "pattern": format!("^{label}\\.{label}$") })
-            }
-            _ => json!({ "type": "string", "pattern": format!("^{label}$") }),
-        };
+        let schema = path_param_schema(operation, name);
         json!({ "name": name, "in": "path", "required": true, "schema": schema })
     });
     items.collect()
+}
+
+/// The schema of a path parameter. That of `name` follows the naming rule of the path's kind.
+fn path_param_schema(operation: &Operation, name: &str) -> Value {
+    let path = &operation.path;
+    let is_owned = path.contains("/snapshots/") || path.contains("/discovered-vms/");
+    let project = format!("^({LABEL}:)?{LABEL}$");
+
+    let pattern = match name {
+        "project" => project,
+        "name" if let Some((_, pattern)) = operation.identifier => pattern.to_owned(),
+        "name" if path.contains("/tasks/") || path.contains("/grants/") => {
+            return json!({ "type": "string", "format": "uuid" });
+        }
+        "name" if path.contains("/tokens/") => format!("^{LABEL}(\\.{LABEL})?$"),
+        "name" if path.contains("/v1/projects/{name}") => project,
+        "name" if path.contains("/quotas/") => holder_pattern(),
+        "name" if is_owned => format!("^{LABEL}\\.{LABEL}$"),
+        _ => format!("^{LABEL}$"),
+    };
+    json!({ "type": "string", "pattern": pattern })
 }

@@ -23,9 +23,10 @@ const SPEC: &str = "The desired state.";
 
 /// All named schemas of the document.
 pub(crate) fn components(rows: &[Row]) -> Components {
-    let mut all = model(rows);
+    let mut all = model_schemas(rows);
     all.values_mut().for_each(descriptions::tidy);
     marks::add(&mut all, rows);
+
     for row in rows {
         add_object(&mut all, row);
     }
@@ -34,14 +35,15 @@ pub(crate) fn components(rows: &[Row]) -> Components {
     }
     all.insert("Unreadable".to_owned(), unreadable());
     all.insert("Secret".to_owned(), secret());
-    name_drafts(&mut all);
-    name_amounts(&mut all);
+
+    add_draft_patterns(&mut all);
+    restrict_quota_keys(&mut all);
     for schema in all.values_mut() {
         bound_integers(schema);
     }
     let request_schemas = reachable_from_requests(&all);
     for name in request_schemas {
-        close(&mut all, &name);
+        forbid_unknown_fields(&mut all, &name);
     }
     all
 }
@@ -80,11 +82,13 @@ pub(crate) fn patch_name(schema: &str) -> String {
     format!("{schema}Patch")
 }
 
-fn model(rows: &[Row]) -> Components {
+/// The schemas of the Rust types that kinds and operations use.
+fn model_schemas(rows: &[Row]) -> Components {
     let mut found = Schemas::new();
     for row in rows {
         (row.schemas)(&mut found);
     }
+
     // The parts of derived components, and the errors.
     collect::<Meta>(&mut found);
     collect::<DraftMeta>(&mut found);
@@ -94,6 +98,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<NewToken>(&mut found);
     collect::<NewJoinToken>(&mut found);
     collect::<Problem>(&mut found);
+
     for operation in registry::all() {
         let sent = operation.body.iter().flat_map(|body| &body.content);
         let returned = operation.responses.iter().flat_map(|response| &response.content);
@@ -106,12 +111,14 @@ fn model(rows: &[Row]) -> Components {
             }
         }
     }
+
     let converted = found.into_iter().map(|(name, schema)| {
         (name, serde_json::to_value(schema).unwrap_or_else(|_| json!({ "type": "object" })))
     });
     converted.collect()
 }
 
+/// Adds a kind's object and page, and its draft and patch if it can be created and updated.
 fn add_object(all: &mut Components, row: &Row) {
     let name = object_name(row.kind);
     let spec = (row.spec)();
@@ -128,6 +135,7 @@ fn add_object(all: &mut Components, row: &Row) {
     });
     all.insert(name.clone(), object);
     all.insert(format!("{name}Page"), page_of_objects(&schema_ref(&name)));
+
     if row.allows.create {
         let draft = json!({
             "type": "object",
@@ -139,9 +147,11 @@ fn add_object(all: &mut Components, row: &Row) {
         });
         all.insert(format!("{name}Draft"), draft);
     }
+
     if row.allows.update {
         let mut spec = patch_of(all, &spec);
         spec["description"] = "The changes to the desired state.".into();
+
         let map = json!({
             "description": "The entries to set. `null` removes one.",
             "type": ["object", "null"], "additionalProperties": { "type": ["string", "null"] },
@@ -152,6 +162,7 @@ fn add_object(all: &mut Components, row: &Row) {
             "properties": { "labels": map, "annotations": map },
             "additionalProperties": false,
         });
+
         let patch = json!({
             "type": "object", "properties": { "meta": meta, "spec": spec },
         });
@@ -228,7 +239,7 @@ fn draft_meta(row: &Row) -> &'static str {
 }
 
 /// Restricts the keys of quota limits to the known resources.
-fn name_amounts(all: &mut Components) {
+fn restrict_quota_keys(all: &mut Components) {
     let counted = json!({ "enum": QuotaResource::ALL.map(QuotaResource::as_str) });
     for schema in ["QuotaSpec", "QuotaSpecPatch"] {
         let Some(spec) = all.get_mut(schema) else { continue };
@@ -242,7 +253,7 @@ fn name_amounts(all: &mut Components) {
 }
 
 /// Adds the patterns for names and labels, which the Rust types leave to validation.
-fn name_drafts(all: &mut Components) {
+fn add_draft_patterns(all: &mut Components) {
     let Some(mut meta) = all.get("DraftMeta").cloned() else { return };
     let label = "[A-Za-z0-9._-]";
     meta["properties"]["labels"] = json!({
@@ -252,12 +263,14 @@ fn name_drafts(all: &mut Components) {
         "propertyNames": { "pattern": format!("^({label}{{0,63}}/)?{label}{{1,63}}$") },
         "additionalProperties": { "type": "string", "pattern": format!("^{label}{{0,63}}$") },
     });
+
     let mut unnamed = meta.clone();
     unnamed["properties"]["name"] = json!({
         "type": ["string", "null"], "format": "uuid", "description": "Chosen by the server.",
     });
     unnamed["required"] = json!([]);
     all.insert("UnnamedDraftMeta".to_owned(), unnamed);
+
     for (schema, pattern) in [
         ("DraftMeta", format!("^{LABEL}$")),
         ("OwnedDraftMeta", format!("^{LABEL}\\.{LABEL}$")),
@@ -279,22 +292,28 @@ fn patch_of(all: &mut Components, name: &str) -> Value {
     let Some(properties) = schema.get("properties").and_then(Value::as_object).cloned() else {
         return schema_ref(name);
     };
+
     let required = required_of(&schema);
     let mut changed = Map::new();
     for (field, mut property) in properties {
         let annotations = take_annotations(&mut property);
-        // A generated client would send it, and so reset the field.
-        property.as_object_mut().and_then(|keys| keys.remove("default"));
+        // A generated client would send the default, and so reset the field.
+        if let Some(keys) = property.as_object_mut() {
+            keys.remove("default");
+        }
+
         let property = match nested(&property) {
             Some(inner) => patch_of(all, &inner),
             None => with_removable_entries(property),
         };
         let mut property = if required.contains(&field) { property } else { nullable(&property) };
+
         for (key, value) in annotations {
             property[key] = value;
         }
         changed.insert(field, property);
     }
+
     schema["properties"] = Value::Object(changed);
     if let Some(fields) = schema.as_object_mut() {
         fields.remove("required");
@@ -337,6 +356,7 @@ pub(crate) fn nested(property: &Value) -> Option<String> {
         let only = others.next()?;
         others.next().is_none().then(|| only.get("$ref")?.as_str()).flatten()
     };
+
     let name = direct.or_else(inner)?;
     Some(name.rsplit('/').next().unwrap_or(name).to_owned())
 }
@@ -365,6 +385,7 @@ fn bound_integers(schema: &mut Value) {
                 };
                 fields.insert("maximum".to_owned(), maximum.into());
             }
+
             fields.values_mut().for_each(bound_integers);
         }
         _ => {}
@@ -384,13 +405,14 @@ pub(super) fn reachable_from_responses(all: &Components) -> BTreeSet<String> {
 
 fn reachable<'a>(all: &Components, from: impl Iterator<Item = &'a Content>) -> BTreeSet<String> {
     let names = from.flatten().filter_map(|(_, schema)| schema.name());
-    let mut open: Vec<String> = names.map(str::to_owned).collect();
+    let mut pending: Vec<String> = names.map(str::to_owned).collect();
+
     let mut seen = BTreeSet::new();
-    while let Some(name) = open.pop() {
+    while let Some(name) = pending.pop() {
         if let Some(schema) = all.get(&name)
             && seen.insert(name)
         {
-            references(schema, &mut open);
+            references(schema, &mut pending);
         }
     }
     seen
@@ -410,7 +432,7 @@ pub(super) fn references(schema: &Value, found: &mut Vec<String>) {
 }
 
 /// Forbids additional properties in a request schema, because the API rejects unknown fields.
-fn close(all: &mut Components, name: &str) {
+fn forbid_unknown_fields(all: &mut Components, name: &str) {
     fn walk(schema: &mut Value) {
         match schema {
             Value::Array(parts) => parts.iter_mut().for_each(walk),
@@ -425,6 +447,7 @@ fn close(all: &mut Components, name: &str) {
             _ => {}
         }
     }
+
     if let Some(schema) = all.get_mut(name) {
         walk(schema);
     }

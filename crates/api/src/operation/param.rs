@@ -169,6 +169,7 @@ impl Param {
         if let Some(length) = self.max_length {
             text["maxLength"] = length.into();
         }
+
         let mut schema = match &self.kind {
             ParamKind::Text | ParamKind::CommaSeparated => text,
             ParamKind::Duration => json!({ "type": "string", "format": "novacron-duration" }),
@@ -181,6 +182,7 @@ impl Param {
             ParamKind::Typed(schema) => schema.to_json(),
             ParamKind::Repeated => json!({ "type": "array", "items": text }),
         };
+
         if let Some(default) = self.default {
             schema["default"] = default.into();
         }

@@ -34,7 +34,8 @@ impl Params {
         Self { declared, given: Vec::new() }
     }
 
-    /// Checks flags and numbers. Other values are checked when the handler parses them.
+    /// Adds the values of a parameter. Checks flags and numbers. Other values are checked when the
+    /// handler parses them.
     pub(crate) fn add(&mut self, param: &Param, values: Vec<String>) -> ApiResult<()> {
         let name = param.name;
         if let Some((_, earlier)) = self.given.iter_mut().find(|(given, _)| *given == name) {
@@ -44,20 +45,22 @@ impl Params {
             earlier.extend(values);
             return Ok(());
         }
+
         let text = values.first().map_or("", String::as_str);
         match &param.kind {
             ParamKind::Flag if !matches!(text, "true" | "false") => {
                 return Err(bad(name, "not true or false"));
             }
             ParamKind::Integer(range) => {
-                let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
-                if !text.parse().is_ok_and(|number| is_plain && range.contains(&number)) {
+                let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+                if !text.parse().is_ok_and(|number| is_digits && range.contains(&number)) {
                     let expected = format!("from {} to {}", range.start(), range.end());
                     return Err(bad(name, &format!("not a number {expected}")));
                 }
             }
             _ => {}
         }
+
         self.given.push((name, values));
         Ok(())
     }
