@@ -44,6 +44,7 @@ fn handler_of(operation: &'static Operation) -> Option<MethodRouter<Arc<Api>>> {
     })
 }
 
+/// Serves a REST request with the resolver that it shares with GraphQL.
 async fn resolve(
     operation: &Operation,
     resolver: &Resolver,
@@ -57,7 +58,9 @@ async fn resolve(
     if operation.problems.contains(&StatusCode::NOT_ACCEPTABLE.as_u16()) {
         call.accepts(JSON)?;
     }
+
     let output = resolver.run(call, input).await?;
+
     let status = StatusCode::from_u16(resolver.status).unwrap_or_default();
     let response = match resolver.output {
         Some(_) => (status, Json(output.to_json()?)).into_response(),

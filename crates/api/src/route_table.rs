@@ -52,6 +52,7 @@ impl Row {
         visibility::authorize_create(api, caller, self, &body)?;
         alerting::prepare_draft(api, caller, self, project, &mut body)?;
         crate::autoscaling::check_queries(api, self.id, &body)?;
+
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,

@@ -37,11 +37,13 @@ use serde_json::Value;
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
 use crate::authz::{self, visibility};
+use crate::backup;
+use crate::compute::sources;
 use crate::endpoints::objects;
 use crate::identity::links;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, Target, body, commit};
-use crate::route_table::{self, Row, Verb};
+use crate::route_table::{self, Row, Verb, VerbResponse};
 use crate::state::Api;
 
 /// Executes a verb and returns its task, or the object if there is no task.
@@ -61,32 +63,34 @@ pub async fn perform(
     if (row.kind, verb.name) == (Vm::KIND, "restore") {
         authorize_restore(api, caller, target, &mut body)?;
     }
+
     let mut command = VerbCommand::read(row.kind, verb.name, &body)?;
-    if let VerbCommand::Import(ImportVerb::Start(_, inspection)) = &mut command {
-        let state = api.store.snapshot();
-        let plan = expect(&state, resource::scope_uid(&state, target.project)?, target.name)?;
-        *inspection = crate::compute::sources::inspect_plan(api, &plan).await?;
+    match &mut command {
+        // These respond with neither the object nor a task.
+        VerbCommand::ResetPassword(reset) => {
+            return links::invite(api, caller, target, reset).await;
+        }
+        VerbCommand::ExportBackupKey => return backup::keys::export(api, caller, target).await,
+        VerbCommand::PreviewPrune => return preview_prune(api, target),
+
+        // These first need I/O, the caller's permissions or randomness, which admission lacks.
+        VerbCommand::Import(ImportVerb::Start(_, inspection)) => {
+            let state = api.store.snapshot();
+            let plan = expect(&state, resource::scope_uid(&state, target.project)?, target.name)?;
+            *inspection = sources::inspect_plan(api, &plan).await?;
+        }
+        VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) => {
+            let draft = serde_json::json!({"spec": {"initial_node": node}});
+            visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
+        }
+        VerbCommand::ArchiveVolume(body) => {
+            backup::keys::generate_default(api, caller, target.project, body.key.as_str()).await?;
+        }
+        _ => {}
     }
-    if let VerbCommand::Launch(LaunchRequest { node: Some(node), .. }) = &command {
-        let draft = serde_json::json!({"spec": {"initial_node": node}});
-        visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
-    }
-    if let VerbCommand::ResetPassword(reset) = &command {
-        return links::invite(api, caller, target, reset).await;
-    }
-    if let VerbCommand::ExportBackupKey = &command {
-        return crate::backup::keys::export(api, caller, target).await;
-    }
-    if let VerbCommand::PreviewPrune = &command {
-        return preview_prune(api, target);
-    }
-    if let VerbCommand::ArchiveVolume(body) = &command {
-        crate::backup::keys::generate_default(api, caller, target.project, body.key.as_str())
-            .await?;
-    }
+
     // Tasks are project-scoped, even those for cluster-scoped objects.
-    let task_project =
-        (verb.response == route_table::VerbResponse::Task).then_some(project::DEFAULT);
+    let task_project = (verb.response == VerbResponse::Task).then_some(project::DEFAULT);
     let project = target.project.or(command.project()).or(task_project);
     let audited =
         AuditedAction { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
@@ -94,16 +98,15 @@ pub async fn perform(
         Ok((command.admit(request, target.name)?, ()))
     })
     .await?;
+
     if let VerbCommand::Rename(kind, new) = &command {
         let name = rename::new_name(*kind, target.name, new);
         let renamed = Target { project: target.project, name: &name };
         return resource::get(api, &api.store.snapshot(), row, renamed);
     }
     match (verb.response, task) {
-        (route_table::VerbResponse::Task, Some(task)) => {
-            objects::task(api, project, &task.to_string())
-        }
-        (route_table::VerbResponse::Task, None) if row.kind == Task::KIND => {
+        (VerbResponse::Task, Some(task)) => objects::task(api, project, &task.to_string()),
+        (VerbResponse::Task, None) if row.kind == Task::KIND => {
             objects::task(api, target.project, target.name)
         }
         _ => resource::get(api, &api.store.snapshot(), row, target),
@@ -120,12 +123,14 @@ fn authorize_restore(
 ) -> ApiResult<()> {
     let state = api.store.snapshot();
     let Some(granted) = authz::caller_permissions(&state, caller) else { return Ok(()) };
+
     let mut restore: RestoreRequest = body::strict(body)?;
     let name = format!("{}.{}", target.name, restore.snapshot);
     let project = resource::scope_uid(&state, target.project)?;
     let snapshot = object::get::<Snapshot>(&state, project, &name)?;
     let memory = *restore.memory.get_or_insert(snapshot.is_some_and(|found| found.spec.memory));
     *body = serde_json::json!(restore);
+
     let scope = AccessScope::Project(target.project.unwrap_or_default());
     for (verb, is_needed) in [("update", restore.hardware || memory), ("start", memory)] {
         if is_needed {
@@ -228,30 +233,32 @@ fn no_handler(kind: &str, verb: &str) -> Error {
 }
 
 impl VerbCommand {
+    /// Finds the command for a verb of a kind, and decodes its body.
     fn read(kind: &str, verb: &str, body: &Value) -> ApiResult<Self> {
-        let plain =
+        let without_body =
             |verb: fn(&mut Request<'_>, &Object<Vm>) -> novacron_model::Result<Admitted>| {
                 Ok(Self::Vm(Box::new(verb)))
             };
+
         match (kind, verb) {
             (_, "rename") => {
                 let body: RenameRequest = body::strict(body)?;
                 Ok(Self::Rename(route_table::row_of(kind).id, body.name))
             }
-            (Vm::KIND, "start") => plain(vm::start),
-            (Vm::KIND, "reset") => plain(vm::reset),
-            (Vm::KIND, "pause") => plain(vm::pause),
-            (Vm::KIND, "resume") => plain(vm::resume),
-            (Vm::KIND, "revert") => plain(vm::revert),
-            (Vm::KIND, "stop") => Self::with(body, vm::stop),
-            (Vm::KIND, "restart") => Self::with(body, vm::restart),
-            (Vm::KIND, "restore") => Self::with(body, vm::restore),
-            (Vm::KIND, "clone") => Self::with(body, vm::clone),
-            (Vm::KIND, "migrate") => Self::with(body, vm::migrate),
-            (Vm::KIND, "attach") => Self::with(body, vm::attach),
-            (Vm::KIND, "add-disk") => Self::with(body, vm::add_disk),
+            (Vm::KIND, "start") => without_body(vm::start),
+            (Vm::KIND, "reset") => without_body(vm::reset),
+            (Vm::KIND, "pause") => without_body(vm::pause),
+            (Vm::KIND, "resume") => without_body(vm::resume),
+            (Vm::KIND, "revert") => without_body(vm::revert),
+            (Vm::KIND, "stop") => Self::on_vm(body, vm::stop),
+            (Vm::KIND, "restart") => Self::on_vm(body, vm::restart),
+            (Vm::KIND, "restore") => Self::on_vm(body, vm::restore),
+            (Vm::KIND, "clone") => Self::on_vm(body, vm::clone),
+            (Vm::KIND, "migrate") => Self::on_vm(body, vm::migrate),
+            (Vm::KIND, "attach") => Self::on_vm(body, vm::attach),
+            (Vm::KIND, "add-disk") => Self::on_vm(body, vm::add_disk),
             (novacron_model::Template::KIND, "launch") => Ok(Self::Launch(body::strict(body)?)),
-            (Vm::KIND, "detach") => Self::with(body, vm::detach),
+            (Vm::KIND, "detach") => Self::on_vm(body, vm::detach),
             (Node::KIND | Bmc::KIND, _) => Self::read_for_host(kind, verb, body),
             (Member::KIND, "promote") => Ok(Self::Member(member::promote)),
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
@@ -314,7 +321,7 @@ impl VerbCommand {
         }
     }
 
-    fn with<T: DeserializeOwned + Send + Sync + 'static>(
+    fn on_vm<T: DeserializeOwned + Send + Sync + 'static>(
         body: &Value,
         verb: fn(&mut Request<'_>, &Object<Vm>, &T) -> novacron_model::Result<Admitted>,
     ) -> ApiResult<Self> {
@@ -351,8 +358,11 @@ impl VerbCommand {
         }
     }
 
+    /// Calls the verb's admission function on the named object.
     fn admit(&self, request: &mut Request<'_>, name: &str) -> ApiResult<Admitted> {
-        let (state, scope) = (request.state, request.project.map(|project| project.meta.uid));
+        let state = request.state;
+        let scope = request.project.map(|project| project.meta.uid);
+
         match self {
             Self::Vm(verb) => {
                 let vm = object::expect::<Vm>(request.state, scope, name)?;

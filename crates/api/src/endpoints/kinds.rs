@@ -57,6 +57,7 @@ fn list(row: Row) -> Operation {
     let label = "Only objects with the label `KEY=VALUE`. If repeated, all labels must match.";
     let orders = &["name", "-name", "created", "-created"];
     let summary = format!("Lists {}.", row.plural.replace('-', " "));
+
     let list = operation(&row, Method::GET, "", "read")
         .doc(row.plural, id("list", row.plural), &summary)
         .params(Param::paging())
@@ -69,6 +70,7 @@ fn list(row: Row) -> Operation {
         .json_response(200, "One page.", page)
         .served_by(move |call| objects::list(row, call))
         .authorizes_field(camel(row.plural));
+
     if row.kind == Task::KIND { list.authorizes_field("progress") } else { list }
 }
 
@@ -93,6 +95,7 @@ fn create(row: Row) -> Operation {
         let object = Schema::derived(&name);
         create = create.param(dry_run()).json_response(200, "With `dry_run`: the object.", object);
     }
+
     let key = "Repeating a request with the same key within 24 hours returns the first response.";
     let created = "Created. `Novacron-Task` names the creation task, if there is one.";
     create
@@ -111,6 +114,7 @@ fn patch(row: Row) -> Operation {
     let body = Schema::derived(patch_name(&name));
     let updated =
         "The updated object. `Novacron-Task` names the task that applies it, if there is one.";
+
     operation(&row, Method::PATCH, "/{name}", "update")
         .doc(row.plural, id("patch", row.kind), &format!("Updates {}.", with_article(&row)))
         .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
@@ -138,6 +142,7 @@ fn delete(row: Row) -> Operation {
     let name = object_name(row.kind);
     let preview = "Change nothing; list the objects that would be deleted and kept, and why the \
         deletion would be refused.";
+
     operation(&row, Method::DELETE, "/{name}", "delete")
         .doc(row.plural, id("delete", row.kind), &format!("Deletes {}.", with_article(&row)))
         .param(if_match())
@@ -162,6 +167,7 @@ fn verb(row: Row, verb: &'static Verb) -> Operation {
         .json_response(status.as_u16(), description, result)
         .served_by(move |call, body| objects::verb(row, verb, call, body))
         .authorizes_field(camel(&format!("{}{name}", verb.name)));
+
     if let Some(body) = verb.body {
         let schema = Schema::Component((body.name)(), body.schemas);
         action = action.body(body.required, vec![(JSON, schema)]);

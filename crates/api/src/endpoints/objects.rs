@@ -28,6 +28,7 @@ pub async fn list(row: Row, call: RequestContext) -> ApiResult<Response> {
     if call.params.flag("watch") {
         return watch(row, call, query.labels).await;
     }
+
     call.accepts("application/json")?;
     let page = lists::page(&call.api, &call.caller, &row, call.project(), &query)?;
     Ok(Json(page).into_response())
@@ -49,10 +50,12 @@ async fn watch(
     labels: Vec<(String, String)>,
 ) -> ApiResult<Response> {
     call.accepts("text/event-stream")?;
+
     let from = resume(&call)?;
     let project = call.project.clone();
     let live = row.kind == Task::KIND;
     let wanted = FeedSpec { rows: vec![row], project, labels, from, live, ..FeedSpec::default() };
+
     let feed = Feed::open(&call.api, &call.caller, wanted).await?;
     Ok(sse::respond(call.api, call.caller, feed, Form::Plain, call.project))
 }
@@ -84,9 +87,11 @@ pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<
         let preview = row.preview_create(&call.api, &call.caller, call.project(), body).await?;
         return Ok(Json(&preview.json).into_response());
     }
+
     let claim = call.claim(&body)?;
-    let (api, caller) = (&call.api, &call.caller);
+    let RequestContext { api, caller, .. } = &call;
     let created = row.create(api, caller, call.project(), body, claim).await?;
+
     let location = format!("{}/{}", call.path, created.rendered.meta.name);
     let mut response = written(StatusCode::CREATED, &created);
     if let Ok(location) = HeaderValue::from_str(&location) {
@@ -97,12 +102,15 @@ pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<
 
 pub async fn patch(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
     let dry_run = call.params.flag("dry_run");
-    let (patch, if_match) = (body.required()?, call.if_match());
-    let (api, caller) = (&call.api, &call.caller);
+    let patch = body.required()?;
+    let if_match = call.if_match();
+    let RequestContext { api, caller, .. } = &call;
+
     if dry_run {
         let preview = row.preview_patch(api, caller, call.target(), &patch, &if_match)?;
         return Ok(object(StatusCode::OK, &preview));
     }
+
     let patched = row.patch(api, caller, call.target(), &patch, &if_match).await?;
     Ok(written(StatusCode::OK, &patched))
 }
@@ -112,11 +120,13 @@ pub async fn delete(row: Row, call: RequestContext) -> ApiResult<Response> {
     let options =
         DeleteOptions { force: params.flag("force"), unprotect: params.flag("unprotect") };
     let if_match = call.if_match();
+
     if params.flag("dry_run") {
         let preview = row.preview_delete(&call.api, &call.caller, call.target(), options)?;
         return Ok(Json(preview).into_response());
     }
-    let (api, caller) = (&call.api, &call.caller);
+
+    let RequestContext { api, caller, .. } = &call;
     match row.delete(api, caller, call.target(), options, &if_match).await? {
         Deleted::Gone => Ok(StatusCode::NO_CONTENT.into_response()),
         Deleted::Task(uid) => {
@@ -136,8 +146,10 @@ pub async fn verb(
         Some(wanted) if wanted.required => body.required()?,
         _ => body.or_empty(),
     };
-    let (api, caller) = (&call.api, &call.caller);
+
+    let RequestContext { api, caller, .. } = &call;
     let rendered = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
+
     let (status, ..) = verb_response(&row, verb);
     let response = object(status, &rendered);
     let is_secret = matches!(verb.response, VerbResponse::Link | VerbResponse::BackupKey);

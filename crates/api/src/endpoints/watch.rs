@@ -44,6 +44,7 @@ async fn watch(call: RequestContext) -> ApiResult<Response> {
     let state = call.api.store.snapshot();
     authz::require_project_visible(&state, &call.caller, &project)?;
     resource::project_uid(&state, &project)?;
+
     let (rows, events) = kinds(params.list("kinds"))?;
     let from = objects::resume(&call)?;
     let wanted = FeedSpec {
@@ -58,6 +59,7 @@ async fn watch(call: RequestContext) -> ApiResult<Response> {
         }),
         ..FeedSpec::default()
     };
+
     let feed = Feed::open(&call.api, &call.caller, wanted).await?;
     Ok(sse::respond(call.api, call.caller, feed, Form::Named, Some(project)))
 }
@@ -66,10 +68,12 @@ async fn watch(call: RequestContext) -> ApiResult<Response> {
 fn kinds(names: Option<&[String]>) -> ApiResult<(Vec<Row>, bool)> {
     let all = route_table::rows();
     let Some(names) = names else { return Ok((all.to_vec(), true)) };
-    let (mut rows, mut events) = (Vec::<Row>::new(), false);
+
+    let mut rows = Vec::<Row>::new();
+    let mut has_events = false;
     for name in names {
         if name == EVENTS {
-            events = true;
+            has_events = true;
             continue;
         }
         let row = all.iter().find(|row| row.plural == name);
@@ -78,5 +82,5 @@ fn kinds(names: Option<&[String]>) -> ApiResult<(Vec<Row>, bool)> {
             rows.push(*row);
         }
     }
-    Ok((rows, events))
+    Ok((rows, has_events))
 }

@@ -32,6 +32,7 @@ pub async fn admitted<T: Send>(
         last_value = Some(value);
         Ok(admitted)
     };
+
     let task = commit(api, caller, audited, project, &mut keep_value).await?;
     Ok((last_value.ok_or_else(missing_result_error)?, task))
 }
@@ -57,6 +58,7 @@ async fn commit(
         if txn.is_empty() {
             return Ok(task);
         }
+
         match api.store.commit(txn).await {
             Ok(_) => return Ok(task),
             Err(CommitError::Precondition { .. }) if attempt < ATTEMPTS => attempt += 1,
@@ -65,7 +67,7 @@ async fn commit(
     }
 }
 
-/// Decides without committing.
+/// Runs admission on a fresh snapshot, and completes its transaction without committing it.
 pub(super) fn run_admission(
     api: &Api,
     caller: &Caller,
@@ -81,6 +83,7 @@ pub(super) fn run_admission(
             Some(object::expect(&state, None, name)?)
         }
     };
+
     let seal =
         |secret: &Secret| entropy::seal(&data_key::current(&state, keys::ring(api)?)?, secret);
     let now = entropy::now();
@@ -96,14 +99,18 @@ pub(super) fn run_admission(
         published: novacron_control::storage::catalogue::Published::default(),
     };
     let mut admitted = admit(&mut request)?;
+
     // A worker has no replica and therefore neither quota counters nor all references.
-    if api.config.upstream.is_none() {
+    let has_replica = api.config.upstream.is_none();
+    if has_replica {
         admission::finalize(&state, &mut admitted.txn, now)?;
         data_key::require_current_key(&state, &mut admitted.txn);
     }
+
     audit::record(api, caller, audited, &request, &mut admitted)?;
-    // A worker may not write this section.
-    if let Some(context) = novacron_trace::current().filter(|_| api.config.upstream.is_none()) {
+
+    // A worker may not write the section that holds a task's trace.
+    if has_replica && let Some(context) = novacron_trace::current() {
         novacron_store::trace::attach(&mut admitted.txn, &state, &context.to_string())?;
     }
     Ok(admitted)

@@ -25,6 +25,7 @@ pub fn preview<K: Resource>(
     let mut rendered = None;
     commit::run_admission(api, caller, audited, target.project, &mut |request| {
         let admitted = admit(request)?;
+
         let scope = request.project.map(|project| project.meta.uid);
         let object_key = key::object::<K>(scope, target.name);
         let written = admitted.txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
@@ -33,6 +34,7 @@ pub fn preview<K: Resource>(
                 .map_err(|error| novacron_model::Error::internal(error.to_string()))?,
             None => novacron_store::object::expect(request.state, scope, target.name)?,
         };
+
         if let Some(vm) = (&mut object as &mut dyn Any).downcast_mut::<Object<Vm>>()
             && request.state.get(&object_key).is_none()
             && !vm.spec.driver.is_remote()
@@ -40,8 +42,10 @@ pub fn preview<K: Resource>(
             let after = request.state.after(&admitted.txn).map_err(|error| commit_error(&error))?;
             vm.status.placement = Some(scheduler::predict_placement(&after, vm)?);
         }
+
         rendered = Some(typed::render(api, request.state, object)?);
         Ok(admitted)
     })?;
+
     Ok(rendered.ok_or_else(commit::missing_result_error)?)
 }

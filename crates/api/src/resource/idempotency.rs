@@ -57,6 +57,7 @@ pub fn earlier(state: &Snapshot, claim: &Claim, now: Time) -> ApiResult<Option<E
     if earlier.time.plus(LIFETIME) <= now {
         return Ok(None);
     }
+
     if earlier.request != claim.request {
         let error = Error::invalid("Idempotency-Key", "the key was used for another request");
         return Err(error.hint("use a fresh key for each creation").into());
@@ -76,25 +77,29 @@ pub fn record(claim: &Claim, object_key: &str, admitted: &Admitted, now: Time) -
 /// Adds the record, and the deletion of expired ones, to the creation's transaction.
 pub fn remember(state: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> ApiResult<()> {
     let key = Key::new(&claim.key);
+
+    // Of two concurrent requests with one key, only one may commit.
     txn.preconditions.push(match state.get(&claim.key) {
         None => Precondition::Absent(key.clone()),
         Some(old) => Precondition::At(key.clone(), old.revision),
     });
     let value = to_raw_value(record).map_err(|error| Error::internal(error.to_string()))?;
+
     let neighbours = state.scan(PREFIX, &claim.key).chain(state.scan(PREFIX, PREFIX)).take(SWEEP);
     let old =
-        neighbours.filter(|neighbour| neighbour.key != key && outdated(neighbour, record.time));
+        neighbours.filter(|neighbour| neighbour.key != key && is_expired(neighbour, record.time));
     // The precondition protects a record that is reused concurrently.
     let old: BTreeMap<_, _> = old.map(|old| (old.key.clone(), old.revision)).collect();
     for (key, revision) in old {
         txn.preconditions.push(Precondition::At(key.clone(), revision));
         txn.deletes.push(key);
     }
+
     txn.puts.push(Put { key, value, index: Vec::new() });
     Ok(())
 }
 
-fn outdated(record: &Record, now: Time) -> bool {
+fn is_expired(record: &Record, now: Time) -> bool {
     let earlier: Option<Earlier> = serde_json::from_str(record.value.get()).ok();
     earlier.is_some_and(|earlier| earlier.time.plus(LIFETIME) <= now)
 }

@@ -53,6 +53,10 @@ impl Sort {
             ApiError::malformed(error.hint("write name, -name, created or -created"))
         })
     }
+
+    fn is_descending(self) -> bool {
+        matches!(self, Self::NameDown | Self::CreatedDown)
+    }
 }
 
 /// `KEY=VALUE`.
@@ -106,26 +110,37 @@ pub fn page(
 ) -> ApiResult<Page> {
     let state = api.store.snapshot();
     let visibility = Visibility::of(&state, caller);
-    let sees = |spec_record: &Record| {
+    let is_visible = |spec_record: &Record| {
         let name = spec_record.key.as_str().rsplit('/').next().unwrap_or_default();
         visibility.as_ref().is_none_or(|visibility| {
             visibility.can_see(&state, row.kind, name, spec_record.value.get())
         })
     };
+
     let scope = super::scope_uid(&state, project)?;
     let list = fingerprint(row, scope, query);
-    let position = query.page_token.as_deref().map(|text| decode(text, &list)).transpose()?;
+    let position =
+        query.page_token.as_deref().map(|text| decode_page_token(text, &list)).transpose()?;
     let limit = if query.limit == 0 { LIMIT } else { query.limit.min(LIMIT_MAX) };
     let prefix = row.ops.prefix(scope);
     let after = position.map(|position| position.after);
-    let mut entries = match by_name(row, query.sort) {
-        Some(false) => in_name_order(&state, &prefix, query, &sees, after.as_ref(), limit + 1),
-        _ => in_other_order(&state, row, &prefix, query, &sees, after.as_ref(), limit + 1),
+
+    // One extra entry shows whether another page follows.
+    let mut entries = if sorts_by_name(row, query.sort) && !query.sort.is_descending() {
+        in_name_order(&state, &prefix, query, &is_visible, after.as_ref(), limit + 1)
+    } else {
+        in_other_order(&state, row, &prefix, query, &is_visible, after.as_ref(), limit + 1)
     };
-    let more = entries.len() > limit;
+    let has_more = entries.len() > limit;
     entries.truncate(limit);
-    let next = more.then(|| entries.last().map(|last| encode(last, list, state.revision())));
-    let (mut items, mut unreadable) = (Vec::with_capacity(entries.len()), Vec::new());
+    let next_page_token = match entries.last() {
+        Some(entry) if has_more => Some(encode_page_token(entry, list, state.revision())),
+        _ => None,
+    };
+
+    // An object that cannot be read must not hide the rest of its page.
+    let mut items = Vec::with_capacity(entries.len());
+    let mut unreadable = Vec::new();
     for entry in &entries {
         let rendered = row.ops.show(api, &state, &state.object_records(&entry.object_key));
         match rendered.and_then(|rendered| redacted(visibility.as_ref(), row, rendered)) {
@@ -136,7 +151,8 @@ pub fn page(
             }
         }
     }
-    Ok(Page { items, next_page_token: next.flatten(), revision: state.revision(), unreadable })
+
+    Ok(Page { items, next_page_token, revision: state.revision(), unreadable })
 }
 
 /// Redacts an object for the caller.
@@ -151,14 +167,9 @@ fn redacted(
     }
 }
 
-/// `Some(descending)` if the sort order equals name order. Task names are UUIDv7 and so sort by
-/// creation time.
-fn by_name(row: &Row, sort: Sort) -> Option<bool> {
-    match (sort, row.names) {
-        (Sort::Name, _) | (Sort::Created, NameRule::Uid) => Some(false),
-        (Sort::NameDown, _) | (Sort::CreatedDown, NameRule::Uid) => Some(true),
-        _ => None,
-    }
+/// Whether the names alone give the sort order. Task names are UUIDv7 and so sort by creation time.
+fn sorts_by_name(row: &Row, sort: Sort) -> bool {
+    matches!(sort, Sort::Name | Sort::NameDown) || row.names == NameRule::Uid
 }
 
 struct Entry {
@@ -176,23 +187,27 @@ impl Entry {
 /// Sorts after every key of an object and before the next object: `$` follows `#`.
 const AFTER_SECTIONS: char = '$';
 
+/// The first `count` visible objects with the query's labels that follow `after` by name.
 fn in_name_order(
     state: &Snapshot,
     prefix: &str,
     query: &Query,
-    sees: &dyn Fn(&Record) -> bool,
+    is_visible: &dyn Fn(&Record) -> bool,
     after: Option<&(String, String)>,
     count: usize,
 ) -> Vec<Entry> {
     let start = after.map(|(_, name)| format!("{prefix}{name}{AFTER_SECTIONS}"));
     let start = start.as_deref().unwrap_or(prefix);
     let entry = |key: &str| Entry { object_key: key.to_owned(), order: String::new() };
-    let Some(((name, value), _)) = query.labels.split_first() else {
+
+    let Some((name, value)) = query.labels.first() else {
         let spec_records =
             state.scan(prefix, start).filter(|record| record.key.section().is_none());
-        let page = spec_records.filter(|record| sees(record)).take(count);
+        let page = spec_records.filter(|record| is_visible(record)).take(count);
         return page.map(|record| entry(record.key.as_str())).collect();
     };
+
+    // The first label's index gives the candidates, and their records have the other labels.
     let label = key::label_index(name);
     let keys = state.index_keys(&label, value, start);
     keys.take_while(|key| key.as_str().starts_with(prefix))
@@ -200,41 +215,44 @@ fn in_name_order(
             let spec_record = state
                 .get(key.as_str())
                 .filter(|spec_record| has_labels(spec_record, &query.labels));
-            spec_record.is_some_and(sees)
+            spec_record.is_some_and(is_visible)
         })
         .take(count)
         .map(|key| entry(key.as_str()))
         .collect()
 }
 
+/// Like [`in_name_order`], for an order that requires sorting all objects.
 fn in_other_order(
     state: &Snapshot,
     row: &Row,
     prefix: &str,
     query: &Query,
-    sees: &dyn Fn(&Record) -> bool,
+    is_visible: &dyn Fn(&Record) -> bool,
     after: Option<&(String, String)>,
     count: usize,
 ) -> Vec<Entry> {
-    let mut all = in_name_order(state, prefix, query, sees, None, usize::MAX);
-    if by_name(row, query.sort).is_none() {
+    let mut all = in_name_order(state, prefix, query, is_visible, None, usize::MAX);
+    if !sorts_by_name(row, query.sort) {
         for entry in &mut all {
             entry.order = state.get(&entry.object_key).map(created).unwrap_or_default();
         }
     }
+
     all.sort_by(|a, b| (&a.order, a.name()).cmp(&(&b.order, b.name())));
-    if matches!(query.sort, Sort::NameDown | Sort::CreatedDown) {
+    let descending = query.sort.is_descending();
+    if descending {
         all.reverse();
     }
-    let descending = matches!(query.sort, Sort::NameDown | Sort::CreatedDown);
-    let beyond = |entry: &Entry| {
+
+    let follows_last_page = |entry: &Entry| {
         after.is_none_or(|(order, name)| {
             let here = (entry.order.as_str(), entry.name());
             let last = (order.as_str(), name.as_str());
             if descending { here < last } else { here > last }
         })
     };
-    all.into_iter().filter(beyond).take(count).collect()
+    all.into_iter().filter(follows_last_page).take(count).collect()
 }
 
 /// When an object was created, as text that sorts; within a millisecond UUIDv7 keeps the order.
@@ -248,6 +266,7 @@ fn created(record: &Record) -> String {
         created: novacron_model::Time,
         uid: Uuid,
     }
+
     let spec_record: Option<SpecRecord> = serde_json::from_str(record.value.get()).ok();
     let order =
         |SpecRecord { meta }: SpecRecord| format!("{:020}{}", meta.created.0.max(0), meta.uid);
@@ -267,13 +286,13 @@ fn fingerprint(row: &Row, scope: Option<Uuid>, query: &Query) -> String {
     entropy::sha256_hex(text)[..16].to_owned()
 }
 
-fn encode(end: &Entry, list: String, revision: u64) -> String {
+fn encode_page_token(end: &Entry, list: String, revision: u64) -> String {
     let after = (end.order.clone(), end.name().to_owned());
     let position = Position { after, list, revision };
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(&position).unwrap_or_default())
 }
 
-fn decode(text: &str, list: &str) -> ApiResult<Position> {
+fn decode_page_token(text: &str, list: &str) -> ApiResult<Position> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
     let position: Option<Position> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     position.filter(|position| position.list == list).ok_or_else(|| {

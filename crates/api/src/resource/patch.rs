@@ -13,6 +13,7 @@ pub fn apply<K: Resource>(old: &Object<K>, patch: &Value) -> ApiResult<Object<K>
     let Value::Object(parts) = patch else {
         return Err(ApiError::malformed(Error::invalid("", "a patch must be a JSON object")));
     };
+
     let mut new = old.clone();
     for (name, part) in parts {
         match name.as_str() {
@@ -30,10 +31,13 @@ struct EditableMeta {
     annotations: std::collections::BTreeMap<String, String>,
 }
 
+/// Patches labels and annotations. Other fields may appear only with their current value, so that a
+/// client can send back the `meta` that it has read.
 fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
     let Value::Object(fields) = patch else {
         return Err(ApiError::malformed(Error::invalid("meta", "meta must be a JSON object")));
     };
+
     let current = to_value(old)?;
     let mut editable = json!({ "labels": old.labels, "annotations": old.annotations });
     for (name, value) in fields {
@@ -47,16 +51,19 @@ fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
             }
             None => return Err(unknown(&format!("meta.{name}"))),
         };
+
         if !(value.is_object() || value.is_null()) {
             let field = format!("meta.{name}");
             let error = Error::invalid(field.clone(), format!("{field} must be a JSON object"));
             return Err(ApiError::malformed(error));
         }
+
         merge(slot, value);
         if slot.is_null() {
             *slot = Value::Object(Map::new());
         }
     }
+
     let EditableMeta { labels, annotations } = body::strict_merged(&editable)?;
     Ok(Meta { labels, annotations, ..old.clone() })
 }
@@ -72,6 +79,7 @@ fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> ApiResult<K::Spec>
     if !patch.is_object() {
         return Err(ApiError::malformed(Error::invalid("spec", "spec must be a JSON object")));
     }
+
     let mut spec = to_value(old)?;
     merge(&mut spec, patch);
     let wrapped: Wrapped<K> = body::strict_merged(&json!({ "spec": spec }))?;
@@ -88,6 +96,7 @@ pub fn merge(target: &mut Value, patch: &Value) {
         *target = patch.clone();
         return;
     };
+
     if !target.is_object() || mask::is_sealed(target) {
         *target = Value::Object(Map::new());
     }

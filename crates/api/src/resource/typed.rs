@@ -60,7 +60,7 @@ impl<K: Resource> Operations for Typed<K> {
         idempotency: Option<Claim>,
     ) -> ApiResult<Written> {
         let name = draft_name::<K>(&mut body)?;
-        let entries = published(api, &body).await;
+        let entries = catalogue_if_named(api, &body).await;
         create_from::<K>(api, caller, project, idempotency, name, |request| {
             admit_draft::<K>(request, &body, entries.as_deref())
         })
@@ -75,7 +75,7 @@ impl<K: Resource> Operations for Typed<K> {
         mut body: Value,
     ) -> ApiResult<RenderedObject> {
         let name = draft_name::<K>(&mut body)?;
-        let entries = published(api, &body).await;
+        let entries = catalogue_if_named(api, &body).await;
         dry_run::preview::<K>(api, caller, "create", Target { project, name: &name }, |request| {
             admit_draft::<K>(request, &body, entries.as_deref())
         })
@@ -106,6 +106,7 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<Written> {
         self.check_name(target.name)?;
+
         let audited = AuditedAction::on::<K>("update", target.name);
         let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
@@ -114,6 +115,7 @@ impl<K: Resource> Operations for Typed<K> {
             Ok((K::update(request, &old, new)?, ()))
         })
         .await?;
+
         let state = api.store.snapshot();
         let scope = super::scope_uid(&state, target.project)?;
         let rendered = render(api, &state, object::expect::<K>(&state, scope, target.name)?)?;
@@ -129,6 +131,7 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<Deleted> {
         self.check_name(target.name)?;
+
         let audited = AuditedAction::on::<K>("delete", target.name);
         let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
@@ -150,6 +153,7 @@ impl<K: Resource> Operations for Typed<K> {
         let state = api.store.snapshot();
         let scope = super::scope_uid(&state, target.project)?;
         let object = object::expect::<K>(&state, scope, target.name)?;
+
         let audited = AuditedAction::on::<K>("delete", target.name);
         let admission =
             commit::run_admission(api, caller, audited, target.project, &mut |request| {
@@ -157,6 +161,7 @@ impl<K: Resource> Operations for Typed<K> {
                 Ok(K::delete(request, &old, options)?)
             });
         let refusal = admission.err().map(|refused| refused.error);
+
         let mut preview = K::preview_delete(&state, &object);
         preview.warnings.extend(reference::describe_effects(&state, &object));
         Ok(DeletePreview { refusal, ..preview })
@@ -185,7 +190,7 @@ fn admit_draft<K: Resource>(
 
 /// The catalogue, if the body names one of its entries. If it cannot be read, the importing node
 /// reports the error.
-async fn published(api: &Api, body: &Value) -> Option<Vec<CatalogueEntry>> {
+async fn catalogue_if_named(api: &Api, body: &Value) -> Option<Vec<CatalogueEntry>> {
     let spec = &body["spec"];
     let disks = spec["disks"].as_array().into_iter().flatten().map(|disk| &disk["image"]);
     let mut names = disks.chain([&spec["image"]]).filter_map(Value::as_str);
@@ -211,6 +216,8 @@ pub async fn create_from<K: Resource>(
         {
             return Ok((commit::nothing(), Some(earlier)));
         }
+
+        // The key is recorded in the same transaction, so a retry cannot create a second object.
         let mut admitted = admit(request)?;
         if let Some(claim) = &idempotency {
             let scope = request.project.map(|project| project.meta.uid);
@@ -221,6 +228,7 @@ pub async fn create_from<K: Resource>(
         Ok((admitted, None))
     })
     .await?;
+
     let state = api.store.snapshot();
     let (object_key, task) = match earlier {
         Some(earlier) => (earlier.object_key, earlier.task),
@@ -236,6 +244,7 @@ fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>
     Ok(object::expect::<K>(request.state, scope, name)?)
 }
 
+/// Serializes an object for a response, with its derived fields and with its secrets masked.
 pub(super) fn render<K: Resource>(
     api: &Api,
     state: &Snapshot,
@@ -252,6 +261,7 @@ pub(super) fn render<K: Resource>(
     {
         provider.status.redirect_uri = providers::redirect_uri(api, provider.name());
     }
+
     let json = super::to_json(&object)?;
     let mut rendered = RenderedObject { meta: object.meta, json };
     if mask::may_hold_sealed(rendered.json.get()) {

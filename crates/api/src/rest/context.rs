@@ -52,11 +52,16 @@ impl RequestContext {
             let range = range.split(';').next().unwrap_or_default().trim();
             range == media || range == "*/*" || range.strip_suffix("/*") == Some(media_type)
         };
-        let any = lines.peek().is_none()
-            || lines.filter_map(|line| line.to_str().ok()).flat_map(|l| l.split(',')).any(matches);
-        if any {
+
+        let is_accepted = lines.peek().is_none()
+            || lines
+                .filter_map(|line| line.to_str().ok())
+                .flat_map(|line| line.split(','))
+                .any(matches);
+        if is_accepted {
             return Ok(());
         }
+
         let error = Error::invalid("Accept", format!("this is served as {media} only"));
         Err(ApiError::new(axum::http::StatusCode::NOT_ACCEPTABLE, error))
     }
@@ -69,6 +74,7 @@ impl RequestContext {
         if lines.peek().is_none() {
             return IfMatch::Any;
         }
+
         for tag in lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(',')) {
             if tag.trim() == "*" {
                 return IfMatch::Any;
@@ -109,28 +115,32 @@ impl FromRequestParts<Arc<Api>> for RequestContext {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> ApiResult<Self> {
-        let named: Result<Path<HashMap<String, String>>, PathRejection> =
+        let path_params: Result<Path<HashMap<String, String>>, PathRejection> =
             Path::from_request_parts(parts, api).await;
-        let Path(mut named) = named
+        let Path(mut path_params) = path_params
             .map_err(|_| ApiError::malformed(Error::new(Code::Invalid, "the path is not UTF-8")))?;
+
         let caller = parts.extensions.get::<Caller>().cloned();
         let caller = caller.ok_or_else(ApiError::unauthenticated)?;
+
         let params = match registry::of_request(&parts.method, &parts.extensions) {
             Some(operation) if !operation.ignores_params => {
                 Params::from_query(parts.uri.query().unwrap_or_default(), &operation.params)?
             }
             _ => Params::default(),
         };
+
         if is_consistent(parts.uri.query()) && !api.config.cluster.catch_up().await {
             let error =
                 Error::unavailable("a consistent read is not possible: the cluster has no leader");
             return Err(error.hint("omit `consistent` to read this node's replica").into());
         }
+
         Ok(Self {
             api: api.clone(),
             caller,
-            project: named.remove("project"),
-            name: named.remove("name").unwrap_or_default(),
+            project: path_params.remove("project"),
+            name: path_params.remove("name").unwrap_or_default(),
             path: parts.uri.path().to_owned(),
             headers: parts.headers.clone(),
             params,

@@ -59,6 +59,7 @@ impl FromRequest<Arc<Api>> for Payload {
         let (parts, body) = request.into_parts();
         let max = if authenticated { BYTES_MAX } else { ANONYMOUS_BYTES_MAX };
         let dropped = if authenticated { DROPPED_MAX } else { ANONYMOUS_BYTES_MAX };
+
         let bytes = match tokio::time::timeout(TIME_MAX, read(body, max, dropped)).await {
             Ok(Ok(Some(bytes))) => bytes,
             Ok(Ok(None)) => return Err(too_large(max)),
@@ -74,6 +75,7 @@ impl FromRequest<Arc<Api>> for Payload {
         if bytes.is_empty() {
             return Ok(Self(None));
         }
+
         check_type(&parts.headers)?;
         let malformed = |message: String| ApiError::malformed(Error::new(Code::Invalid, message));
         let text = text::decode(&bytes).map_err(|error| malformed(format!("the body {error}")))?;
@@ -88,7 +90,8 @@ impl FromRequest<Arc<Api>> for Payload {
 
 /// Reads at most `max` bytes. For a larger body, discards up to `dropped` more and returns `None`.
 async fn read(mut body: Body, max: usize, dropped: usize) -> Result<Option<Bytes>, axum::Error> {
-    let (mut bytes, mut size) = (BytesMut::new(), 0);
+    let mut bytes = BytesMut::new();
+    let mut size = 0;
     while size <= max + dropped
         && let Some(frame) = body.frame().await
     {
@@ -113,6 +116,7 @@ fn check_type(headers: &HeaderMap) -> ApiResult<()> {
     if known.iter().any(|supported| media.eq_ignore_ascii_case(supported)) {
         return Ok(());
     }
+
     let error = Error::invalid("Content-Type", "the body must be JSON");
     let error = error.hint("send Content-Type: application/json");
     Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error))
