@@ -101,6 +101,7 @@ impl ApiConfig {
         keys: Option<Arc<dyn Keys>>,
     ) -> Self {
         let node = node.into();
+
         Self {
             listen: Vec::new(),
             data_dir: data_dir.into(),

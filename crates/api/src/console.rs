@@ -35,17 +35,23 @@ pub async fn serve(State(api): State<Arc<Api>>, request: Request<Body>) -> Respo
         response.headers_mut().insert(header::ALLOW, allow);
         return response;
     }
+
     let path = request.uri().path().trim_start_matches('/');
     let path = if path.is_empty() { INDEX } else { path };
-    if let Some(response) = file(files, path, request.headers()).filter(|_| path != INDEX) {
+    if path != INDEX
+        && let Some(response) = file(files, path, request.headers())
+    {
         return response;
     }
-    let navigation = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    if path == INDEX || navigation.is_some_and(|accept| accept.contains("text/html")) {
+
+    // A browser that navigates to a view asks for HTML. A missing script or image gets a 404.
+    let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if path == INDEX || accept.is_some_and(|accept| accept.contains("text/html")) {
         return index(files, names::base_path(&api.config)).unwrap_or_else(|| {
             ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], NOT_BUILT).into_response()
         });
     }
+
     let error = Error::new(Code::NotFound, "there is nothing at this path");
     ApiError::from(error.hint("the API is at /v1")).into_response()
 }
@@ -58,9 +64,12 @@ fn index(files: ConsoleFiles, base_path: &str) -> Option<Response> {
     Some((headers, page).into_response())
 }
 
+/// Responds with a static file, compressed if the client accepts that; `None` if there is no such
+/// file.
 fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response> {
     let find = |path: &str| files.iter().find(|(name, _)| *name == path).map(|(_, data)| *data);
     let plain = find(path)?;
+
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
     let accepts = |name: &str| {
         let mut names = accepted.unwrap_or_default().split(',');
@@ -69,7 +78,8 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
     let encoded = ENCODINGS
         .into_iter()
         .filter(|(name, _)| accepts(name))
-        .find_map(|(name, end)| Some((name, find(&format!("{path}{end}"))?)));
+        .find_map(|(name, extension)| Some((name, find(&format!("{path}{extension}"))?)));
+
     let cache =
         if path.starts_with(HASHED) { "public, max-age=31536000, immutable" } else { "no-cache" };
     let etag = format!("\"{}\"", crate::entropy::sha256_hex(plain)[..32].to_owned());
@@ -79,9 +89,11 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
         .header(header::CACHE_CONTROL, cache)
         .header(header::VARY, "Accept-Encoding")
         .header(header::ETAG, &etag);
+
     if headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == etag.as_bytes()) {
         return builder.status(StatusCode::NOT_MODIFIED).body(Body::empty()).ok();
     }
+
     let data = match encoded {
         None => plain,
         Some((name, file)) => {

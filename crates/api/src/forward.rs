@@ -53,6 +53,7 @@ pub enum Owner {
     Node,
 }
 
+/// Serves a request here, or proxies it to the node that has its object.
 pub async fn forward(
     State(api): State<Arc<Api>>,
     params: Result<RawPathParams, RawPathParamsRejection>,
@@ -67,6 +68,7 @@ pub async fn forward(
         }
         _ => None,
     };
+
     match node.filter(|node| !api.config.nodes.serves(node)) {
         None => next.run(request).await,
         Some(node) => proxy_request(&api, &node, request).await.unwrap_or_else(|error| {
@@ -82,6 +84,7 @@ async fn owning_node(api: &Api, owner: Owner, target: Target<'_>) -> Option<Stri
     let project = target.project.unwrap_or_default();
     let name = target.name;
     let state = api.store.snapshot();
+
     match owner {
         Owner::Vm => {
             let vm = find::<Vm>(&state, project, name).filter(|vm| !vm.spec.driver.is_remote())?;
@@ -128,6 +131,7 @@ async fn wait_for_image_node(store: &dyn Store, project: &str, name: &str) -> Op
         if let Some(location) = image.status.location {
             return Some(Name::to_string(&location.node));
         }
+
         let selection = novacron_store::Selection::Prefix("image/".to_owned());
         // Read the image again whatever the watch returns.
         let _ = store.watch(selection, state.revision()).next().await?;
@@ -137,6 +141,9 @@ async fn wait_for_image_node(store: &dyn Store, project: &str, name: &str) -> Op
 async fn proxy_request(api: &Arc<Api>, node: &str, mut request: Request) -> Result<Response> {
     let caller = request.extensions().get::<Caller>().cloned();
     let stream = api.config.nodes.connect(node).await?;
+
+    // The other node trusts the caller header, so a client's own must not pass. That node may be a
+    // worker, which must not receive the client's credentials.
     let headers = request.headers_mut();
     headers.remove(CALLER);
     headers.remove(header::AUTHORIZATION);
@@ -145,6 +152,7 @@ async fn proxy_request(api: &Arc<Api>, node: &str, mut request: Request) -> Resu
     if let Some(caller) = &caller {
         headers.insert(CALLER, caller_header(caller)?);
     }
+
     exchange(api, stream, request, caller).await
 }
 
@@ -161,14 +169,17 @@ pub async fn exchange(
         *request.uri_mut() = uri;
     }
     let unauthorized = until_unauthorized(api.clone(), caller).boxed();
+
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failed(&error))?;
     // The connection ends with the request, which also reports its errors.
     tokio::spawn(connection.with_upgrades());
+
     let upgrade = request.headers().contains_key(header::UPGRADE);
     let client = upgrade.then(|| hyper::upgrade::on(&mut request));
     let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+
     if response.status() == StatusCode::SWITCHING_PROTOCOLS
         && let Some(client) = client
     {
@@ -176,9 +187,11 @@ pub async fn exchange(
         tokio::spawn(relay_upgraded(api.closing.clone(), unauthorized, client, upstream));
         return Ok(response.map(Body::new));
     }
-    let until =
-        |body| Body::from_stream(Body::new(body).into_data_stream().take_until(unauthorized));
-    Ok(response.map(until))
+
+    Ok(response.map(|body| {
+        let chunks = Body::new(body).into_data_stream();
+        Body::from_stream(chunks.take_until(unauthorized))
+    }))
 }
 
 /// Returns when the caller is no longer authorized to receive the response.
@@ -201,7 +214,8 @@ async fn relay_upgraded(
 ) {
     let relay = async {
         let (client, upstream) = tokio::try_join!(client, upstream)?;
-        let (mut client, mut upstream) = (TokioIo::new(client), TokioIo::new(upstream));
+        let mut client = TokioIo::new(client);
+        let mut upstream = TokioIo::new(upstream);
         tokio::select! {
             // Each side observes the close itself.
             _ = tokio::io::copy_bidirectional(&mut client, &mut upstream) => {}
@@ -209,6 +223,7 @@ async fn relay_upgraded(
         }
         Ok::<_, hyper::Error>(())
     };
+
     if let Some(Err(error)) = closing.run_until_cancelled(relay).await {
         tracing::debug!(%error, "failed to open a stream to another node");
     }

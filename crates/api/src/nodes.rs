@@ -32,15 +32,19 @@ pub async fn get_from_node(
     let failed = |error: &dyn std::fmt::Display| {
         Error::unavailable(format!("node \"{node}\" does not respond: {error}"))
     };
+
     let stream = TokioIo::new(nodes.connect(node).await?);
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(|it| failed(&it))?;
+    let (mut sender, connection) =
+        http1::handshake(stream).await.map_err(|error| failed(&error))?;
     // The connection ends with the request, which also reports its errors.
     tokio::spawn(connection);
+
     let request = Request::get(path)
         .header(header::HOST, "node")
         .header(CALLER, caller_header(&Caller::of_node(local_node))?)
         .body(Body::empty());
     let request = request.map_err(|error| Error::internal(error.to_string()))?;
+
     let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
     if !response.status().is_success() {
         return Err(failed(&response.status()));

@@ -33,23 +33,16 @@ enum Destination {
     LocalIfAuthorized,
 }
 
+/// On a worker, passes a request upstream unless this node can serve it.
 pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let Some(upstream) = api.config.upstream.clone() else { return next.run(request).await };
+
     match destination(&api, &request) {
         Err(api_error) => return api_error.into_response(),
         Ok(Destination::Local) => {}
         Ok(Destination::Upstream) => return relay_upstream(&api, &*upstream, request).await,
         Ok(Destination::LocalIfAuthorized) => {
-            let mut check = Request::new(Body::empty());
-            // This node's metrics cover all tenants, so they need the permission to read nodes.
-            let metrics = request.uri().path() == "/metrics";
-            let check_path = if metrics { "/v1/nodes?limit=1" } else { "/v1/session" };
-            *check.uri_mut() = axum::http::Uri::from_static(check_path);
-            for name in [header::HOST, header::AUTHORIZATION, header::COOKIE] {
-                if let Some(value) = request.headers().get(&name) {
-                    check.headers_mut().insert(name, value.clone());
-                }
-            }
+            let check = authorization_request(&request);
             let response = relay_upstream(&api, &*upstream, check).await;
             if !response.status().is_success() {
                 return response;
@@ -57,13 +50,34 @@ pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next
             request.extensions_mut().insert(RelayedCaller);
         }
     }
+
     next.run(request).await
 }
 
+/// A request with the same credentials, which succeeds upstream only if the caller may make
+/// `request`.
+fn authorization_request(request: &Request) -> Request {
+    // This node's metrics cover all tenants, so they need the permission to read nodes.
+    let is_metrics = request.uri().path() == "/metrics";
+    let path = if is_metrics { "/v1/nodes?limit=1" } else { "/v1/session" };
+
+    let mut check = Request::new(Body::empty());
+    *check.uri_mut() = axum::http::Uri::from_static(path);
+    for name in [header::HOST, header::AUTHORIZATION, header::COOKIE] {
+        if let Some(value) = request.headers().get(&name) {
+            check.headers_mut().insert(name, value.clone());
+        }
+    }
+    check
+}
+
+/// Decides where a worker's request is served. Without a token, a local caller may only read, or
+/// stop and start this node's guests.
 fn destination(api: &Api, request: &Request) -> ApiResult<Destination> {
     let path = request.uri().path();
     let about_this_node = matches!(path, "/v1/system" | "/metrics");
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
+
     match request.extensions().get::<Peer>() {
         _ if !guard::is_api_path(path) => Ok(Destination::Local),
         Some(Peer::Tcp { local, .. }) => {
@@ -79,6 +93,7 @@ fn destination(api: &Api, request: &Request) -> ApiResult<Destination> {
             if reading || is_own_node_command(&api.config.node, path) {
                 return Ok(Destination::Local);
             }
+
             let message =
                 format!("node \"{}\" is a worker and has no user database", api.config.node);
             let error = Error::new(Code::Denied, message);
@@ -97,11 +112,14 @@ fn is_own_node_command(node: &str, path: &str) -> bool {
 }
 
 async fn relay_upstream(api: &Arc<Api>, upstream: &dyn Upstream, mut request: Request) -> Response {
-    let address = address_of(&request).and_then(|it| HeaderValue::from_str(&it.to_string()).ok());
+    // Rate limits and lockouts use this header, so a client must not choose its value.
+    let address =
+        address_of(&request).and_then(|address| HeaderValue::from_str(&address.to_string()).ok());
     request.headers_mut().remove(ADDRESS);
     if let Some(address) = address {
         request.headers_mut().insert(ADDRESS, address);
     }
+
     let relayed = async {
         let stream = upstream.connect().await?;
         exchange(api, stream, request, None).await

@@ -106,6 +106,7 @@ pub async fn serve(
     agents: Arc<dyn Agents>,
 ) -> Result<ServerHandle> {
     metrics::install();
+
     let mut listeners = Vec::new();
     for address in &config.listen {
         listeners.push(bind(*address).await?);
@@ -114,11 +115,14 @@ pub async fn serve(
         listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect();
     let (socket_path, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
     let tls = tls::setup(&config, &addresses)?;
-    let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
+
+    let closing = CancellationToken::new();
+    let connections = TaskTracker::new();
     let fingerprint = tls.authority.as_ref().map(|authority| authority.borrow().fingerprint());
     let base_url = names::base_url(&config, &addresses);
-    let grouped = config.group.is_some();
+    let has_group = config.group.is_some();
     let history = config.history.clone().unwrap_or_else(|| Arc::new(Streams(store.clone())));
+
     let api = Arc::new(Api {
         store,
         agents,
@@ -129,22 +133,24 @@ pub async fn serve(
         denials: Denials::default(),
         io_history: novacron_analytics::tiering::HistoryCache::default(),
         history,
-        authority: tls.authority,
+        authority: tls.authority.clone(),
         base_url: base_url.clone(),
         names: names::of_this_machine(&config),
         closing: closing.clone(),
         config,
     });
+
     let serving = connection::Serving {
         router: router(api),
         closing: closing.clone(),
         connections: connections.clone(),
     };
-    connections.spawn(serving.clone().unix(socket, grouped));
+    connections.spawn(serving.clone().unix(socket, has_group));
     for (listener, address) in listeners.into_iter().zip(&addresses) {
-        let acceptor = tls.acceptor.clone().filter(|_| !address.ip().is_loopback());
+        let acceptor = tls.acceptor_for(*address);
         connections.spawn(serving.clone().tcp(listener, acceptor));
     }
+
     let upkeep = tokio::spawn(metrics::upkeep());
     Ok(ServerHandle {
         addresses,
@@ -167,9 +173,13 @@ async fn bind(address: SocketAddr) -> Result<TcpListener> {
     })
 }
 
+/// All routes behind their middleware.
 fn router(api: Arc<Api>) -> Router {
     let base = names::base_path(&api.config).to_owned();
     let routes = rest::routes().fallback(console::serve);
+
+    // A request passes the layers from last to first, so it is authenticated and authorized before
+    // it is forwarded.
     let guarded = routes
         .layer(middleware::from_fn_with_state(api.clone(), forward::forward))
         .layer(middleware::from_fn_with_state(api.clone(), gate::gate))
@@ -182,14 +192,14 @@ fn router(api: Arc<Api>) -> Router {
         }))
         .layer(middleware::from_fn(metrics::observe))
         .layer(middleware::from_fn_with_state(api.clone(), trace::propagate));
-    let secured = security_headers()
-        .into_iter()
-        .fold(guarded, |secured, (name, value)| {
-            let value = HeaderValue::from_static(value);
-            secured.layer(SetResponseHeaderLayer::if_not_present(name, value))
-        })
-        .with_state(api);
-    base_path::nest(secured, &base)
+
+    let mut secured = guarded;
+    for (name, value) in security_headers() {
+        let value = HeaderValue::from_static(value);
+        secured = secured.layer(SetResponseHeaderLayer::if_not_present(name, value));
+    }
+
+    base_path::nest(secured.with_state(api), &base)
 }
 
 /// Set on every response. Inline styles are allowed because the terminal and the charts need them.

@@ -33,33 +33,44 @@ pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Outp
     REQUEST.scope((id, api), work)
 }
 
-/// A request's span is recorded if the request commits something or its caller samples it.
+/// Runs a request in its span, which is recorded if the request commits something or its
+/// caller samples it.
 pub async fn propagate(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let given = request.headers().get(PARENT).and_then(|it| Context::parse(it.to_str().ok()?));
+    let caller_context =
+        request.headers().get(PARENT).and_then(|value| Context::parse(value.to_str().ok()?));
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    let mut span = Span::start(format_args!("{} {route}", request.method()), given).optional();
+    let mut span =
+        Span::start(format_args!("{} {route}", request.method()), caller_context).optional();
     span.set("http.request.method", request.method());
     span.set("http.route", route);
+
     let own = span.context().unwrap_or_else(Context::root);
     // A node that the request is forwarded to would record every read if it were sampled.
     let is_read = request.method().is_safe();
-    let sampled = given.map_or(!is_read, |given| given.sampled);
+    let sampled = caller_context.map_or(!is_read, |caller_context| caller_context.sampled);
     if let Ok(parent) = HeaderValue::from_str(&Context { sampled, ..own }.to_string()) {
         request.headers_mut().insert(PARENT, parent);
     }
+
     let id = own.trace_id();
     let header = HeaderValue::from_str(&id);
     let mut response = span.scope(REQUEST.scope((id, api), next.run(request))).await;
+
     let status = response.status();
     span.set("http.response.status_code", status.as_u16());
     if status.is_server_error() {
         span.fail(status);
     }
+
     let is_relayed_task =
         status == StatusCode::ACCEPTED || response.headers().contains_key("novacron-task");
-    if is_relayed_task || (given.is_some() && sampled && status != StatusCode::UNAUTHORIZED) {
+    // A caller that failed authentication does not decide what is recorded.
+    let is_sampled_by_caller =
+        caller_context.is_some() && sampled && status != StatusCode::UNAUTHORIZED;
+    if is_relayed_task || is_sampled_by_caller {
         span.keep();
     }
+
     if let Ok(header) = header {
         response.headers_mut().insert(TRACE_HEADER, header);
     }

@@ -19,6 +19,7 @@ pub(super) fn portable_uri(uri: &Uri) -> Option<Uri> {
         target.push('?');
         target.push_str(query);
     }
+
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(target.parse().ok()?);
     Uri::from_parts(parts).ok()

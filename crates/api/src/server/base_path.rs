@@ -22,15 +22,18 @@ pub(super) fn nest(router: Router, path: &str) -> Router {
     Router::new().fallback_service(router).layer(rewrite)
 }
 
+/// Removes the base path from the request, and adds it to the response's cookies and location.
 async fn rewrite(State(base): State<Arc<str>>, mut request: Request, next: Next) -> Response {
     // The node that the client is connected to rewrites a request that it passes on.
     if !matches!(request.extensions().get::<Peer>(), Some(Peer::Tcp { .. })) {
         return next.run(request).await;
     }
+
     if let Some(uri) = strip(&base, request.uri()) {
         *request.uri_mut() = uri;
     }
     let mut response = next.run(request).await;
+
     for (name, value) in response.headers_mut() {
         let Ok(text) = value.to_str() else { continue };
         let rewritten = match *name {

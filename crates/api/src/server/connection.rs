@@ -48,6 +48,7 @@ pub(super) struct Serving {
 }
 
 impl Serving {
+    /// Accepts connections until shutdown. One beyond the limit is closed at once.
     pub async fn tcp(self, listener: TcpListener, acceptor: Option<TlsAcceptor>) {
         let limit = Arc::new(Semaphore::new(connections_max()));
         loop {
@@ -59,13 +60,16 @@ impl Serving {
             let Ok(permit) = limit.clone().try_acquire_owned() else { continue };
             let Ok(local) = stream.local_addr() else { continue };
             set_socket_options(&stream, UNREAD_MAX);
-            let (serving, acceptor) = (self.clone(), acceptor.clone());
+
+            let serving = self.clone();
+            let acceptor = acceptor.clone();
             let remote = remote.ip().to_canonical();
             let peer = Peer::Tcp { local, remote, tls: acceptor.is_some() };
             self.connections.spawn(async move {
                 let Some(acceptor) = acceptor else {
                     return serving.client(stream, peer, None, permit).await;
                 };
+
                 let handshake = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await;
                 let Ok(Ok(stream)) = handshake else { return };
                 if stream.get_ref().1.alpn_protocol() == Some(http2::ALPN) {
@@ -79,7 +83,7 @@ impl Serving {
 
     /// Serves the socket to root and the daemon's user or, if a group is configured, to anyone whom
     /// the file mode lets connect.
-    pub async fn unix(self, listener: UnixListener, grouped: bool) {
+    pub async fn unix(self, listener: UnixListener, has_group: bool) {
         let limit = Arc::new(Semaphore::new(connections_max()));
         loop {
             let accepted = tokio::select! {
@@ -88,11 +92,13 @@ impl Serving {
             };
             let Some((stream, _)) = log_accept_error(accepted).await else { continue };
             let Ok(permit) = limit.clone().try_acquire_owned() else { continue };
+
             let Some(uid) = stream.peer_cred().ok().map(|peer| peer.uid()) else { continue };
-            if !grouped && !unix::is_trusted(uid) {
+            if !has_group && !unix::is_trusted(uid) {
                 tracing::warn!(uid, "rejected an unauthorized user on the unix socket");
                 continue;
             }
+
             let serving = self.clone();
             let (stream, passed_fd) = FdStream::new(stream);
             self.connections.spawn(async move {
@@ -122,7 +128,8 @@ impl Serving {
         self.http(stream, peer, passed_fd).await;
     }
 
-    /// `passed_fd` receives the file descriptors passed on the connection.
+    /// Serves HTTP/1.1 on one connection. `passed_fd` receives the file descriptors passed on the
+    /// connection.
     async fn http<S>(self, stream: S, peer: Peer, passed_fd: Option<ReceivedFd>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -135,12 +142,14 @@ impl Serving {
             }
             router.clone().oneshot(request.map(axum::body::Body::new))
         });
+
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_MAX)
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();
         let mut connection = std::pin::pin!(connection);
+
         tokio::select! {
             _ = connection.as_mut() => return,
             () = self.closing.cancelled() => connection.as_mut().graceful_shutdown(),

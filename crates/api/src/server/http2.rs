@@ -30,6 +30,8 @@ const STREAMS_MAX: u32 = 100;
 /// hyper buffers a whole piece as soon as the client accepts its first byte.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
+/// Serves one connection until it closes, becomes idle or leaves a response unread, or the server
+/// shuts down.
 pub(super) async fn serve<S>(stream: S, peer: Peer, router: Router, closing: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -39,32 +41,41 @@ where
     let weak = Arc::downgrade(&requests);
     let unread = CancellationToken::new();
     let on_unread = unread.clone();
+
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let in_progress = weak.upgrade();
         let unread = on_unread.clone();
         let mut request = as_http1(request.map(Body::new));
         request.extensions_mut().insert(peer);
         let response = router.clone().oneshot(request);
+
         async move {
+            // The body owns this closure, which keeps the request counted until the body is
+            // dropped.
             let hold = move |error| {
                 let _ = in_progress.as_ref();
                 error
             };
-            response.await.map(|response| response.map(|body| watched(body, unread).map_err(hold)))
+            response.await.map(|response| {
+                response.map(|body| with_unread_timeout(body, unread).map_err(hold))
+            })
         }
     });
+
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
         .keep_alive_interval(PING_INTERVAL)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
+
     tokio::select! {
         _ = connection.as_mut() => return,
         () = unread.cancelled() => return,
         () = closing.cancelled() => {}
         () = until_idle(&requests) => {}
     }
+
     connection.as_mut().graceful_shutdown();
     // A client may never confirm the shutdown.
     tokio::select! {
@@ -76,10 +87,12 @@ where
 
 /// Cancels `unread` if the client stops accepting the body. TCP cannot notice that, because HTTP/2
 /// has its own flow control.
-fn watched(mut body: Body, unread: CancellationToken) -> Body {
+fn with_unread_timeout(mut body: Body, unread: CancellationToken) -> Body {
     if body.size_hint().upper().is_some_and(|size| size <= PIECE_BYTES_MAX as u64) {
         return body;
     }
+
+    // The channel holds one piece, so a send waits for as long as the client does not read.
     let (sender, mut receiver) = mpsc::channel::<Result<Bytes, axum::Error>>(1);
     tokio::spawn(async move {
         let forward = async {
@@ -98,12 +111,14 @@ fn watched(mut body: Body, unread: CancellationToken) -> Body {
             }
             Ok(())
         };
+
         tokio::select! {
             biased;
             () = sender.closed() => {}
             forwarded = forward => forwarded.unwrap_or_else(|_| unread.cancel()),
         }
     });
+
     Body::from_stream(futures::stream::poll_fn(move |context| receiver.poll_recv(context)))
 }
 
@@ -119,6 +134,7 @@ async fn until_idle(requests: &Arc<()>) {
 /// Gives a request the form of HTTP/1.1, in which it is checked and passed on to other nodes.
 fn as_http1(mut request: Request<Body>) -> Request<Body> {
     *request.version_mut() = Version::HTTP_11;
+
     let authority = request.uri().authority().map(|authority| authority.as_str().parse());
     if let Some(Ok(host)) = authority
         && request.headers().get(header::HOST) != Some(&host)
@@ -129,6 +145,7 @@ fn as_http1(mut request: Request<Body>) -> Request<Body> {
     if let Some(path) = request.uri().path_and_query().cloned() {
         *request.uri_mut() = Uri::from(path);
     }
+
     // HTTP/2 allows one field for each cookie (RFC 9113, section 8.2.3).
     let cookies = request.headers().get_all(header::COOKIE).iter().map(HeaderValue::as_bytes);
     let joined = cookies.collect::<Vec<_>>().join(&b"; "[..]);
@@ -146,14 +163,14 @@ mod tests {
     async fn only_a_body_that_is_left_unread_closes_the_connection() {
         let content = vec![7; 5 * PIECE_BYTES_MAX + 1];
         let unread = CancellationToken::new();
-        let read = watched(Body::from(content.clone()), unread.clone()).collect().await;
+        let read = with_unread_timeout(Body::from(content.clone()), unread.clone()).collect().await;
         assert_eq!(read.unwrap().to_bytes(), content);
         let silent = futures::stream::pending::<Result<Bytes, axum::Error>>();
-        let _watch = watched(Body::from_stream(silent), unread.clone());
+        let _watch = with_unread_timeout(Body::from_stream(silent), unread.clone());
         sleep(2 * UNREAD_MAX).await;
         assert!(!unread.is_cancelled());
 
-        let _ignored = watched(Body::from(content), unread.clone());
+        let _ignored = with_unread_timeout(Body::from(content), unread.clone());
         sleep(2 * UNREAD_MAX).await;
         assert!(unread.is_cancelled());
     }

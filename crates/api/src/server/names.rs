@@ -23,11 +23,13 @@ pub fn base_url(config: &ApiConfig, addresses: &[SocketAddr]) -> String {
     if let Some(url) = &config.public_url {
         return url.trim_end_matches('/').to_owned();
     }
+
     let Some(address) = addresses.first() else { return String::new() };
     let scheme = if address.ip().is_loopback() { "http" } else { "https" };
     if !address.ip().is_unspecified() {
         return format!("{scheme}://{address}");
     }
+
     let name = config.hosts.first().cloned().or_else(host_name);
     let name = name.unwrap_or_else(|| "localhost".to_owned());
     format!("{scheme}://{name}:{}", address.port())
@@ -44,6 +46,7 @@ pub fn for_certificate(config: &ApiConfig, addresses: &[SocketAddr]) -> Vec<Stri
             names.push(address.to_string());
         }
     }
+
     names.sort();
     names.dedup();
     names
@@ -55,7 +58,12 @@ pub fn is_public_url(url: &str) -> bool {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._~-".contains(&byte);
         segment.bytes().all(allowed) && !["", ".", ".."].contains(&segment)
     };
-    let Some((_, path)) = split(url).filter(|_| host_of(url).is_some()) else { return false };
+
+    let Some((_, path)) = split(url) else { return false };
+    if host_of(url).is_none() {
+        return false;
+    }
+
     let mut segments = path.split('/').skip(1);
     segments.clone().all(is_plain)
         && segments.next().is_none_or(|first| !OWN_PATHS.contains(&first))

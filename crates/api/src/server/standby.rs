@@ -45,14 +45,17 @@ impl StandbyServer {
         })?;
         let (_, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
         let tls = tls::setup(config, &config.listen)?;
+
         let router = router(config, reason);
-        let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
+        let closing = CancellationToken::new();
+        let connections = TaskTracker::new();
         let serving = Serving { router, closing, connections: connections.clone() };
         connections.spawn(serving.clone().unix(socket, config.group.is_some()));
         for (listener, address) in listeners.into_iter().zip(&config.listen) {
-            let acceptor = tls.acceptor.clone().filter(|_| !address.ip().is_loopback());
+            let acceptor = tls.acceptor_for(*address);
             connections.spawn(serving.clone().tcp(listener, acceptor));
         }
+
         Ok(Self { serving, sockets })
     }
 
@@ -62,6 +65,7 @@ impl StandbyServer {
         self.serving.connections.close();
         // A client that is still connected does not hold the addresses.
         let _ = tokio::time::timeout(GRACE, self.serving.connections.wait()).await;
+
         // On a busy machine, an accept loop or a child process that has not yet called `exec` may
         // still have a listener open. This frees its address anyway.
         for socket in &self.sockets {
@@ -108,6 +112,7 @@ fn unavailable(reason: Error, is_local: bool) -> Response {
         field: None,
         hint: if is_local { reason.hint } else { Some(remote_hint.to_owned()) },
     };
+
     let headers =
         [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
     (status, headers, Json(problem)).into_response()

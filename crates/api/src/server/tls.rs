@@ -29,21 +29,31 @@ pub(super) struct Tls {
     pub authority: Option<Authority>,
 }
 
+impl Tls {
+    /// `None` for a loopback address, which is served without TLS.
+    pub fn acceptor_for(&self, address: SocketAddr) -> Option<TlsAcceptor> {
+        if address.ip().is_loopback() { None } else { self.acceptor.clone() }
+    }
+}
+
 /// Sets up TLS, unless every address is loopback.
 pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls> {
     if addresses.iter().all(|address| address.ip().is_loopback()) {
         return Ok(Tls::default());
     }
+
     if let Some(files) = &config.tls {
         let acceptor = acceptor(config, CertificateSource::Files(files.clone()))?;
         return Ok(Tls { acceptor: Some(acceptor), authority: None });
     }
+
     let authority = if let Some(cluster_ca) = &config.cluster_ca {
         cluster_ca.current()
     } else {
         let folder = if config.upstream.is_some() { "worker-tls" } else { "tls" };
         watch::channel(Arc::new(Ca::load_or_create(&config.data_dir.join(folder))?)).1
     };
+
     let names = names::for_certificate(config, addresses);
     let acceptor = acceptor(config, CertificateSource::Issued { ca: authority.clone(), names })?;
     Ok(Tls { acceptor: Some(acceptor), authority: Some(authority) })

@@ -25,10 +25,12 @@ pub(super) fn bind(data_dir: &Path, group: Option<&str>) -> Result<(PathBuf, Uni
     let failed =
         |error: io::Error| Error::internal(format!("cannot listen on {}: {error}", path.display()));
     let group = group.map(group_id).transpose()?;
+
     let private = data_dir.join(PRIVATE);
     discard(&private).map_err(failed)?;
     DirBuilder::new().mode(0o700).create(&private).map_err(failed)?;
     let listener = listen(&private, group).map_err(failed)?;
+
     allow_traversal(data_dir, group).map_err(failed)?;
     fs::rename(private.join(NAME), &path).map_err(failed)?;
     discard(&private).map_err(failed)?;
@@ -36,9 +38,11 @@ pub(super) fn bind(data_dir: &Path, group: Option<&str>) -> Result<(PathBuf, Uni
 }
 
 fn listen(private: &Path, group: Option<u32>) -> io::Result<UnixListener> {
+    // The path through the descriptor fits in a socket address, however long the real one is.
     let directory = fs::File::open(private)?;
     let short = format!("/proc/self/fd/{}/{NAME}", directory.as_raw_fd());
     let listener = UnixListener::bind(short)?;
+
     let socket = private.join(NAME);
     chown(&socket, None, group)?;
     let mode = if group.is_some() { 0o660 } else { 0o600 };
@@ -49,12 +53,15 @@ fn listen(private: &Path, group: Option<u32>) -> io::Result<UnixListener> {
 /// Lets a group traverse the data directory to reach the socket, but not its subdirectories.
 fn allow_traversal(data_dir: &Path, group: Option<u32>) -> io::Result<()> {
     let Some(group) = group else { return Ok(()) };
+
+    // The subdirectories are closed before the group can reach them.
     for entry in fs::read_dir(data_dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             fs::set_permissions(entry.path(), Permissions::from_mode(0o700))?;
         }
     }
+
     chown(data_dir, None, Some(group))?;
     fs::set_permissions(data_dir, Permissions::from_mode(0o710))
 }
@@ -64,11 +71,13 @@ fn group_id(name: &str) -> Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
+
     let mut getent = Command::new("getent");
     getent.args(["group", "--", name]);
     let found = tool::run_blocking(getent, b"", tool::QUICK);
     let found = found.ok().filter(|found| found.status.success());
     let line = found.and_then(|found| String::from_utf8(found.stdout).ok()).unwrap_or_default();
+
     line.split(':').nth(2).and_then(|number| number.parse().ok()).ok_or_else(|| {
         let message = format!(
             "group \"{name}\" does not exist on this host: create it with \

@@ -137,9 +137,11 @@ impl Renewer {
 
     /// Keeps the current certificate after an error, such as when only one file has been replaced.
     fn renew_if_due(&mut self, now: SystemTime) {
-        let Some(certificate) = self.certificate.upgrade().filter(|_| self.is_due(now)) else {
+        let Some(certificate) = self.certificate.upgrade() else { return };
+        if !self.is_due(now) {
             return;
-        };
+        }
+
         match self.source.load() {
             Ok(loaded) => {
                 self.loaded_at = now;
