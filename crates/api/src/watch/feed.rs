@@ -74,9 +74,14 @@ impl Feed {
             let error = Error::unavailable("this node has not yet reached the requested revision");
             return Err(error.hint("try again once there is a leader, or omit `from`").into());
         }
+
         let state = api.store.snapshot();
         let visibility = Visibility::of(&state, caller);
-        let wanted = visibility.iter().fold(wanted, narrowed);
+        let wanted = match &visibility {
+            Some(visibility) => without_unreadable(wanted, visibility),
+            None => wanted,
+        };
+
         let mut parts = Vec::new();
         for row in wanted.rows {
             let scope = match row.scope {
@@ -87,20 +92,25 @@ impl Feed {
             };
             parts.push(Part { row, prefix: row.ops.prefix(scope) });
         }
+
         // A revision that is still ahead means that the store was recreated. Tenant-owned kinds
         // cannot resume either: it is unknown who could see an object that has since been deleted.
         let is_tenant_owned =
             |part: &Part| visibility.is_some() && PER_OBJECT_KINDS.contains(&part.row.kind);
         let must_relist = parts.iter().any(is_tenant_owned);
         let from = wanted.from.filter(|from| *from <= state.revision() && !must_relist);
+
         let start = from.unwrap_or(state.revision());
         let objects = api.store.watch(selection(&parts, &wanted.labels), start);
         let stream = || Selection::Stream(event::STREAM.to_owned());
         let events = wanted.events.as_ref().map(|_| api.store.watch(stream(), start));
+
+        // A client that cannot resume must discard what it has before the new listing.
         let mut queue = VecDeque::new();
         if wanted.from.is_some() && from.is_none() {
             queue.push_back(FeedItem { notice: Notice::Reset, id: None });
         }
+
         Ok(Self {
             api: api.clone(),
             visibility,
@@ -124,10 +134,13 @@ impl Feed {
             if let Some(item) = self.queue.pop_front() {
                 return Some(item);
             }
+
+            // Changes wait until the listing is complete, because they are newer than its snapshot.
             if self.listing.is_some() {
-                self.list();
+                self.continue_listing();
                 continue;
             }
+
             tokio::select! {
                 changes = self.objects.next() => match changes? {
                     Ok(changes) => self.on_object_changes(&changes),
@@ -151,7 +164,7 @@ impl Feed {
         }
     }
 
-    fn list(&mut self) {
+    fn continue_listing(&mut self) {
         let Some(listing) = &mut self.listing else { return };
         if let Some(objects) = listing.step(&self.api, &self.parts, &self.labels) {
             for (part, object_key, rendered) in objects {
@@ -159,12 +172,14 @@ impl Feed {
             }
             return;
         }
+
         let revision = listing.state.revision();
         self.listing = None;
         self.queue.push_back(FeedItem { notice: Notice::Synced { revision }, id: Some(revision) });
         self.queue_progress();
     }
 
+    /// Starts over with a new listing, after the store has compacted changes that were not sent.
     fn restart(&mut self) {
         let state = self.api.store.snapshot();
         let revision = state.revision();
@@ -173,6 +188,7 @@ impl Feed {
             let stream = Selection::Stream(event::STREAM.to_owned());
             self.events = Some(self.api.store.watch(stream, revision));
         }
+
         self.known.clear();
         self.running.clear();
         self.queue.push_back(FeedItem { notice: Notice::Reset, id: None });
@@ -183,11 +199,12 @@ impl Feed {
         let state = self.api.store.snapshot();
         for (index, change) in changes.iter().enumerate() {
             // A revision is safe to resume from only after the last change of its transaction.
-            let more = changes.get(index + 1).map(Change::revision);
-            let complete = (more != Some(change.revision())).then(|| change.revision());
-            let events_seen = self.events.as_ref().map(Watch::seen);
-            let id =
-                complete.map(|revision| events_seen.map_or(revision, |seen| seen.min(revision)));
+            let revision = change.revision();
+            let ends_transaction = changes.get(index + 1).map(Change::revision) != Some(revision);
+            // Resuming must not skip events either, and their watch may be behind.
+            let events_seen = self.events.as_ref().map_or(revision, Watch::seen);
+            let id = ends_transaction.then_some(revision.min(events_seen));
+
             match change {
                 Change::Updated { key: object_key, records, .. } => {
                     self.on_object_updated(&state, object_key.as_str(), records, id);
@@ -212,6 +229,7 @@ impl Feed {
         if !spec_record.is_some_and(|spec_record| list::has_labels(spec_record, &self.labels)) {
             return self.queue_removal(object_key, id);
         }
+
         let records: Vec<&Record> = records.iter().collect();
         match self.parts[part].row.ops.show(&self.api, state, &records) {
             Ok(Some(rendered)) => self.queue_object(part, object_key.to_owned(), rendered, id),
@@ -222,6 +240,8 @@ impl Feed {
         }
     }
 
+    /// Queues an object as the watcher may see it. One that is no longer visible is reported as
+    /// gone.
     fn queue_object(
         &mut self,
         part: usize,
@@ -236,41 +256,50 @@ impl Feed {
             }
             return;
         };
+
         if row.kind == Task::KIND && self.live.is_some() {
-            let task = rendered.value().unwrap_or_default();
-            let finished = !task["status"]["outcome"].is_null();
-            let spec = serde_json::from_value(task["spec"].clone()).ok();
-            match spec.filter(|_| !finished) {
-                Some(spec) => {
-                    let last = task["status"]["live"].clone();
-                    self.running.insert(rendered.meta.name.clone(), (spec, last));
-                }
-                None => {
-                    self.running.remove(&rendered.meta.name);
-                }
-            }
+            self.track_task(&rendered);
         }
+
         self.known.insert(object_key, rendered.meta.uid);
         let notice = Notice::Object { kind: row.kind, object: rendered };
         self.queue.push_back(FeedItem { notice, id });
+    }
+
+    /// Starts or stops reporting the progress of a task.
+    fn track_task(&mut self, rendered: &RenderedObject) {
+        let task = rendered.value().unwrap_or_default();
+        let is_running = task["status"]["outcome"].is_null();
+
+        if is_running && let Ok(spec) = serde_json::from_value::<TaskSpec>(task["spec"].clone()) {
+            let last_sent = task["status"]["live"].clone();
+            self.running.insert(rendered.meta.name.clone(), (spec, last_sent));
+        } else {
+            self.running.remove(&rendered.meta.name);
+        }
     }
 
     /// The object redacted for the watcher; `None` if it is not visible.
     fn visible_object(&self, row: &Row, rendered: RenderedObject) -> Option<RenderedObject> {
         let Some(visibility) = &self.visibility else { return Some(rendered) };
         let state = self.api.store.snapshot();
-        let visible =
-            visibility.can_see(&state, row.kind, &rendered.meta.name, rendered.json.get());
-        visible.then(|| visibility.redact(row.kind, rendered).ok()).flatten()
+        if !visibility.can_see(&state, row.kind, &rendered.meta.name, rendered.json.get()) {
+            return None;
+        }
+        visibility.redact(row.kind, rendered).ok()
     }
 
     fn queue_removal(&mut self, object_key: &str, id: Option<Revision>) {
         let Some(part) = self.part_of(object_key) else { return };
         let uid = self.known.remove(object_key);
-        let concerned = uid.is_some() || !PER_OBJECT_KINDS.contains(&self.parts[part].row.kind);
-        if self.visibility.is_some() && !concerned {
+
+        // The notice would reveal the name of an object that may belong to another tenant.
+        let is_tenant_owned = PER_OBJECT_KINDS.contains(&self.parts[part].row.kind);
+        let was_sent = uid.is_some();
+        if self.visibility.is_some() && is_tenant_owned && !was_sent {
             return;
         }
+
         let name = object_key[self.parts[part].prefix.len()..].to_owned();
         self.running.remove(&name);
         let notice = Notice::Gone { kind: self.parts[part].row.kind, name, uid };
@@ -307,7 +336,7 @@ impl Feed {
 }
 
 /// Removes the kinds and events that the caller may not read.
-fn narrowed(mut wanted: FeedSpec, visibility: &Visibility) -> FeedSpec {
+fn without_unreadable(mut wanted: FeedSpec, visibility: &Visibility) -> FeedSpec {
     let project = wanted.project.as_deref();
     wanted.rows.retain(|row| visibility.can_read_kind(row, project));
     wanted.events = wanted.events.and_then(|filter| visibility.can_see_event(filter));

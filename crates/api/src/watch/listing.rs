@@ -25,7 +25,7 @@ impl Listing {
         Self { state, part: 0, after: String::new() }
     }
 
-    /// The next objects with their keys; `None` when all have been read.
+    /// The next objects with their part's index and their key; `None` when all have been read.
     pub fn step(
         &mut self,
         api: &Api,
@@ -34,6 +34,8 @@ impl Listing {
     ) -> Option<Vec<(usize, String, RenderedObject)>> {
         let part = parts.get(self.part)?;
         let object_keys = self.object_keys(part, labels);
+
+        // A batch that is not full is the last one of its part.
         match object_keys.last() {
             Some(last) if object_keys.len() == BATCH => self.after.clone_from(last),
             _ => {
@@ -41,27 +43,36 @@ impl Listing {
                 self.after.clear();
             }
         }
+
         let index = parts.iter().position(|other| other.prefix == part.prefix)?;
-        let show = |object_key: String| {
-            let rendered = part
-                .row
-                .ops
-                .show(api, &self.state, &self.state.object_records(&object_key))
-                .ok()
-                .flatten();
-            rendered.map(|rendered| (index, object_key, rendered))
-        };
-        Some(object_keys.into_iter().filter_map(show).collect())
+        let mut objects = Vec::new();
+        for object_key in object_keys {
+            let shown =
+                part.row.ops.show(api, &self.state, &self.state.object_records(&object_key));
+            match shown {
+                Ok(Some(rendered)) => objects.push((index, object_key, rendered)),
+                Ok(None) => {}
+                Err(api_error) => {
+                    let error = api_error.error;
+                    tracing::warn!(object = %object_key, %error, "object left out of a watch");
+                }
+            }
+        }
+        Some(objects)
     }
 
+    /// The keys of the next batch.
     fn object_keys(&self, part: &Part, labels: &[(String, String)]) -> Vec<String> {
+        // `$` follows `#`, so this skips the status sections of the last object too.
         let start =
             if self.after.is_empty() { part.prefix.clone() } else { format!("{}$", self.after) };
+
         let Some((name, value)) = labels.first() else {
             let records = self.state.scan(&part.prefix, &start);
             let spec_records = records.filter(|record| record.key.section().is_none());
             return spec_records.take(BATCH).map(|record| record.key.to_string()).collect();
         };
+
         let label = key::label_index(name);
         let keys = self.state.index_keys(&label, value, &start);
         keys.take_while(|key| key.as_str().starts_with(&part.prefix))

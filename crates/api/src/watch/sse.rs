@@ -40,6 +40,7 @@ pub fn respond(
     });
     let events =
         items.map(move |item| Ok::<_, Infallible>(to_event(item, &form, project.as_deref())));
+
     let ended = Box::pin(stream_expiry::ended(api, caller));
     Sse::new(events.take_until(ended))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
