@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use crate::actors::ActorSlot;
 use crate::cluster::rejoin;
 use crate::compute::{import, stale_guests, vm};
+use crate::log_span::spawn_for_object;
 use crate::node::{Node, project_of};
 use crate::storage::{image, volume};
 
@@ -220,17 +221,21 @@ pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
         return;
     };
     match work_for(object_key) {
-        AgentWork::VmActor => spawn_actor(node, vm::actor::run(node.clone(), slot)),
-        AgentWork::VolumeActor => spawn_actor(node, volume::run(node.clone(), slot)),
-        AgentWork::ImageActor => spawn_actor(node, image::run(node.clone(), slot)),
-        AgentWork::BackupActor => spawn_actor(node, crate::backup::run(node.clone(), slot)),
-        AgentWork::ImportActor => spawn_actor(node, import::run(node.clone(), slot)),
+        AgentWork::VmActor => {
+            spawn_for_object(node, object_key, vm::actor::run(node.clone(), slot))
+        }
+        AgentWork::VolumeActor => {
+            spawn_for_object(node, object_key, volume::run(node.clone(), slot))
+        }
+        AgentWork::ImageActor => spawn_for_object(node, object_key, image::run(node.clone(), slot)),
+        AgentWork::BackupActor => {
+            spawn_for_object(node, object_key, crate::backup::run(node.clone(), slot))
+        }
+        AgentWork::ImportActor => {
+            spawn_for_object(node, object_key, import::run(node.clone(), slot))
+        }
         AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
-}
-
-fn spawn_actor(node: &Node, actor: impl Future<Output = ()> + Send + 'static) {
-    node.spawn(actor);
 }
 
 /// Forwards the driver's events to the actors of the affected guests.

@@ -19,6 +19,7 @@ mod backup;
 pub mod cluster;
 pub mod compute;
 pub mod config;
+mod log_span;
 mod monitoring;
 mod network;
 mod node;
@@ -58,6 +59,7 @@ impl Agent {
     pub fn start(config: AgentConfig, store: Arc<dyn Store>) -> AgentHandle {
         let node = Node::new(config, store);
         node.span().in_scope(|| tracing::info!("the agent has started"));
+
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(cluster::host_report::run(node.clone()));
@@ -73,6 +75,7 @@ impl Agent {
         node.spawn(compute::vm::lost_snapshots::run(node.clone()));
         node.spawn(compute::affinity::run(node.clone()));
         network::balancer::start(&node);
+
         AgentHandle { node }
     }
 }
@@ -187,7 +190,9 @@ impl AgentHandle {
         let node = self.node.clone();
         let volume = volume.clone();
         let snapshot = snapshot.map(str::to_owned);
-        self.node.run(async move { storage::export::volume(&node, &volume, snapshot.as_deref(), into).await }).await
+        let export =
+            async move { storage::export::volume(&node, &volume, snapshot.as_deref(), into).await };
+        self.node.run(export).await
     }
 
     /// Lists a directory inside a backup.
@@ -202,7 +207,8 @@ impl AgentHandle {
         self.node.run(async move { crate::backup::files::list(&node, &backup, &path).await }).await
     }
 
-    /// Also returns whether the content is the tar archive of a directory.
+    /// Reads a file or a directory from a backup. Also returns whether the content is the tar
+    /// archive of a directory.
     pub async fn download_backup_file(
         &self,
         backup: &Object<Backup>,

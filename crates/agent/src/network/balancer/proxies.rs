@@ -10,11 +10,13 @@ use novacron_proxy::acme::Directory;
 use novacron_store::{Key, object};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
+use tracing::Instrument;
 use uuid::Uuid;
 
 use super::host::Proxy;
 use super::runner::Runner;
 use crate::assigned_watch::{AssignedWatch, assigned};
+use crate::log_span;
 use crate::node::Node;
 
 /// How often a proxy is observed, and so how soon a dead one is restarted.
@@ -108,7 +110,9 @@ async fn reconcile_all(
     for (key, balancer) in &wanted {
         open(node, settings, runners, balancer.meta.uid);
         let Some(runner) = runners.get_mut(&balancer.meta.uid) else { continue };
-        match runner.reconcile(node, &state, key, balancer).await {
+
+        let span = log_span::for_object(node, &state, key);
+        match runner.reconcile(node, &state, key, balancer).instrument(span).await {
             Ok(next) => delay = delay.min(next),
             Err(error) => tracing::debug!(%key, %error, "cannot reconcile a load balancer"),
         }
