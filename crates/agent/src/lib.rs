@@ -44,6 +44,7 @@ pub use compute::access::Duplex;
 pub use config::{
     AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
 };
+pub use log_span::object_path;
 pub use network::balancer::proxies::ProxySettings;
 pub use node::NODE_SPAN;
 pub use novacron_network::driver::SimulatedNetworks;

@@ -28,9 +28,18 @@ pub(crate) fn spawn_for_object(
     node.spawn(poll_fn(move |context| span.refresh().in_scope(|| work.as_mut().poll(context))));
 }
 
-/// The span for one step of work on an object that has no actor.
+/// The span for one step of work on an object, outside its actor.
 pub(crate) fn for_object(node: &Node, state: &Snapshot, object_key: &Key) -> Span {
     new_span(node, &read_object_path(state, object_key), current_task(state, object_key))
+}
+
+/// Like [`for_object`], for a guest's VM. It is the node's span if the guest has no actor, as just
+/// after the daemon has started.
+pub(crate) fn for_guest(node: &Node, uid: Uuid) -> Span {
+    match node.actors.guest_key(uid) {
+        Some(vm_key) => for_object(node, &node.store.snapshot(), &vm_key),
+        None => node.span().clone(),
+    }
 }
 
 /// The span has error level, so that every log line that passes the filter has its fields.
@@ -110,8 +119,8 @@ fn read_object_path(state: &Snapshot, object_key: &Key) -> String {
     object_path(kind, meta.project.as_ref(), &meta.name)
 }
 
-/// The value of the field `object`.
-fn object_path(kind: &str, project: Option<&ProjectName>, name: &str) -> String {
+/// The value of the log field `object`, such as `vm/default/web`.
+pub fn object_path(kind: &str, project: Option<&ProjectName>, name: &str) -> String {
     match project {
         Some(project) => format!("{kind}/{project}/{name}"),
         None => format!("{kind}/{name}"),

@@ -22,14 +22,14 @@ use novacron_store::{Key, Snapshot, Txn, object};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{debug, warn};
+use tracing::{Instrument, debug, warn};
 use uuid::Uuid;
 
 use super::lease::LeaseState;
 use super::{rejoin, stop_guests};
 use crate::compute::vm::{is_part_of_migration, machine};
 use crate::node::{Node, object_key_of};
-use crate::report;
+use crate::{log_span, report};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long after a change of the lease a watchdog may still be freezing guests.
@@ -46,7 +46,7 @@ const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 pub(crate) struct FrozenGuests {
     seen: Mutex<BTreeSet<Uuid>>,
     /// Those that have a task, which ends once they are no longer frozen.
-    attended: Mutex<BTreeSet<GuestProcess>>,
+    resolving: Mutex<BTreeSet<GuestProcess>>,
 }
 
 impl FrozenGuests {
@@ -58,24 +58,25 @@ impl FrozenGuests {
 /// Looks for frozen guests until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(leasing) = node.config.leasing.clone() else { return };
-    let mut alert_until = Instant::now() + SETTLE_TIME;
+    let mut settled_at = Instant::now() + SETTLE_TIME;
     let mut is_first_check = true;
     loop {
-        if let Err(error) = check(&node, &leasing.watchdog, is_first_check).await {
+        if let Err(error) = detect_frozen_guests(&node, &leasing.watchdog, is_first_check).await {
             warn!(%error, "cannot look for frozen guests");
         }
         is_first_check = false;
 
-        let is_alert = Instant::now() < alert_until || !node.frozen_guests.seen.lock().is_empty();
+        let polls_fast = Instant::now() < settled_at || !node.frozen_guests.seen.lock().is_empty();
         tokio::select! {
             () = node.shutdown.cancelled() => return,
-            () = node.leases.changed.notified() => alert_until = Instant::now() + SETTLE_TIME,
-            () = sleep(if is_alert { POLL_INTERVAL } else { IDLE_POLL_INTERVAL }) => {}
+            () = node.leases.changed.notified() => settled_at = Instant::now() + SETTLE_TIME,
+            () = sleep(if polls_fast { POLL_INTERVAL } else { IDLE_POLL_INTERVAL }) => {}
         }
     }
 }
 
-async fn check(
+/// Starts a task for each newly frozen guest, and wakes the actors of those no longer frozen.
+async fn detect_frozen_guests(
     node: &Arc<Node>,
     watchdog: &Arc<dyn FencingWatchdog>,
     is_first: bool,
@@ -88,9 +89,9 @@ async fn check(
     }
 
     for guest in frozen {
-        if node.frozen_guests.attended.lock().insert(guest) {
-            warn!(uid = %guest.uid, "the guest is frozen, because the node's lease has expired");
-            node.spawn_on_this_runtime(FrozenGuest::new(node, watchdog, guest, is_first).attend());
+        if node.frozen_guests.resolving.lock().insert(guest) {
+            let frozen_guest = FrozenGuest::new(node, watchdog, guest, is_first);
+            node.spawn_on_this_runtime(frozen_guest.resolve());
         }
     }
     Ok(())
@@ -106,6 +107,7 @@ enum Verdict {
 
 const GIVEN_AWAY: &str = "its VM is no longer on this node";
 
+/// Decides from the store alone whether a frozen guest may continue on this node.
 fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Handle) -> Verdict {
     let placement = vm.status.placement.clone().unwrap_or_default();
     let is_placed_here = placement.node.as_ref() == Some(node);
@@ -117,6 +119,8 @@ fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Han
     if !is_placed_here || vm.meta.deleting.is_some() {
         return Verdict::Kill(GIVEN_AWAY);
     }
+
+    // The guest is newer than this node's copy of the store, which must catch up first.
     if guest.epoch > placement.epoch {
         return Verdict::Wait;
     }
@@ -125,8 +129,10 @@ fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Han
     }
 
     let has_other_primary = |volume: &Object<Volume>| {
-        let in_use = volume.status.replication().filter(|(at, _)| at.pool == volume.spec.pool);
-        in_use.is_some() && volume.status.location.iter().any(|location| location.node != *node)
+        let replication = volume.status.replication();
+        let is_replicated =
+            replication.is_some_and(|(replicas, _)| replicas.pool == volume.spec.pool);
+        is_replicated && volume.status.location.iter().any(|location| location.node != *node)
     };
     if volumes.iter().any(has_other_primary) {
         return Verdict::Kill("another copy of its volume was promoted");
@@ -168,10 +174,15 @@ impl FrozenGuest {
         }
     }
 
-    async fn attend(mut self) {
+    /// Repeats [`Self::step`] until the guest is no longer frozen.
+    async fn resolve(mut self) {
         let node = self.node.clone();
         let uid = self.process.uid;
-        let resolve = async {
+
+        let span = log_span::for_guest(&node, uid);
+        span.in_scope(|| warn!(%uid, "the guest is frozen, because the node's lease has expired"));
+
+        let steps = async {
             while node.frozen_guests.contains(uid) {
                 match self.step().await {
                     Ok(true) => break,
@@ -184,11 +195,11 @@ impl FrozenGuest {
             // A check that began before the thaw may still list the guest.
             sleep(POLL_INTERVAL).await;
         };
-        node.shutdown.run_until_cancelled(resolve).await;
-        node.frozen_guests.attended.lock().remove(&self.process);
+        node.shutdown.run_until_cancelled(steps).instrument(span).await;
+        node.frozen_guests.resolving.lock().remove(&self.process);
     }
 
-    /// Returns whether the guest was thawed or killed.
+    /// Thaws or kills the guest if either is safe now. Returns whether it is no longer frozen.
     async fn step(&mut self) -> Result<bool> {
         let node = self.node.clone();
         // Read the lease before the state; the `lease` module explains why.
@@ -224,11 +235,13 @@ impl FrozenGuest {
             Some(false) => {}
         }
 
+        // The local state may be stale. Only a commit proves that the VM is still on this node.
         let txn = self.thaw_txn(&state, &vm_key, &vm, &volumes)?;
         node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+
         self.watchdog.thaw(self.process, lease_number).await?;
         node.driver(&vm).correct_clock(&guest);
-        warn!(vm = %vm_key, "thawed the guest: its VM is still on this node");
+        warn!(vm = vm.name(), "thawed the guest: its VM is still on this node");
         Ok(true)
     }
 
@@ -244,7 +257,8 @@ impl FrozenGuest {
         }
 
         let now = Instant::now();
-        if now >= *self.report_at.get_or_insert(now + FIRST_REPORT_DELAY) {
+        let report_at = *self.report_at.get_or_insert(now + FIRST_REPORT_DELAY);
+        if now >= report_at {
             let mut txn = Txn::new();
             let text = format!("VM \"{}\" stays frozen: {reason}", vm.name());
             report::add_event(&mut txn, &self.node, vm, Level::Warning, FROZEN, text)?;
@@ -256,10 +270,10 @@ impl FrozenGuest {
 
     /// The guest gets the stop's whole timeout, in which it may be thawed and shut down.
     fn is_forced_stop_due(&mut self, state: &Snapshot, vm: &Object<Vm>) -> bool {
-        let of_vm = (vm.spec.run == Run::Stopped).then_some(vm.status.orders.stop);
-        let of_node =
+        let vm_stop = (vm.spec.run == Run::Stopped).then_some(vm.status.orders.stop);
+        let node_stop =
             stop_guests::hold_on_vm(&self.node, state, vm).map(|hold| hold.stop_options(&vm.spec));
-        let Some(stop) = of_vm.into_iter().chain(of_node).find(|stop| stop.force) else {
+        let Some(stop) = vm_stop.into_iter().chain(node_stop).find(|stop| stop.force) else {
             self.stop_seen_at = None;
             return false;
         };
@@ -287,7 +301,8 @@ impl FrozenGuest {
         }))
     }
 
-    /// Commits only if the verdict was reached on the newest state.
+    /// The transaction that permits a thaw. It commits only if the records behind the verdict are
+    /// unchanged.
     fn thaw_txn(
         &self,
         state: &Snapshot,
@@ -297,7 +312,8 @@ impl FrozenGuest {
     ) -> Result<Txn> {
         let mut records =
             Vec::from(["placement", "migration"].map(|name| key::section(vm_key.as_str(), name)));
-        if vm.status.placement.iter().any(|at| at.node.as_ref() == Some(&self.node.config.node)) {
+        let placed_on = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+        if placed_on == Some(&self.node.config.node) {
             for volume in volumes.iter().filter(|volume| volume.status.replication().is_some()) {
                 let volume_key = object_key_of(state, volume)?;
                 records
@@ -334,8 +350,9 @@ fn find_vm(node: &Node, state: &Snapshot, uid: Uuid) -> Result<Option<(Key, Obje
     let prefix = format!("{}/", Vm::KIND);
     let known = node.actors.guest_key(uid);
     let assigned = state.indexed(key::NODE_INDEX, node.name(), "");
-    for vm_key in known.into_iter().chain(assigned).filter(|key| key.as_str().starts_with(&prefix))
-    {
+    let candidates = known.into_iter().chain(assigned);
+
+    for vm_key in candidates.filter(|key| key.as_str().starts_with(&prefix)) {
         if let Some(vm) = object::by_key::<Vm>(state, vm_key.as_str())?
             && vm.meta.uid == uid
         {

@@ -7,17 +7,18 @@
 
 use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
-use novacron_model::{Member, Node as NodeKind, Object, Result, Vm, key};
+use novacron_model::{Error, Member, Node as NodeKind, Object, Result, Vm, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::node::Node;
-use crate::report;
+use crate::node::{Node, object_key_of};
+use crate::{log_span, report};
 
 /// The reason why no VM may start on this node now, as a sentence.
 pub(crate) fn start_blocker(node: &str, state: &Snapshot) -> Option<String> {
     if let Some(reason) = fence_blocker(node, state) {
         return Some(reason);
     }
+
     // Only keys are read: this runs before every start, and a cluster may have many members.
     let prefix = key::prefix::<Member>(None);
     let mut records = state.scan(&prefix, &prefix);
@@ -49,27 +50,38 @@ pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> 
     if is_fenced(node, state) {
         clear_fence(node, state).await?;
     }
-    let own = object::get::<Member>(state, None, node.name())?;
-    if own.is_none_or(|own| own.status.awaited.is_none()) {
+
+    let member = object::get::<Member>(state, None, node.name())?;
+    let is_awaited = member.is_some_and(|member| member.status.awaited.is_some());
+    if !is_awaited {
         return Ok(());
     }
+
     let is_elsewhere = |vm: &Object<Vm>| {
         let placement = vm.status.placement.as_ref();
         placement.and_then(|placement| placement.node.as_ref()) != Some(&node.config.node)
     };
     for vm in object::list::<Vm>(state, None).iter().filter(|vm| is_elsewhere(vm)) {
         if let Some(guest) = node.driver(vm).find(vm.meta.uid).await? {
+            let span = match object_key_of(state, vm) {
+                Ok(vm_key) => log_span::for_object(node, state, &vm_key),
+                Err(_) => node.span().clone(),
+            };
             tracing::warn!(
+                parent: &span,
                 vm = vm.name(),
                 "killing a guest whose VM moved to another node in the recovery"
             );
             node.driver(vm).destroy(&guest).await?;
         }
     }
+
+    // This lets the other nodes start those VMs, so their guests here must be gone first.
     let key = key::object::<Member>(None, node.name());
     let txn = Txn::new().delete(key::section(&key, "awaited"));
-    let result = node.commit(txn).await;
-    result.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
+    node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+    tracing::info!("the node has rejoined the recovered cluster");
+    Ok(())
 }
 
 /// Whether this node is marked as fenced and the cluster has since seen it alive.
@@ -83,18 +95,23 @@ pub(crate) fn is_fenced(node: &Node, state: &Snapshot) -> bool {
 async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
     let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     let is_own = |guest: &Handle| {
-        let placement = vms.iter().find(|vm| vm.meta.uid == guest.uid);
-        let placement = placement.and_then(|vm| vm.status.placement.as_ref());
-        let here = placement.filter(|placement| placement.node.as_ref() == Some(&node.config.node));
-        here.is_some_and(|placement| placement.owns_epoch(guest.epoch))
+        let Some(vm) = vms.iter().find(|vm| vm.meta.uid == guest.uid) else { return false };
+        let Some(placement) = &vm.status.placement else { return false };
+        placement.node.as_ref() == Some(&node.config.node) && placement.owns_epoch(guest.epoch)
     };
-    let config = &node.config;
+
     for guest in node.drivers.guests().await?.iter().filter(|guest| !is_own(guest)) {
-        tracing::warn!(uid = %guest.uid, "killing a guest reassigned during fencing");
+        let span = log_span::for_guest(node, guest.uid);
+        tracing::warn!(
+            parent: &span,
+            uid = %guest.uid,
+            "killing a guest reassigned during fencing"
+        );
         node.drivers.of_handle(guest).destroy(guest).await?;
         node.drivers.of_handle(guest).forget(guest.uid).await?;
-        config.cidata.remove(guest.uid).await?;
+        node.config.cidata.remove(guest.uid).await?;
     }
+
     let own = object::expect::<NodeKind>(state, None, node.name())?;
     let key = key::object::<NodeKind>(None, node.name());
     let mut txn = Txn::new().delete(fence_key(node.name()));
@@ -102,6 +119,8 @@ async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
     txn.preconditions.push(report::unchanged(state, &key::section(&key, "health")));
     let text = format!("node \"{}\" is back and runs only its own VMs", node.name());
     report::add_event(&mut txn, node, &own, Level::Info, "node.unfenced", text)?;
-    let result = node.commit(txn).await;
-    result.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
+
+    node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+    tracing::info!("the node has cleared its fence");
+    Ok(())
 }
