@@ -5,16 +5,18 @@
 //! logs only what took effect, whether a planner, the API or an agent committed it.
 //!
 //! Text is always passed as a string field, never with `%`, so that it is quoted and escaped. Users
-//! and workers can thus forge neither a line nor a field.
+//! and workers can thus forge neither a line nor a field. Support bundles hide that text, and
+//! recognize these lines by their messages; see `support::scrub` in `novacron-node-services`.
 
 mod step;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use novacron_agent::object_path;
 use novacron_model::monitoring::event::STREAM;
 use novacron_model::task::TaskState;
-use novacron_model::{Event, Level, Meta, Object, ObjectRef, ProjectName, Task};
+use novacron_model::{Event, Level, Meta, Object, ObjectRef, Task};
 use novacron_store::{Change, Key, Record, Revision, Selection, Store, Watch, object};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -213,12 +215,4 @@ fn reference_path(object: &ObjectRef) -> String {
         return object.kind.clone();
     }
     object_path(&object.kind, object.project.as_ref(), &object.name)
-}
-
-/// The value of the field `object`.
-fn object_path(kind: &str, project: Option<&ProjectName>, name: &str) -> String {
-    match project {
-        Some(project) => format!("{kind}/{project}/{name}"),
-        None => format!("{kind}/{name}"),
-    }
 }
