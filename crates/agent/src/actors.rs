@@ -44,6 +44,7 @@ impl Actors {
         if slots.contains_key(key) {
             return None;
         }
+
         let wake = Arc::new(Notify::new());
         slots.insert(key.clone(), SlotState { wake: wake.clone(), woken: false });
         Some(ActorSlot {
@@ -122,6 +123,7 @@ impl ActorSlot {
         if slots.get(&self.key).is_some_and(|entry| entry.woken) {
             return false;
         }
+
         self.remove_from(&mut slots);
         drop(slots);
         self.released = true;

@@ -42,10 +42,12 @@ impl AssignedWatch {
             () = sleep_until(deadline) => return Some(Wake::Relist),
             changes = self.0.next() => changes?,
         };
+
         let Ok(changes) = changes else {
             *self = Self::new(node);
             return Some(Wake::Relist);
         };
+
         let keys = changes.into_iter().filter_map(|change| match change {
             Change::Updated { key, .. } | Change::Removed { key, .. } => Some(key),
             Change::Entry { .. } => None,

@@ -26,27 +26,48 @@ use crate::storage::{image, volume};
 /// Delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The watches for everything that may give this node work.
+struct Watches {
+    assigned: Watch,
+    snapshots: Watch,
+    /// Includes other nodes' images, because this node may have a copy.
+    images: Watch,
+    members: Watch,
+    own_node: Watch,
+}
+
+impl Watches {
+    fn since(node: &Node, state: &Snapshot) -> Self {
+        let watch = |selection| node.store.watch(selection, state.revision());
+        Self {
+            assigned: watch(select_assigned(node)),
+            snapshots: watch(select_all::<VmSnapshot>()),
+            images: watch(select_all::<Image>()),
+            members: watch(select_all::<Member>()),
+            own_node: watch(Selection::Prefix(key::object::<NodeKind>(None, node.name()))),
+        }
+    }
+}
+
+/// Alternates between listing and watching the node's objects until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     stale_guests::kill_stale_guests(&node).await;
+
     loop {
         let state = node.store.snapshot();
-        let mut placed = node.store.watch(select_assigned(&node), state.revision());
-        let mut snapshots = node.store.watch(select_all::<VmSnapshot>(), state.revision());
-        // Includes other nodes' images, because this node may have a copy.
-        let mut images = node.store.watch(select_all::<Image>(), state.revision());
-        let mut members = node.store.watch(select_all::<Member>(), state.revision());
-        let own = Selection::Prefix(key::object::<NodeKind>(None, node.name()));
-        let mut own = node.store.watch(own, state.revision());
+        let mut watches = Watches::since(&node, &state);
+
         if let Err(error) = rejoin::rejoin_cluster(&node, &state).await {
             tracing::warn!(%error, "cannot report that this node is back");
             sleep(RETRY_DELAY).await;
             continue;
         }
+
         relist_assignments(&node, &state);
         // A snapshot keeps every record that is replaced or deleted later.
         drop(state);
-        let watches = [&mut placed, &mut snapshots, &mut images, &mut members, &mut own];
-        if watch_assignments(&node, watches).await.is_none() {
+
+        if watch_assignments(&node, &mut watches).await.is_none() {
             return;
         }
     }
@@ -54,8 +75,11 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Selects the objects assigned to this node.
 pub(crate) fn select_assigned(node: &Node) -> Selection {
-    let (name, value) = (key::NODE_INDEX.to_owned(), node.name().to_owned());
-    Selection::Index { prefix: String::new(), name, value }
+    Selection::Index {
+        prefix: String::new(),
+        name: key::NODE_INDEX.to_owned(),
+        value: node.name().to_owned(),
+    }
 }
 
 fn select_all<K: Kind>() -> Selection {
@@ -64,20 +88,20 @@ fn select_all<K: Kind>() -> Selection {
 
 /// Turns changes into wake-ups until a relist is due. Returns `None` when the agent or the store
 /// shuts down.
-async fn watch_assignments(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
-    let [placed, snapshots, images, members, own] = watches;
+async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()> {
     let relist = sleep(node.config.timing.relist);
     tokio::pin!(relist);
+
     loop {
         let changes = tokio::select! {
             () = node.shutdown.cancelled() => return None,
             () = &mut relist => return Some(()),
-            changes = placed.next() => changes?,
-            changes = snapshots.next() => changes?,
-            changes = images.next() => changes?,
+            changes = watches.assigned.next() => changes?,
+            changes = watches.snapshots.next() => changes?,
+            changes = watches.images.next() => changes?,
             // VMs may be waiting for a member to rejoin or be removed.
-            changed = members.next() => return changed.map(drop),
-            changed = own.next() => {
+            changed = watches.members.next() => return changed.map(drop),
+            changed = watches.own_node.next() => {
                 // The cluster may have fenced this node and continued without it.
                 if changed?.is_err() || rejoin::is_fenced(node, &node.store.snapshot()) {
                     return Some(());
@@ -85,6 +109,8 @@ async fn watch_assignments(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option
                 continue;
             }
         };
+
+        // A watch that has fallen behind has missed changes, which only a relist finds.
         let Ok(changes) = changes else { return Some(()) };
         for change in changes {
             match change {
@@ -101,10 +127,12 @@ async fn watch_assignments(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option
     }
 }
 
+/// Wakes the actor of every object that may need work.
 fn relist_assignments(node: &Arc<Node>, state: &Snapshot) {
     for object_key in state.indexed(key::NODE_INDEX, node.name(), "") {
         wake_if_needed(node, &object_key, &state.object_records(object_key.as_str()));
     }
+
     for snapshot in object::list::<VmSnapshot>(state, None) {
         if matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
             && let Some(vm) = state.object_records(&vm_key_of_snapshot(state, &snapshot)).first()
@@ -112,10 +140,12 @@ fn relist_assignments(node: &Arc<Node>, state: &Snapshot) {
             wake(node, &Key::new(vm.key.object_key()));
         }
     }
+
     let images = key::prefix::<Image>(None);
     for record in state.scan(&images, &images).filter(|record| record.key.section().is_none()) {
         wake_if_needed(node, &record.key, &state.object_records(record.key.as_str()));
     }
+
     // Also wake actors whose objects have left the selection meanwhile.
     for object_key in node.actors.active_keys() {
         node.actors.wake(&object_key);
@@ -126,6 +156,7 @@ fn work_for(object_key: &Key) -> AgentWork {
     KindId::of_key(object_key.as_str()).map_or(AgentWork::None, |kind| kind.descriptor().agent)
 }
 
+/// Wakes the actor that works on an object. An idle VM, volume or image gets no new actor.
 fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
     let result = match work_for(object_key) {
         AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
@@ -152,6 +183,7 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
         }
         AgentWork::None => Ok(()),
     };
+
     if let Err(error) = result {
         tracing::warn!(%object_key, %error, "cannot read object; skipping it");
     }
@@ -162,12 +194,15 @@ fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) 
     if !volume::is_idle(volume) {
         wake(node, object_key);
     }
+
     let Ok(project) = project_of(object_key) else { return };
     let state = node.store.snapshot();
+
     // The source volume's VM may be waiting for the copy to finish.
     let source = volume.spec.source.as_ref().and_then(|source| {
         object::get::<Volume>(&state, Some(project), source.volume.as_str()).ok().flatten()
     });
+
     let attachments = [
         volume.status.attachment.as_ref(),
         source.as_ref().and_then(|source| source.status.attachment.as_ref()),
@@ -216,23 +251,26 @@ pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
     if node.actors.wake(object_key) || node.shutdown.is_cancelled() {
         return;
     }
+
     let Some(slot) = node.actors.acquire_slot(object_key) else {
+        // Another thread has just started the actor.
         node.actors.wake(object_key);
         return;
     };
+
     match work_for(object_key) {
         AgentWork::VmActor => {
-            spawn_for_object(node, object_key, vm::actor::run(node.clone(), slot))
+            spawn_for_object(node, object_key, vm::actor::run(node.clone(), slot));
         }
         AgentWork::VolumeActor => {
-            spawn_for_object(node, object_key, volume::run(node.clone(), slot))
+            spawn_for_object(node, object_key, volume::run(node.clone(), slot));
         }
         AgentWork::ImageActor => spawn_for_object(node, object_key, image::run(node.clone(), slot)),
         AgentWork::BackupActor => {
-            spawn_for_object(node, object_key, crate::backup::run(node.clone(), slot))
+            spawn_for_object(node, object_key, crate::backup::run(node.clone(), slot));
         }
         AgentWork::ImportActor => {
-            spawn_for_object(node, object_key, import::run(node.clone(), slot))
+            spawn_for_object(node, object_key, import::run(node.clone(), slot));
         }
         AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
@@ -248,6 +286,7 @@ pub(crate) async fn forward_guest_events(node: Arc<Node>) {
             event = events.next() => event,
         };
         let Some(event) = event else { return };
+
         tracing::debug!(uid = %event.uid, event = event.name, "guest event");
         node.actors.wake_guest(event.uid);
     }

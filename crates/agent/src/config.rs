@@ -82,7 +82,7 @@ pub struct HostFacts {
 #[async_trait]
 pub trait PeerClient: Send + Sync + 'static {
     /// Fetches the files of an image from a pool of `node`, which serves them with
-    /// [`crate::AgentHandle::ship`].
+    /// [`crate::AgentHandle::send_image`].
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream>;
 
     /// Opens a connection to another node. Its agent [handles](crate::AgentHandle::accept_peer) it
@@ -128,9 +128,11 @@ impl Secrets for Keyring {
         {
             return Ok(None);
         }
+
         let current = state.read::<serde_json::Value>(keyring::CURRENT)?.unwrap_or_default();
         let missing = || Error::unavailable("this node does not have the current data key");
-        self.find(current["id"].as_str()).ok_or_else(missing)?.seal_deterministic(plain).map(Some)
+        let data_key = self.find(current["id"].as_str()).ok_or_else(missing)?;
+        data_key.seal_deterministic(plain).map(Some)
     }
 }
 

@@ -50,6 +50,13 @@ type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 /// The settings whose change makes a node open a pool again.
 type AccessSettings = (Option<RbdPool>, Option<SanSettings>);
 
+#[derive(Default)]
+struct CachedPool {
+    /// The settings that it was opened with.
+    settings: AccessSettings,
+    opened: OpenedOnce,
+}
+
 pub(crate) struct Node {
     pub config: AgentConfig,
     pub drivers: Drivers,
@@ -73,8 +80,8 @@ pub(crate) struct Node {
     pub exports: Arc<Semaphore>,
     pub rejected_logins: crate::compute::import::RejectedLogins,
     pub import_reads: crate::compute::import::ReadLimits,
-    /// By uid, each with the settings that it was opened with.
-    pools: Mutex<HashMap<Uuid, (AccessSettings, OpenedOnce)>>,
+    /// By uid.
+    pools: Mutex<HashMap<Uuid, CachedPool>>,
     tasks: TaskTracker,
     /// Cancelled on graceful shutdown: actors finish their current step, then exit.
     pub shutdown: CancellationToken,
@@ -84,12 +91,15 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Creates the state of an agent that has no tasks yet.
     pub fn new(config: AgentConfig, store: Arc<dyn Store>) -> Arc<Self> {
         let progress = ProgressTracker::new(config.clock.clone());
         let vm_logs = VmLogs::new(config.clock.clone());
+        let leases = LeaseStates::new(config.leasing.clone());
+
         // The span has error level, so that every log line that passes the filter names its node.
         let span = tracing::error_span!(parent: None, NODE_SPAN, name = config.node.as_str());
-        let leases = LeaseStates::new(config.leasing.clone());
+
         Arc::new(Self {
             drivers: Drivers::new(&config),
             config,
@@ -196,11 +206,12 @@ impl Node {
             let mut pools = self.pools.lock().await;
             let entry = pools.entry(wanted.meta.uid).or_default();
             let settings = (wanted.spec.rbd.clone(), wanted.spec.san.clone());
-            if entry.0 != settings {
-                *entry = (settings, OpenedOnce::default());
+            if entry.settings != settings {
+                *entry = CachedPool { settings, opened: OpenedOnce::default() };
             }
-            entry.1.clone()
+            entry.opened.clone()
         };
+
         let open = || async { opening::open(self, &object::expect(state, None, name)?).await };
         slot.get_or_try_init(|| Box::pin(open())).await.cloned()
     }
@@ -208,7 +219,7 @@ impl Node {
     /// Like [`Self::pool`], but never waits for the pool's storage.
     pub async fn pool_if_open(&self, state: &Snapshot, name: &str) -> Option<Arc<dyn Pool>> {
         let uid = pool_spec(state, name).ok()?.meta.uid;
-        self.pools.lock().await.get(&uid)?.1.get().cloned()
+        self.pools.lock().await.get(&uid)?.opened.get().cloned()
     }
 
     /// Whether the cluster version allows the records that `version` has added.
@@ -219,13 +230,16 @@ impl Node {
     /// Closes pools that were deleted.
     pub async fn close_pools(&self, existing: &[Object<PoolKind>]) {
         let exists = |uid: &Uuid| existing.iter().any(|pool| pool.meta.uid == *uid);
-        let deleted: Vec<OpenedOnce> = {
+        let deleted: Vec<(Uuid, CachedPool)> = {
             let mut pools = self.pools.lock().await;
-            pools.extract_if(|uid, _| !exists(uid)).map(|(_, (_, slot))| slot).collect()
+            pools.extract_if(|uid, _| !exists(uid)).collect()
         };
-        for pool in deleted.iter().filter_map(|slot| slot.get()) {
+
+        for (uid, cached) in &deleted {
+            let Some(pool) = cached.opened.get() else { continue };
+            tracing::info!(pool = %uid, "releasing a deleted pool");
             if let Err(error) = pool.release_pool().await {
-                tracing::warn!(%error, "cannot release the directory of a deleted pool");
+                tracing::warn!(pool = %uid, %error, "cannot release a deleted pool");
             }
         }
     }

@@ -62,12 +62,14 @@ impl ProgressTracker {
         let now = self.clock.now();
         let mut entries = self.lock();
         let entry = entries.entry(target).or_default();
+
         let changed = entry.live.as_ref() != Some(&live);
         if entry.live.as_ref().is_none_or(|old| old.step != live.step) {
             entry.write(now, live.step.clone());
         }
         entry.live = Some(live);
         drop(entries);
+
         if changed {
             self.notify_changed();
         }
@@ -86,6 +88,7 @@ impl ProgressTracker {
         entry.write(now, text);
         let shown = entry.live.is_some();
         drop(entries);
+
         if shown {
             self.notify_changed();
         }

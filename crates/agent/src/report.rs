@@ -43,10 +43,12 @@ pub(crate) fn cleaned(
 ) -> Result<Txn> {
     let mut txn = section(state, key, key::CLEANED, &serde_json::json!({}))?;
     txn.frees = true;
+
     let own = key::section(key.as_str(), own_section);
     if state.get(&own).is_some() {
         txn = txn.delete(own);
     }
+
     add_log(&mut txn, node, state, key, target)?;
     Ok(txn)
 }
@@ -90,19 +92,22 @@ pub(crate) fn add_log(
     if log.is_empty() {
         return Ok(());
     }
-    for waiting in state.indexed(key::WAITS_ON, key.as_str(), "") {
-        let task = Key::new(waiting.object_key());
-        let Some(open) = object::by_key::<Task>(state, task.as_str()).ok().flatten() else {
+
+    for waiter in state.indexed(key::WAITS_ON, key.as_str(), "") {
+        let task_key = Key::new(waiter.object_key());
+        let Ok(Some(task)) = object::by_key::<Task>(state, task_key.as_str()) else { continue };
+        if task.spec.target.uid != target {
             continue;
-        };
-        if open.spec.target.uid == target {
-            let mut lines = open.status.log;
-            // Lines from before the task was created belong to another task.
-            lines.extend(log.iter().filter(|line| line.time >= open.meta.created).cloned());
-            lines.drain(..lines.len().saturating_sub(LOG_LINES));
-            txn.preconditions.push(Precondition::Present(task.clone()));
-            object::put_section(txn, state, task.as_str(), "log", &lines, Vec::new())?;
         }
+
+        // Lines from before the task was created belong to another task.
+        let mut lines = task.status.log;
+        lines.extend(log.iter().filter(|line| line.time >= task.meta.created).cloned());
+        let excess = lines.len().saturating_sub(LOG_LINES);
+        lines.drain(..excess);
+
+        txn.preconditions.push(Precondition::Present(task_key.clone()));
+        object::put_section(txn, state, task_key.as_str(), "log", &lines, Vec::new())?;
     }
     Ok(())
 }

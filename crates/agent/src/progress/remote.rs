@@ -40,7 +40,9 @@ impl RemoteProgress {
 /// The last progress that node `peer` reported for an object. The first call subscribes and returns
 /// `None`.
 pub(crate) fn refresh(node: &Arc<Node>, peer: &Name, target: Uuid) -> Option<Live> {
-    let (mut subscriptions, last_read) = (node.remote_progress.lock(), Instant::now());
+    let mut subscriptions = node.remote_progress.lock();
+    let last_read = Instant::now();
+
     let subscription = subscriptions.entry(peer.clone()).or_insert_with(|| {
         node.spawn(subscribe(node.clone(), peer.clone()));
         Subscription { last_read, progress: HashMap::new() }
@@ -57,6 +59,7 @@ async fn subscribe(node: Arc<Node>, peer: Name) {
         }
     };
     node.shutdown.run_until_cancelled(subscription).await;
+
     node.remote_progress.lock().remove(&peer);
     node.progress.notify_changed();
 }
@@ -65,6 +68,7 @@ async fn receive_updates(node: &Node, peer: &Name) -> io::Result<()> {
     let connection = timeout(TIMEOUT, node.config.peers.call(peer)).await?;
     let mut connection = connection.map_err(io::Error::other)?;
     write_json(&mut connection, &PeerRequest::Progress).await?;
+
     loop {
         let progress = timeout(TIMEOUT, read_json(&mut connection)).await??;
         match node.remote_progress.lock().get_mut(peer) {
