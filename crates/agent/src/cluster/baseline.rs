@@ -23,37 +23,56 @@ pub(crate) struct Baseline {
 
 /// The number and the highest revision of the input records. A write raises the revision; a
 /// deletion without a write lowers the number.
-type Stamp = (usize, Revision);
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+struct InputVersion {
+    records: usize,
+    revision: Revision,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct BaselineCache {
-    latest: Mutex<Option<(Stamp, Arc<Baseline>)>>,
+    latest: Mutex<Option<(InputVersion, Arc<Baseline>)>>,
 }
 
 impl BaselineCache {
     pub fn get(&self, local: &Capabilities, state: &Snapshot) -> Arc<Baseline> {
-        let mut stamp = Stamp::default();
-        let mut count = |record: &Record| stamp = (stamp.0 + 1, stamp.1.max(record.revision));
-        sections::<Node>(state, Some(REPORT), &mut count);
-        sections::<Member>(state, None, count);
+        let mut version = InputVersion::default();
+        let mut count = |record: &Record| {
+            version.records += 1;
+            version.revision = version.revision.max(record.revision);
+        };
+        visit_sections::<Node>(state, Some(REPORT), &mut count);
+        visit_sections::<Member>(state, None, count);
+
         let mut latest = self.latest.lock();
-        latest.take_if(|(known, _)| *known != stamp);
-        Arc::clone(&latest.get_or_insert_with(|| (stamp, Arc::new(baseline(local, state)))).1)
+        if let Some((cached_version, cached)) = &*latest
+            && *cached_version == version
+        {
+            return Arc::clone(cached);
+        }
+
+        let computed = Arc::new(compute_baseline(local, state));
+        *latest = Some((version, Arc::clone(&computed)));
+        computed
     }
 }
 
 /// Visits one section of every object of a kind; with `None`, their specs.
-fn sections<K: Kind>(state: &Snapshot, section: Option<&str>, mut visit: impl FnMut(&Record)) {
+fn visit_sections<K: Kind>(
+    state: &Snapshot,
+    section: Option<&str>,
+    mut visit: impl FnMut(&Record),
+) {
     let prefix = key::prefix::<K>(None);
     for record in state.scan(&prefix, &prefix).filter(|record| record.key.section() == section) {
         visit(record);
     }
 }
 
-fn baseline(local: &Capabilities, state: &Snapshot) -> Baseline {
+fn compute_baseline(local: &Capabilities, state: &Snapshot) -> Baseline {
     let mut peers: Vec<HypervisorReport> = Vec::new();
     let prefix = key::prefix::<Node>(None);
-    sections::<Node>(state, Some(REPORT), |record| {
+    visit_sections::<Node>(state, Some(REPORT), |record| {
         if takes_vms(state, &record.key.object_key()[prefix.len()..])
             && let Ok(report) = serde_json::from_str::<NodeReport>(record.value.get())
         {
@@ -61,6 +80,7 @@ fn baseline(local: &Capabilities, state: &Snapshot) -> Baseline {
         }
     });
     peers.retain(|peer| peer.driver == local.driver && peer.accelerator == local.accelerator);
+
     let mut cpus: Vec<&Cpu> = peers.iter().filter_map(|peer| peer.cpu.as_ref()).collect();
     cpus.dedup();
     let pvpanic_pci = !local.lacks.contains(&PVPANIC_PCI);

@@ -45,6 +45,7 @@ async fn serve_requests(node: &Node, commands: &HostCommands) {
             }
             std::future::pending::<()>().await;
         };
+
         // A command keeps running if its request is replaced; only the wait for it ends.
         tokio::select! {
             () = work => {}
@@ -64,6 +65,7 @@ async fn request_changed(node: &Node, node_key: &Key, known: Option<&HostCommand
         if read_request(&state, node_key).as_ref() != known {
             return true;
         }
+
         let selection = Selection::Prefix(node_key.to_string());
         if node.store.watch(selection, state.revision()).next().await.is_none() {
             return false;
@@ -71,6 +73,8 @@ async fn request_changed(node: &Node, node_key: &Key, known: Option<&HostCommand
     }
 }
 
+/// Runs the requested command, or waits for the run that has already started, and stores its
+/// result. An error concerns the store, and the caller retries.
 async fn run_command(
     node: &Node,
     commands: &HostCommands,
@@ -82,9 +86,13 @@ async fn run_command(
         object::section(&node.store.snapshot(), node_key.as_str(), COMMAND_RESULT)?;
     let stored = stored.filter(|result| result.belongs_to(request));
     let is_finished = stored.as_ref().is_some_and(|result| result.is_finished);
-    if is_finished || (!is_same_boot && request.action != HostAction::Update) {
+
+    // After a new boot, only an update still has a result to report.
+    let is_obsolete = !is_same_boot && request.action != HostAction::Update;
+    if is_finished || is_obsolete {
         return Ok(());
     }
+
     let mut result = HostCommandResult {
         task: request.task,
         action: request.action,
@@ -93,35 +101,55 @@ async fn run_command(
         error: None,
     };
     if request.action == HostAction::PowerOff {
-        if !is_recent(node, request) {
-            tracing::warn!("ignoring an old request to power off: the node was cut off then");
-            return Ok(());
-        }
-
-        // There may be no quorum left to confirm the request.
-        sleep(POWER_OFF_DELAY).await;
-        if timeout(UPDATE_GRACE, commands.wait_for_update()).await.is_err() {
-            tracing::warn!("powering off although the update command may still be running");
-        }
-        if stop_guests::active_hold(node, &node.store.snapshot()).is_none() {
+        if !prepare_power_off(node, commands, request).await {
             return Ok(());
         }
     } else if stored.is_none() {
         // The commit proves that the request has not been withdrawn while this node was cut off.
         store_result(node, node_key, request, &result).await?;
     }
-    tracing::info!(command = request.action.setting(), "running a command of the host");
-    let mut ended = commands.run(request.task, request.action, is_same_boot).await;
-    if ended.is_ok() && request.action == HostAction::Update {
-        ended = test_drivers(node).await;
+
+    let task = request.task;
+    let command = request.action.setting();
+    tracing::info!(%task, command, "running a command of the host");
+    let mut outcome = commands.run(task, request.action, is_same_boot).await;
+    if outcome.is_ok() && request.action == HostAction::Update {
+        outcome = test_drivers(node).await;
     }
-    if let Err(error) = &ended {
-        tracing::warn!(%error, "a command of the host has failed");
+    match &outcome {
+        Ok(()) => tracing::info!(%task, command, "a command of the host has succeeded"),
+        Err(error) => tracing::warn!(%task, command, %error, "a command of the host has failed"),
     }
+
     result.is_finished = true;
     result.needs_reboot = novacron_host::system::reboot_reason().is_some();
-    result.error = ended.err().map(|error| error.message);
+    result.error = outcome.err().map(|error| error.message);
     store_result(node, node_key, request, &result).await
+}
+
+/// Waits until the host may be powered off. Returns `false` if it must stay on.
+async fn prepare_power_off(
+    node: &Node,
+    commands: &HostCommands,
+    request: &HostCommandRequest,
+) -> bool {
+    let task = request.task;
+    if !is_recent(node, request) {
+        tracing::warn!(%task, "ignoring an old request to power off: the node was cut off then");
+        return false;
+    }
+
+    // There may be no quorum left to confirm the request.
+    sleep(POWER_OFF_DELAY).await;
+    if timeout(UPDATE_GRACE, commands.wait_for_update()).await.is_err() {
+        tracing::warn!(%task, "powering off although the update command may still be running");
+    }
+
+    if stop_guests::active_hold(node, &node.store.snapshot()).is_none() {
+        tracing::info!(%task, "not powering off: the node's guests may run again");
+        return false;
+    }
+    true
 }
 
 /// Whether a request that has just arrived is new. Either node's wall clock may be wrong, so they
@@ -159,6 +187,7 @@ async fn store_result(
     if read_request(&state, node_key).as_ref() != Some(request) {
         return Err(Error::conflict("the request was withdrawn"));
     }
+
     let is_current = report::unchanged(&state, &key::section(node_key.as_str(), COMMAND));
     let txn = report::section(&state, node_key, COMMAND_RESULT, result)?.require(is_current);
     node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))

@@ -43,7 +43,7 @@ const BRIDGES_MAX: usize = 256;
 
 /// The facts that change while the daemon runs, and when they were read.
 struct HostState {
-    read: Instant,
+    read_at: Instant,
     addresses: Vec<Ipv4Addr>,
     bridges: Vec<String>,
     nics: Vec<HostNic>,
@@ -53,6 +53,7 @@ struct HostState {
 }
 
 impl HostState {
+    /// Reads the host's links, addresses and operating system state.
     async fn read(node: &Node) -> Self {
         let network = &node.config.network;
         let nics = match network.uplinks() {
@@ -61,26 +62,47 @@ impl HostState {
         };
 
         // A simulated node has no host commands, and none of this machine's memory.
-        let zfs_arc =
-            node.config.host_commands.as_ref().and_then(|_| ArcLimits::read(Path::new("/")));
-        let system = node.config.host_commands.as_ref().map(|commands| HostSystem {
-            kernel: novacron_host::system::kernel_release(),
-            reboot_reason: novacron_host::system::reboot_reason(),
-            actions: commands.actions(),
-            zfs_arc_bytes: zfs_arc
-                .filter(|_| node.has_version(ZFS_REPORTS))
-                .map(ArcLimits::reserved),
-        });
+        let mut zfs_arc = None;
+        let mut system = None;
+        if let Some(commands) = &node.config.host_commands {
+            zfs_arc = ArcLimits::read(Path::new("/"));
+            let reported_arc = if node.has_version(ZFS_REPORTS) { zfs_arc } else { None };
+            system = Some(HostSystem {
+                kernel: novacron_host::system::kernel_release(),
+                reboot_reason: novacron_host::system::reboot_reason(),
+                actions: commands.actions(),
+                zfs_arc_bytes: reported_arc.map(ArcLimits::reserved),
+            });
+        }
 
         let addresses = network.node_addresses().await;
         Self {
-            read: Instant::now(),
+            read_at: Instant::now(),
             addresses,
             bridges: network.host_bridges().await,
             nics,
             system,
             zfs_arc,
             supports_wireguard: network.supports_wireguard().await,
+        }
+    }
+
+    /// Adds the facts that the cluster's version allows to the node's report.
+    fn add_to_report(&self, node: &Node, report: &mut NodeReport) {
+        report.addresses.clone_from(&self.addresses);
+        report.remarks.extend(self.zfs_arc.and_then(ArcLimits::warning));
+
+        if node.has_version(REPORTED_BRIDGES) {
+            report.bridges = self.bridges.iter().take(BRIDGES_MAX).cloned().collect();
+        }
+        if node.has_version(UPLINKS) {
+            report.nics.clone_from(&self.nics);
+        }
+        if node.has_version(HOST_OPERATIONS) {
+            report.system.clone_from(&self.system);
+        }
+        if node.has_version(ENCRYPTED_OVERLAY) {
+            report.supports_wireguard = self.supports_wireguard;
         }
     }
 }
@@ -93,21 +115,24 @@ type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
 pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
-    let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
+    let mut subscriptions = watches(&node);
+    let mut queries = UsageQueries::new();
     let mut host = None;
+
     while !node.shutdown.is_cancelled() {
         let result = report(&node, started, &mut queries, &mut host).await;
-        let next = match result {
+        let delay = match result {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
                 tracing::debug!(%error, "node not reported yet");
                 backoff.next_delay()
             }
         };
+
         let [nodes, pools] = &mut subscriptions;
         let event = tokio::select! {
             () = node.shutdown.cancelled() => return,
-            () = sleep(next) => continue,
+            () = sleep(delay) => continue,
             changes = nodes.next() => changes,
             changes = pools.next() => changes,
         };
@@ -140,13 +165,17 @@ async fn report(
     volume_usage::sample(node).await
 }
 
+/// Stores the node's report if it has changed.
 async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
+
     let mut report = node_report(node, started);
     if let Some(passthrough) = node.config.hypervisor.passthrough() {
         report.devices = passthrough.inventory().await;
     }
+
+    // QEMU may have been updated since the daemon started.
     let qemu = &node.config.hypervisor;
     if let Some(version) = qemu.installed_version().await {
         let mut drivers = report.hypervisors.iter_mut();
@@ -154,22 +183,15 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
             entry.version = version;
         }
     }
-    let host = match cache.take().filter(|known| known.read.elapsed() < ADDRESSES_MAX_AGE) {
-        Some(known) => known,
-        None => HostState::read(node).await,
+
+    let host = match cache.take() {
+        Some(cached) if cached.read_at.elapsed() < ADDRESSES_MAX_AGE => cached,
+        _ => HostState::read(node).await,
     };
-    report.addresses.clone_from(&host.addresses);
-    if node.has_version(REPORTED_BRIDGES) {
-        report.bridges = host.bridges.iter().take(BRIDGES_MAX).cloned().collect();
-    }
-    if node.has_version(UPLINKS) {
-        report.nics.clone_from(&host.nics);
-    }
-    report.system = host.system.clone().filter(|_| node.has_version(HOST_OPERATIONS));
-    report.supports_wireguard = host.supports_wireguard && node.has_version(ENCRYPTED_OVERLAY);
-    report.remarks.extend(host.zfs_arc.and_then(ArcLimits::warning));
+    host.add_to_report(node, &mut report);
     *cache = Some(host);
     report_data_address(node, &state, &mut report).await?;
+
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
@@ -182,30 +204,44 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
 /// that bulk data does not move to the cluster's network whenever a link flaps.
 async fn report_data_address(node: &Node, state: &Snapshot, report: &mut NodeReport) -> Result<()> {
     let member = object::get::<Member>(state, None, node.name())?;
-    let Some(member) = member.filter(|_| node.has_version(DATA_NETWORK)) else { return Ok(()) };
+    let Some(member) = member else { return Ok(()) };
+    if !node.has_version(DATA_NETWORK) {
+        return Ok(());
+    }
+
     let subnet = node.config.host.data_network;
     let is_in_subnet = |address: &Ipv4Addr| subnet.is_some_and(|subnet| subnet.contains(*address));
-    let stored = member.status.data_address;
     let present: Vec<Ipv4Addr> = report.addresses.iter().copied().filter(is_in_subnet).collect();
-    if let Some(subnet) = subnet.filter(|_| present.is_empty()) {
+    if let Some(subnet) = subnet
+        && present.is_empty()
+    {
         report.remarks.push(format!("has no address in its data_network {subnet}"));
     }
-    let kept =
-        stored.filter(is_in_subnet).filter(|old| present.is_empty() || present.contains(old));
-    let address = kept.or(present.first().copied());
+
+    let stored = member.status.data_address;
+    let address = match stored {
+        Some(old) if is_in_subnet(&old) && (present.is_empty() || present.contains(&old)) => stored,
+        _ => present.first().copied(),
+    };
     if address == stored {
         return Ok(());
     }
+
     let key = Key::from(key::object::<Member>(None, node.name()));
     let txn = match address {
         Some(address) => report::section(state, &key, DATA_ADDRESS, &address)?,
         None => novacron_store::Txn::new().delete(key::section(key.as_str(), DATA_ADDRESS)),
     };
-    commit(node, &key, txn).await
+    commit(node, &key, txn).await?;
+    tracing::info!(?address, "the node's address in the data network has changed");
+    Ok(())
 }
 
+/// The part of the node's report that comes from its configuration and its drivers.
 fn node_report(node: &Node, started: Time) -> NodeReport {
     let host = &node.config.host;
+    let host_ports = if node.has_version(HOST_PORT_POLICY) { host.ports.clone() } else { None };
+
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         hostname: host.hostname.clone(),
@@ -221,7 +257,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         bridges: Vec::new(),
         nics: Vec::new(),
         system: None,
-        host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
+        host_ports,
         lacks_packet_filter: !node.config.network.can_filter()
             && node.has_version(OVERLAY_EXCLUSION),
         supports_wireguard: false,
@@ -249,6 +285,7 @@ async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()
     let state = node.store.snapshot();
     let pools = object::list::<PoolKind>(&state, None);
     node.close_pools(&pools).await;
+
     let member = object::get::<Member>(&state, None, node.name())?;
     let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);
     // A witness needs no thin pool and no SAN, and its error would hide those of the hosts.
@@ -260,19 +297,21 @@ async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()
     Ok(())
 }
 
+/// Measures a pool, and stores its usage or its error if that has changed enough.
 async fn report_pool(
     node: &Arc<Node>,
     state: &Snapshot,
     pool: &Object<PoolKind>,
     queries: &mut UsageQueries,
 ) -> Result<()> {
-    let usage = usage(node, pool, queries).await;
+    let usage = query_usage(node, pool, queries).await;
     let paths = match node.pool_if_open(state, pool.name()).await {
         Some(open) => open.paths().await,
         None => Vec::new(),
     };
     let usage = usage.map(|usage| PoolUsage { paths: paths.clone(), ..usage });
     node.metrics.set_pool_usage(pool.meta.uid, usage.as_ref().ok().cloned());
+
     let old = pool.status.on(node.name());
     let is_san = pool.spec.san.is_some();
     // A login that fails slowly must not replace its last error with a timeout each time.
@@ -280,12 +319,16 @@ async fn report_pool(
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());
     }
+
+    // A pool that fails keeps its last known sizes.
     let mut usage = usage.unwrap_or_else(|error| PoolUsage {
         error: Some(if is_san { error.with_hint() } else { error.message }),
         paths,
         ..old.cloned().unwrap_or_default()
     });
-    if let Some(mount) = usage.mount.as_mut().filter(|_| !node.has_version(ZFS_REPORTS)) {
+    if let Some(mount) = &mut usage.mount
+        && !node.has_version(ZFS_REPORTS)
+    {
         mount.record_size_bytes = None;
     }
     if !node.has_version(THIN_POOL_GEOMETRY) {
@@ -294,30 +337,44 @@ async fn report_pool(
     if old.is_some_and(|old| !should_report(old, &usage)) {
         return Ok(());
     }
+
     let key = Key::from(key::object::<PoolKind>(None, pool.name()));
     let section = format!("{}/{}", pool::NODES, node.name());
     let section_value = PoolNode { node: node.config.node.clone(), usage };
 
     // The scheduler learns from this report that the node's disk is full.
     let txn = report::section(state, &key, &section, &section_value)?.freeing();
-    commit(node, &key, txn).await
+    commit(node, &key, txn).await?;
+
+    let was_failing = old.is_some_and(|old| old.error.is_some());
+    match section_value.usage.error.as_deref() {
+        Some(error) if !was_failing => tracing::warn!(pool = pool.name(), error, "the pool fails"),
+        None if was_failing => tracing::info!(pool = pool.name(), "the pool works again"),
+        _ => {}
+    }
+    Ok(())
 }
 
-async fn usage(
+/// Asks a pool for its usage. A query that times out keeps running, and the next call waits for it.
+async fn query_usage(
     node: &Arc<Node>,
     pool: &Object<PoolKind>,
     queries: &mut UsageQueries,
 ) -> Result<PoolUsage> {
-    let (uid, name) = (pool.meta.uid, pool.name().to_owned());
+    let uid = pool.meta.uid;
     let mut query = queries.remove(&uid).unwrap_or_else(|| {
-        let (node, span) = (node.clone(), node.span().clone());
+        let name = pool.name().to_owned();
+        let span = node.span().clone();
+        let node = node.clone();
         let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
         AbortOnDropHandle::new(tokio::spawn(query.instrument(span)))
     });
+
     if let Ok(result) = timeout(TIMEOUT, &mut query).await {
         let aborted = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
         return result.map_err(aborted)?;
     }
+
     queries.insert(uid, query);
     let storage = match pool.spec.kind {
         pool::PoolKind::Rbd => "the Ceph cluster",

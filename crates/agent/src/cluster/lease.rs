@@ -167,7 +167,7 @@ struct LeaseParts {
     is_alone: bool,
     /// A longer lease, which the node's stored absence covers.
     extension: Option<Lease>,
-    /// Until when the extension is needed. That is earlier than its end if a suspension was cut short.
+    /// Until when the extension is needed. That is before its end if a suspension was cut short.
     needed_until: Duration,
 }
 
@@ -206,7 +206,9 @@ impl LeaseWriter<'_> {
             if let Err(error) = self.apply(response, requested_at).await {
                 tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
             }
-            sleep(if response == RenewResponse::Refused { RETRY_DELAY } else { RENEWAL }).await;
+
+            let delay = if response == RenewResponse::Refused { RETRY_DELAY } else { RENEWAL };
+            sleep(delay).await;
         }
     }
 
@@ -234,9 +236,12 @@ impl LeaseWriter<'_> {
     /// Passes the lease to the watchdogs, and only then to the actors.
     async fn publish(&self, parts: &LeaseParts) -> Result<()> {
         let Some(granted) = parts.granted else { return Ok(()) };
-        let extension = parts.extension.filter(|extension| extension.number == granted.number);
-        let until = extension.map_or(granted.until, |extension| extension.until.max(granted.until));
-        let lease = Lease { until, ..granted };
+        let mut lease = granted;
+        if let Some(extension) = parts.extension
+            && extension.number == granted.number
+        {
+            lease.until = extension.until.max(granted.until);
+        }
 
         if !parts.is_alone || self.leasing.watchdog.is_needed() {
             self.leasing.watchdog.set(lease).await?;
@@ -249,7 +254,9 @@ impl LeaseWriter<'_> {
         // An expired lease counts as missing, even if that has not been published yet.
         let current = self.node.leases.now();
         let published = self.node.leases.now.send_replace(new);
-        if [current, published].iter().any(|old| discriminant(old) != discriminant(&new)) {
+
+        let differs = |old: LeaseState| discriminant(&old) != discriminant(&new);
+        if differs(current) || differs(published) {
             tracing::info!(lease_state = ?new, "node lease state changed");
             self.node.leases.changed.notify_one();
             stop_guests::wake_all_vms(self.node, &self.node.store.snapshot());

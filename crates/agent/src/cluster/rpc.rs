@@ -31,7 +31,7 @@ pub(crate) enum PeerRequest {
 }
 
 pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, connection: Box<dyn Duplex>) {
-    run(&node, &from, Box::pin(serve(&node, &from, connection))).await;
+    run_until_shutdown(&node, &from, Box::pin(serve(&node, &from, connection))).await;
 }
 
 pub(crate) async fn handle_cleartext(node: Arc<Node>, from: Name, mut socket: TcpStream) {
@@ -42,10 +42,14 @@ pub(crate) async fn handle_cleartext(node: Arc<Node>, from: Name, mut socket: Tc
         };
         migration_transport::accept_cleartext_stream(&node, &from, request, socket).await
     };
-    run(&node, &from, Box::pin(served)).await;
+    run_until_shutdown(&node, &from, Box::pin(served)).await;
 }
 
-async fn run(node: &Node, from: &Name, served: impl Future<Output = io::Result<()>>) {
+async fn run_until_shutdown(
+    node: &Node,
+    from: &Name,
+    served: impl Future<Output = io::Result<()>>,
+) {
     // A long transfer is cancelled on shutdown and restarts with the next daemon.
     if let Some(Err(error)) = node.shutdown.run_until_cancelled(served).await {
         tracing::warn!(%from, %error, "transfer from another node was incomplete");
@@ -58,6 +62,7 @@ async fn serve(node: &Node, from: &Name, mut connection: Box<dyn Duplex>) -> io:
         Err(error) if error.kind() != io::ErrorKind::InvalidData => return Ok(()),
         request => request?,
     };
+
     match request {
         PeerRequest::MigrationStream(request) => {
             migration_transport::accept_stream(node, from, request, connection).await?;

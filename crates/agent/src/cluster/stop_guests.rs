@@ -18,11 +18,15 @@ const SECTION: &str = "hold";
 pub(crate) fn active_hold(node: &Node, state: &Snapshot) -> Option<Hold> {
     let key = key::object::<NodeKind>(None, node.name());
     let record = state.get(&key::section(&key, SECTION))?;
-    let hold = serde_json::from_str::<Hold>(record.value.get());
-    if let Err(error) = &hold {
-        tracing::warn!(key = %record.key, %error, "the hold cannot be read by this version");
-    }
-    hold.ok().filter(|hold| hold.holds(&node.config.host.boot_id))
+
+    let hold = match serde_json::from_str::<Hold>(record.value.get()) {
+        Ok(hold) => hold,
+        Err(error) => {
+            tracing::warn!(key = %record.key, %error, "the hold cannot be read by this version");
+            return None;
+        }
+    };
+    hold.holds(&node.config.host.boot_id).then_some(hold)
 }
 
 /// The hold that applies to this VM now.
@@ -43,6 +47,7 @@ pub(crate) async fn watch_hold(node: Arc<Node>) {
         let mut watch = node.store.watch(Selection::Prefix(key.clone()), state.revision());
         let mut known = active_hold(&node, &state);
         wake_all_vms(&node, &state);
+
         loop {
             let changes = tokio::select! {
                 () = node.shutdown.cancelled() => return,
@@ -54,9 +59,15 @@ pub(crate) async fn watch_hold(node: Arc<Node>) {
                 Some(Err(_)) => break,
                 Some(Ok(_)) => {}
             }
+
             let state = node.store.snapshot();
             let current = active_hold(&node, &state);
             if current != known {
+                if let Some(hold) = &current {
+                    tracing::info!(force = hold.stop.force, "the node's guests must stop");
+                } else {
+                    tracing::info!("the node's guests may run again");
+                }
                 wake_all_vms(&node, &state);
                 known = current;
             }

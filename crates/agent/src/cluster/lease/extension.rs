@@ -27,9 +27,11 @@ impl LeaseWriter<'_> {
         let mut grants = self.suspension.subscribe();
         while grants.changed().await.is_ok() {
             let suspension = *grants.borrow_and_update();
-            let result = match suspension.filter(|_| self.leasing.watchdog.is_needed()) {
-                Some(seconds) => self.extend(PlannedRestart { seconds, is_suspension: true }).await,
-                None => self.shorten().await,
+            let result = match suspension {
+                Some(seconds) if self.leasing.watchdog.is_needed() => {
+                    self.extend(PlannedRestart { seconds, is_suspension: true }).await
+                }
+                _ => self.shorten().await,
             };
             if let Err(error) = result {
                 tracing::debug!(%error, "cannot change the node's absence; retrying");
@@ -43,6 +45,7 @@ impl LeaseWriter<'_> {
         if !matches!(self.node.leases.now(), LeaseState::Leased(_)) {
             return Ok(());
         }
+
         let seconds = if self.leasing.watchdog.is_needed() { RESTART_GRACE } else { Seconds(0) };
         let absence = PlannedRestart { seconds, is_suspension: false };
 
@@ -57,6 +60,7 @@ impl LeaseWriter<'_> {
         announced.map_err(|_| Error::unavailable("the commit timed out"))?
     }
 
+    /// Stores the absence, and then extends the lease over it. Does nothing without a lease.
     async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
@@ -83,7 +87,12 @@ impl LeaseWriter<'_> {
         self.node.leases.check(lease.number)?;
         parts.extension = Some(extension);
         parts.needed_until = needed_until;
-        self.publish(&parts).await
+        self.publish(&parts).await?;
+        drop(parts);
+
+        let reason = if absence.is_suspension { "HA is suspended" } else { "the daemon stops" };
+        tracing::info!(seconds = seconds.0, reason, "announced the node's absence");
+        Ok(())
     }
 
     async fn commit_absence(&self, absence: PlannedRestart) -> Result<()> {
@@ -97,11 +106,12 @@ impl LeaseWriter<'_> {
 
         // If the leader is marking the node lost right now, only one of the two commits succeeds.
         // And a delayed commit must not replace a longer absence.
-        let unchanged = ["health", ABSENCE]
-            .map(|section| report::unchanged(&state, &key::section(node_key.as_str(), section)));
-        self.commit(unchanged.into_iter().fold(txn, Txn::require)).await
+        let unchanged =
+            |section: &str| report::unchanged(&state, &key::section(node_key.as_str(), section));
+        self.commit(txn.require(unchanged("health")).require(unchanged(ABSENCE))).await
     }
 
+    /// Returns to the lease that the leader has granted, and then deletes the stored absence.
     async fn shorten(&self) -> Result<()> {
         let state = self.node.store.snapshot();
         let absence = key::section(&key::object::<Node>(None, self.node.name()), ABSENCE);
@@ -115,7 +125,10 @@ impl LeaseWriter<'_> {
         drop(parts);
 
         // A delayed commit must not delete a later absence.
-        self.commit(Txn::new().require(report::unchanged(&state, &absence)).delete(absence)).await
+        let txn = Txn::new().require(report::unchanged(&state, &absence)).delete(absence);
+        self.commit(txn).await?;
+        tracing::info!("the node's absence has ended; its lease has the normal length");
+        Ok(())
     }
 
     /// Guests depend on these commits, so they are allowed on a full disk.

@@ -6,7 +6,7 @@ use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const FRAME_MAX: usize = 4 << 20;
 /// Size of the length prefix in bytes.
-const HEAD: usize = 4;
+const PREFIX_BYTES: usize = 4;
 
 pub(crate) async fn write_json(
     to: &mut (impl AsyncWrite + Unpin),
@@ -26,22 +26,22 @@ pub(crate) async fn write_frame(
     to: &mut (impl AsyncWrite + Unpin),
     bytes: &[u8],
 ) -> io::Result<()> {
-    to.write_all(&head(bytes.len())?).await?;
+    to.write_all(&length_prefix(bytes.len())?).await?;
     to.write_all(bytes).await?;
     to.flush().await
 }
 
 pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; read_head(from).await?];
+    let mut bytes = vec![0; read_length(from).await?];
     from.read_exact(&mut bytes).await?;
     Ok(bytes)
 }
 
-fn head(length: usize) -> io::Result<[u8; HEAD]> {
+fn length_prefix(length: usize) -> io::Result<[u8; PREFIX_BYTES]> {
     Ok(u32::try_from(length).map_err(io::Error::other)?.to_be_bytes())
 }
 
-async fn read_head(from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
+async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
     let length = usize::try_from(from.read_u32().await?).unwrap_or(usize::MAX);
     if length > FRAME_MAX {
         return Err(io::Error::other(format!("frame of {length} bytes is too large")));
