@@ -77,6 +77,7 @@ impl MetricsCollector {
     pub fn record_traffic(&self, uid: Uuid, totals: NetworkCounters, sampled_at: Instant) {
         let mut subjects = self.lock();
         let Some(subject) = subjects.get_mut(&uid) else { return };
+
         let rate = |count: fn(&NetworkCounters) -> u64| {
             let before = subject.traffic.as_ref()?;
             per_second(count(&before.totals), count(&totals), sampled_at - before.sampled_at)
@@ -118,6 +119,7 @@ impl MetricsCollector {
         let Some(subject) = subject.filter(|known| known.handle.as_ref() == Some(handle)) else {
             return;
         };
+
         let Some(totals) = totals else {
             // The process is gone. The VM's actor registers the next one.
             subjects.remove(&handle.uid);
@@ -138,7 +140,9 @@ impl MetricsCollector {
 impl Subject {
     fn reading(&self) -> Option<Reading> {
         let LastSample { mut totals, mut point, .. } = *self.last.as_ref()?;
-        if let Some(traffic) = self.traffic.as_ref().filter(|_| totals.network.is_none()) {
+        if let Some(traffic) = &self.traffic
+            && totals.network.is_none()
+        {
             totals.network = Some(traffic.totals);
             point.network_received = traffic.received;
             point.network_sent = traffic.sent;
@@ -151,6 +155,7 @@ impl Subject {
             let before = self.last.as_ref()?;
             per_second(count(&before.totals)?, count(&totals)?, sampled_at - before.sampled_at)
         };
+
         let point = MetricSample {
             time: now,
             // Milliseconds of CPU time per second are thousandths of a CPU.
@@ -193,6 +198,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 async fn measure(node: &Node) {
     let metrics = &node.metrics;
     metrics.record_host(node.config.load.totals(), Instant::now(), node.now());
+
     let sample_guest = async |handle: Handle| {
         let Some(capability) = node.drivers.of_handle(&handle).metrics() else { return };
         match capability.totals(&handle).await {

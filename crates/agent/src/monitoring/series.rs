@@ -74,8 +74,10 @@ fn write_totals(writer: &mut Writer<'_>, names: [&'static str; 7], totals: &Coun
 }
 
 fn write_node(node: &Node, out: &mut Scrape) {
-    let (host, totals) = (&node.config.host, node.config.load.totals());
+    let host = &node.config.host;
+    let totals = node.config.load.totals();
     let details = node.config.load.details();
+
     let labels = [("node", node.name())];
     let mut writer = Writer { out, labels: &labels };
     write_totals(&mut writer, NODE_TOTALS, &totals);
@@ -85,6 +87,7 @@ fn write_node(node: &Node, out: &mut Scrape) {
     writer.record("novacron_node_memory_bytes", used);
     writer.record("novacron_node_load1", details.load);
     writer.record("novacron_node_cpu_steal_seconds_total", details.steal.map(seconds));
+
     for (resource, stalled) in details.pressure {
         let labels = [labels[0], ("resource", resource)];
         out.record("novacron_node_pressure_seconds_total", &labels, seconds(stalled));
@@ -98,11 +101,14 @@ fn write_pools(node: &Node, out: &mut Scrape) {
         let mut writer = Writer { out, labels: &labels };
         let up = f64::from(u8::from(usage.is_some()));
         writer.record("novacron_pool_up", up);
+
         let Some(usage) = usage else { continue };
-        let (total, free) = (float(usage.total.0), float(usage.free.0));
+        let total = float(usage.total.0);
+        let free = float(usage.free.0);
         writer.record("novacron_pool_capacity_bytes", total);
         writer.record("novacron_pool_used_bytes", total - free);
         writer.record("novacron_pool_free_bytes", free);
+
         if !usage.paths.is_empty() {
             let active = usage.paths.iter().filter(|path| path.error.is_none()).count();
             writer.record("novacron_pool_paths", float(usage.paths.len() as u64));

@@ -17,6 +17,7 @@ use crate::node::Node;
 /// Number of characters of a disk's name that its serial number has.
 const SERIAL_LENGTH: usize = 20;
 
+/// Measures this node's guests and writes their series.
 pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
     let mut measured = HashMap::new();
     for driver in node.drivers.enabled() {
@@ -25,46 +26,57 @@ pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
         guests.retain(|guest| guest.driver == driver.capabilities().driver);
         measured.extend(capability.details(&guests).await);
     }
+
     let state = node.store.snapshot();
     for vm in object::indexed::<Vm>(&state, key::NODE_INDEX, node.name()) {
+        let Some(details) = measured.get(&vm.meta.uid) else { continue };
+
         // During a migration both nodes have a process; only the VM's own node reports it.
         let placed_on = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-        if let Some(details) = measured.get(&vm.meta.uid)
-            && placed_on.is_some_and(|name| name.as_str() == node.name())
-        {
-            let project = vm.meta.project.as_ref().map_or("", ProjectName::as_str);
-            let labels = [("project", project), ("vm", vm.name())];
-            let info = [labels[0], labels[1], ("node", node.name())];
-            out.record("novacron_vm_info", &info, 1.0);
-            if let Some(traffic) = details.totals.network {
-                node.metrics.record_traffic(vm.meta.uid, traffic, Instant::now());
-            }
-            write_vm(&vm, labels, details, out);
-            write_devices(&state, &vm, labels, details, out);
+        if placed_on != Some(&node.config.node) {
+            continue;
         }
+
+        if let Some(traffic) = details.totals.network {
+            node.metrics.record_traffic(vm.meta.uid, traffic, Instant::now());
+        }
+
+        let project = vm.meta.project.as_ref().map_or("", ProjectName::as_str);
+        let labels = [("project", project), ("vm", vm.name())];
+        let info = [labels[0], labels[1], ("node", node.name())];
+        out.record("novacron_vm_info", &info, 1.0);
+        write_vm(&vm, labels, details, out);
+        write_devices(&state, &vm, labels, details, out);
     }
 }
 
+/// Writes the series of a VM as a whole.
 fn write_vm(vm: &Object<Vm>, labels: [(&str, &str); 2], details: &GuestDetails, out: &mut Scrape) {
+    // The running guest may not have the spec's latest size yet.
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let (cpus, memory) = hardware.map_or((vm.spec.cpus, vm.spec.memory), |it| (it.cpus, it.memory));
+    let cpus = hardware.map_or(vm.spec.cpus, |hardware| hardware.cpus);
+    let memory = hardware.map_or(vm.spec.memory, |hardware| hardware.memory);
+
     let bytes = |size: Option<Bytes>| size.map(|size| float(size.0));
     let mut writer = Writer { out, labels: &labels };
     write_totals(&mut writer, VM_TOTALS, &details.totals);
     writer.record("novacron_vm_cpus", f64::from(cpus));
     writer.record("novacron_vm_memory_max_bytes", float(memory.0));
     writer.record("novacron_vm_memory_bytes", bytes(details.totals.memory));
+
     let guest = details.memory.unwrap_or_default();
     writer.record("novacron_vm_guest_memory_total_bytes", bytes(guest.total));
     writer.record("novacron_vm_guest_memory_available_bytes", bytes(guest.available));
     writer.record("novacron_vm_guest_swapped_in_bytes_total", bytes(guest.swapped_in));
     writer.record("novacron_vm_major_page_faults_total", details.major_faults.map(float));
+
     let total = |time: fn(&DiskDetails) -> Duration| {
         details.disks.iter().map(time).reduce(Duration::saturating_add).map(seconds)
     };
-    let (reading, writing) = (total(|disk| disk.read_time), total(|disk| disk.write_time));
-    writer.record("novacron_vm_disk_read_seconds_total", reading);
-    writer.record("novacron_vm_disk_write_seconds_total", writing);
+    writer.record("novacron_vm_disk_read_seconds_total", total(|disk| disk.read_time));
+    writer.record("novacron_vm_disk_write_seconds_total", total(|disk| disk.write_time));
+
+    // Steal time is the sum over all vCPUs; pressure is that of the one that has waited longest.
     let Some(longest) = details.cpu_waits.iter().max() else { return };
     let waited = details.cpu_waits.iter().sum();
     writer.record("novacron_vm_cpu_steal_seconds_total", seconds(waited));
@@ -72,35 +84,42 @@ fn write_vm(vm: &Object<Vm>, labels: [(&str, &str); 2], details: &GuestDetails, 
     out.record("novacron_vm_pressure_seconds_total", &labels, seconds(*longest));
 }
 
+/// Writes the series of each volume and NIC of a VM.
 fn write_devices(
     state: &Snapshot,
     vm: &Object<Vm>,
-    [project, owner]: [(&str, &str); 2],
+    [project_label, vm_label]: [(&str, &str); 2],
     details: &GuestDetails,
     out: &mut Scrape,
 ) {
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let Ok(Some(scope)) = object::get::<Project>(state, None, project.1) else { return };
+    let (_, project_name) = project_label;
+    let Ok(Some(project)) = object::get::<Project>(state, None, project_name) else { return };
+
     for disk in hardware.map_or(&vm.spec.disks, |hardware| &hardware.disks) {
         let name = disk.volume.as_ref().map_or("", Name::as_str);
-        let Ok(Some(volume)) = object::get::<Volume>(state, Some(scope.meta.uid), name) else {
+        let Ok(Some(volume)) = object::get::<Volume>(state, Some(project.meta.uid), name) else {
             continue;
         };
-        let labels = [project, owner, ("volume", name), ("pool", volume.spec.pool.as_str())];
+
+        let labels =
+            [project_label, vm_label, ("volume", name), ("pool", volume.spec.pool.as_str())];
         let mut writer = Writer { out, labels: &labels };
         writer.record("novacron_volume_size_bytes", float(volume.spec.size.0));
+
         let serial: String = disk.name.as_str().chars().take(SERIAL_LENGTH).collect();
         if let Some(measured) = details.disks.iter().find(|measured| measured.serial == serial) {
             write_volume(&mut writer, measured);
         }
     }
+
     let nics = hardware.map(|hardware| &hardware.nics).or(vm.spec.nics.as_ref());
     for nic in &details.nics {
         let network = nics.and_then(|nics| nics.get(nic.index)?.network.as_ref());
         let index = nic.index.to_string();
         let labels = [
-            project,
-            owner,
+            project_label,
+            vm_label,
             ("nic", index.as_str()),
             ("network", network.map_or("", Name::as_str)),
         ];
