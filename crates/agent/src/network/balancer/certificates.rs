@@ -80,16 +80,19 @@ impl Certificates {
     /// The uploaded certificates, followed by the issued one. Starts an order if one is due.
     pub async fn load(&mut self, context: &Context<'_>) -> Result<Vec<Certificate>> {
         let spec = &context.balancer.spec;
-        let (mut certificates, mut used) = (Vec::new(), Vec::new());
+        let mut certificates = Vec::new();
+        let mut used = Vec::new();
         for uploaded in &spec.certificates {
             let key = self.decrypt(context, &uploaded.key, &mut used).await?;
             certificates.push(Certificate { chain: uploaded.chain.clone(), key });
         }
-        let issued =
+
+        let stored =
             object::section::<IssuedCertificate>(context.state, context.key.as_str(), ISSUED)?;
-        let issued = issued.filter(|_| spec.acme.is_some());
+        let issued = if spec.acme.is_some() { stored } else { None };
         if let Some(issued) = &issued {
             let plain = self.decrypt(context, &issued.keys, &mut used).await?;
+            // The prefix proves that the secret was sealed for this load balancer.
             let keys = plain.strip_prefix(&secret_prefix(context.balancer.meta.uid));
             let keys = keys.and_then(|keys| serde_json::from_str::<IssuedKeys>(keys).ok());
             let keys = keys.ok_or_else(|| Error::internal("the issued key cannot be read"))?;
@@ -99,24 +102,34 @@ impl Certificates {
             certificates.push(Certificate { chain: issued.chain.clone(), key: keys.key });
         }
         self.decrypted = used;
+
+        self.order_if_due(context, issued.as_ref()).await;
+        Ok(certificates)
+    }
+
+    /// Starts an order if the issued certificate is missing, for other domains or due for renewal.
+    async fn order_if_due(&mut self, context: &Context<'_>, issued: Option<&IssuedCertificate>) {
+        // An order for other settings is abandoned, and its failures do not delay the new one.
+        let spec = &context.balancer.spec;
         if self.ordered != spec.acme {
             self.ordered.clone_from(&spec.acme);
-            (self.stage, self.error, self.retry_at) = (Stage::Idle, None, None);
+            self.stage = Stage::Idle;
+            self.error = None;
+            self.retry_at = None;
             self.challenges.clear();
             self.failures = 0;
         }
-        let is_current = |issued: &IssuedCertificate, acme: &Acme| {
+
+        let Some(acme) = &spec.acme else { return };
+        let is_current = issued.is_some_and(|issued| {
             let renew_at = Validity::of(&issued.chain).map(Validity::renew_at);
-            issued.domains == acme.domains && renew_at.is_some_and(|it| context.node.now().0 < it)
-        };
-        if let Some(acme) = &spec.acme
-            && !issued.is_some_and(|issued| is_current(&issued, acme))
-            && !self.is_ordering()
-            && self.retry_at.is_none_or(|time| time <= Instant::now())
-        {
+            issued.domains == acme.domains
+                && renew_at.is_some_and(|time| context.node.now().0 < time)
+        });
+        let may_retry = self.retry_at.is_none_or(|time| time <= Instant::now());
+        if !is_current && !self.is_ordering() && may_retry {
             self.start(context, acme.clone()).await;
         }
-        Ok(certificates)
     }
 
     async fn decrypt(
@@ -138,8 +151,10 @@ impl Certificates {
             self.error = Some("ACME is off; set acme.directory in the node's settings".to_owned());
             return;
         };
+
         match self.account(context, &directory).await {
             Ok(Some(account)) => {
+                tracing::info!(domains = ?acme.domains, "ordering a certificate");
                 self.stage = Stage::Starting(spawn_step(async move {
                     Order::start(&directory, account, acme.email.as_deref(), &acme.domains).await
                 }));
@@ -159,11 +174,13 @@ impl Certificates {
         if let Some(own) = own.and_then(|own| AccountSecret::from_credentials(own, directory)) {
             return Ok(Some(own));
         }
+
         self.own_account = None;
         if context.node.has_version(SHARED_ACME_KEY) {
             self.own_key = None;
             return Ok(project_key(context).await?.map(AccountSecret::Key));
         }
+
         if self.own_key.is_none() {
             self.own_key = Some(new_key()?);
         }
@@ -188,27 +205,34 @@ impl Certificates {
                 join(task).await.map(Stage::Storing)
             }
             Stage::Storing(certificate) => {
+                // Servers limit orders, so the certificate is kept until it has been stored.
                 let stored = self.store(context, &certificate).await;
                 self.error = stored.as_ref().err().map(|error| error.message.clone());
                 Ok(if stored.is_ok() { Stage::Idle } else { Stage::Storing(certificate) })
             }
             waiting => Ok(waiting),
         };
+
         match next {
             Ok(stage) => self.stage = stage,
-            Err(error) => {
-                self.failures = self.failures.saturating_add(1);
-                let backoff = BACKOFF.delay_after(self.failures);
-                let delay = backoff.max(error.retry_after.unwrap_or_default());
-                self.retry_at = Some(Instant::now() + delay);
-                let message: String = error.message.chars().take(512).collect();
-                let next = context.node.now().plus(Seconds(delay.as_secs()));
-                self.error =
-                    Some(format!("the ACME order failed: {message}; next attempt at {next}"));
-            }
+            Err(error) => self.schedule_retry(context, &error),
         }
     }
 
+    /// Records why an order has failed, and when the next one may start.
+    fn schedule_retry(&mut self, context: &Context<'_>, error: &OrderError) {
+        self.failures = self.failures.saturating_add(1);
+        let backoff = BACKOFF.delay_after(self.failures);
+        let delay = backoff.max(error.retry_after.unwrap_or_default());
+        self.retry_at = Some(Instant::now() + delay);
+
+        let message: String = error.message.chars().take(512).collect();
+        let next = context.node.now().plus(Seconds(delay.as_secs()));
+        tracing::warn!(error = message.as_str(), retry_at = %next, "a certificate order failed");
+        self.error = Some(format!("the ACME order failed: {message}; next attempt at {next}"));
+    }
+
+    /// Stores an issued certificate with its encrypted key, unless the load balancer has moved.
     async fn store(&mut self, context: &Context<'_>, certificate: &Certificate) -> Result<()> {
         let Context { node, state, key, balancer } = *context;
         let account = self.own_account.clone().unwrap_or_default();
@@ -216,15 +240,19 @@ impl Certificates {
         let plain = format!("{}{keys}", secret_prefix(balancer.meta.uid));
         let keys = node.config.secrets.seal(state, key, plain).await?;
         let keys = keys.ok_or_else(|| Error::unavailable("the private key cannot be encrypted"))?;
+
         let domains = self.ordered.as_ref().map(|acme| acme.domains.clone()).unwrap_or_default();
-        let (name, list) = (balancer.name(), domains.join(", "));
+        let name = balancer.name();
+        let list = domains.join(", ");
         let text = format!("load balancer \"{name}\" has a new certificate for {list}");
         let issued = IssuedCertificate { domains, chain: certificate.chain.clone(), keys };
+
         let placement = report::unchanged(state, &key::section(key.as_str(), PLACEMENT));
         let mut txn = report::section(state, key, ISSUED, &issued)?.require(placement);
         let kind = "load-balancer.certificate_issued";
         report::add_event(&mut txn, node, balancer, Level::Info, kind, text)?;
         commit(node, txn).await?;
+
         // A certificate that is due for renewal on arrival must not cause a loop of orders.
         self.failures = 0;
         self.retry_at = Some(Instant::now() + BACKOFF_MIN);
@@ -241,15 +269,18 @@ async fn project_key(context: &Context<'_>) -> Result<Option<String>> {
     let Context { node, state, key, balancer } = *context;
     let project = balancer.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
     let prefix = acme_key_prefix(object::expect::<Project>(state, None, project)?.meta.uid);
+
     if let Some(shared) = object::section::<AcmeKey>(state, key.as_str(), ACME_KEY)? {
         let plain = node.config.secrets.open(key, &shared.key).await?;
         let plain = plain.strip_prefix(&prefix).map(str::to_owned);
         return plain.map(Some).ok_or_else(|| Error::internal("its key cannot be read"));
     }
+
     if state.get(&key::section(key.as_str(), PROPOSED_ACME_KEY)).is_none() {
         let sealed =
             node.config.secrets.seal(state, key, format!("{prefix}{}", new_key()?)).await?;
         let sealed = sealed.ok_or_else(|| Error::unavailable("its key cannot be encrypted"))?;
+
         let mut txn = report::section(state, key, PROPOSED_ACME_KEY, &AcmeKey { key: sealed })?;
         for section in [PLACEMENT, ACME_KEY] {
             txn = txn.require(report::unchanged(state, &key::section(key.as_str(), section)));

@@ -24,14 +24,16 @@ pub(super) struct Inputs<'a> {
     pub challenges: BTreeMap<String, String>,
 }
 
+/// Builds the proxy's configuration.
 pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<config::Config> {
     let mut backends = Vec::new();
     for backend in &spec.backends {
         let own = inputs.targets.iter().filter(|target| target.backend == backend.name);
-        let targets = own.map(|it| target(backend, it)).collect();
+        let targets = own.map(|target| target_config(backend, target)).collect();
         let tls = backend.tls.as_ref().map(target_tls);
         backends.push(config::Backend { targets, tls, ..convert(backend)? });
     }
+
     Ok(config::Config {
         address: inputs.address,
         floating: spec.floating_ip.is_some(),
@@ -71,13 +73,14 @@ fn blocked(denied: &DeniedSource) -> Result<Blocked> {
     Ok(Blocked { source, until: denied.until.map(|until| until.0), reason: DENY_LIST.to_owned() })
 }
 
-fn target(backend: &Backend, target: &Target) -> config::Target {
+fn target_config(backend: &Backend, target: &Target) -> config::Target {
     let mode = match target.mode {
         TargetMode::Active => config::TargetMode::Active,
         TargetMode::Migrating => config::TargetMode::Standby,
         TargetMode::Switching => config::TargetMode::Paused,
         TargetMode::Starting | TargetMode::Draining => config::TargetMode::Disabled,
     };
+
     let [_, (check_protocol, _)] = backend.guest_ports();
     let endpoint = target.endpoint.as_ref().and_then(|endpoint| {
         Some(config::Endpoint {
@@ -86,8 +89,15 @@ fn target(backend: &Backend, target: &Target) -> config::Target {
             device: endpoint.device.clone(),
         })
     });
-    let (id, key, name) = (target.id.clone(), target.uid.to_string(), target.vm.clone());
-    config::Target { id, key, name, weight: target.weight, mode, endpoint }
+
+    config::Target {
+        id: target.id.clone(),
+        key: target.uid.to_string(),
+        name: target.vm.clone(),
+        weight: target.weight,
+        mode,
+        endpoint,
+    }
 }
 
 fn address_of(endpoint: &Endpoint) -> Option<IpAddr> {

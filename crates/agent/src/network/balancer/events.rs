@@ -12,24 +12,37 @@ use tokio::time::Instant;
 const BAN_EVENT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The level, kind and text of an event.
-type Draft = (Level, &'static str, String);
+pub(super) type EventDraft = (Level, &'static str, String);
 
 /// The events for the difference between the stored report and a new one.
-pub(super) fn between(balancer: &Object<LoadBalancer>, new: &ProxyReport) -> Vec<Draft> {
+pub(super) fn for_new_report(
+    balancer: &Object<LoadBalancer>,
+    new: &ProxyReport,
+) -> Vec<EventDraft> {
     let Some(old) = balancer.status.current_report() else { return Vec::new() };
     let mut events = Vec::new();
+
     if old.pid.is_some() && new.pid != old.pid {
         let text = "a new proxy process has taken over".to_owned();
         events.push((Level::Info, "load-balancer.restarted", text));
     }
-    if let Some(error) = new.acme_error.as_ref().filter(|_| new.acme_error != old.acme_error) {
+    if let Some(error) = &new.acme_error
+        && new.acme_error != old.acme_error
+    {
         events.push((Level::Warning, "load-balancer.certificate_failed", error.clone()));
     }
+
     for target in balancer.status.selection.iter().flat_map(|selection| &selection.targets) {
-        let [before, after] = [old, new].map(|it| it.targets.iter().find(|it| it.id == target.id));
-        let Some((before, after)) = before.zip(after).filter(|(a, b)| a.health != b.health) else {
+        let Some(before) = old.targets.iter().find(|report| report.id == target.id) else {
             continue;
         };
+        let Some(after) = new.targets.iter().find(|report| report.id == target.id) else {
+            continue;
+        };
+        if before.health == after.health {
+            continue;
+        }
+
         match (before.health, after.health) {
             (_, TargetState::Unhealthy) => {
                 let reason = after.reason.as_deref().unwrap_or_default();
@@ -55,18 +68,21 @@ pub(super) struct BanEvents {
 }
 
 impl BanEvents {
-    /// `bans` is sorted by expiry.
-    pub fn announce(&mut self, bans: &[Blocked]) -> Option<Draft> {
+    /// The event for the bans that are new since the last one. `bans` is sorted by expiry.
+    pub fn announce(&mut self, bans: &[Blocked]) -> Option<EventDraft> {
         if self.last.is_some_and(|last| last.elapsed() < BAN_EVENT_INTERVAL) {
             return None;
         }
+
         let known = self.known.replace(bans.to_vec())?;
         let order = |ban: &Blocked| (ban.until, ban.source.0);
         let mut new =
-            bans.iter().filter(|it| known.binary_search_by_key(&order(it), order).is_err());
+            bans.iter().filter(|ban| known.binary_search_by_key(&order(ban), order).is_err());
         let first = new.next()?;
         self.last = Some(Instant::now());
-        let (source, reason) = (String::from(first.source), first.reason.replace('_', " "));
+
+        let source = String::from(first.source);
+        let reason = first.reason.replace('_', " ");
         let text = match new.count() {
             0 => format!("banned {source} for too many violations ({reason})"),
             more => format!("banned {source} ({reason}) and {more} more sources"),

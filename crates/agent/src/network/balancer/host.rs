@@ -34,6 +34,7 @@ impl Proxy {
         let [.., a, b, c, d] = uid.into_bytes();
         let user = FIRST_USER + u32::from_be_bytes([a, b, c, d]) % USER_COUNT;
         let arguments = vec!["proxy".to_owned(), "--user".to_owned(), user.to_string()];
+
         let path = directory.join(uid.to_string());
         let instance = Instance::open(&path, Arc::new(SelfLauncher { arguments }))?;
         let firewall = Firewall::new(&uid.simple().to_string(), &path);
@@ -74,6 +75,7 @@ impl Proxy {
             apply(instance, table, &config)
         };
         let result = self.with_host(work).await?;
+
         let status = result.as_ref().ok().map(|applied| applied.status.clone());
         *self.latest.lock() = status;
         result
@@ -96,7 +98,10 @@ impl Proxy {
 fn apply(instance: &mut Instance, table: &mut Firewall, config: &Config) -> Result<Applied, Error> {
     instance.apply(config)?;
     let status = instance.status(LogQuery::default())?;
-    let cookies = firewall::enable_syn_cookies().map_err(|it| format!("SYN cookies are off: {it}"));
+
+    // The proxy serves without these protections, so their failure is only reported.
+    let cookies =
+        firewall::enable_syn_cookies().map_err(|error| format!("SYN cookies are off: {error}"));
     let blocked = table.apply(config, &status.bans).map_err(|error| error.to_string());
     Ok(Applied { status, firewall_error: blocked.and(cookies).err() })
 }

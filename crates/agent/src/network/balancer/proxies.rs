@@ -48,12 +48,12 @@ impl Proxies {
 pub(crate) async fn run(node: Arc<Node>, settings: ProxySettings) {
     let mut watch = AssignedWatch::new(&node);
     let mut runners = BTreeMap::new();
-    let entries = std::fs::read_dir(&settings.directory).into_iter().flatten().flatten();
-    let leftovers: Vec<Uuid> =
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    for uid in leftovers {
-        open(&node, &settings, &mut runners, uid);
+
+    // The first pass adopts the proxies of an earlier daemon, or stops those that are not wanted.
+    for uid in existing_proxies(&settings) {
+        ensure_runner(&node, &settings, &mut runners, uid);
     }
+
     loop {
         let delay = Box::pin(reconcile_all(&node, &settings, &mut runners)).await;
         if watch.wait(&node, Instant::now() + delay).await.is_none() {
@@ -62,10 +62,30 @@ pub(crate) async fn run(node: Arc<Node>, settings: ProxySettings) {
     }
 }
 
-fn open(node: &Node, settings: &ProxySettings, runners: &mut BTreeMap<Uuid, Runner>, uid: Uuid) {
+/// The uids of the load balancers that have a directory on this node.
+fn existing_proxies(settings: &ProxySettings) -> Vec<Uuid> {
+    let entries = match std::fs::read_dir(&settings.directory) {
+        Ok(entries) => entries,
+        Err(error) => {
+            if error.kind() != std::io::ErrorKind::NotFound {
+                tracing::warn!(%error, "cannot list the directories of load balancers");
+            }
+            return Vec::new();
+        }
+    };
+    entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+fn ensure_runner(
+    node: &Node,
+    settings: &ProxySettings,
+    runners: &mut BTreeMap<Uuid, Runner>,
+    uid: Uuid,
+) {
     if runners.contains_key(&uid) {
         return;
     }
+
     match Proxy::open(&settings.directory, uid) {
         Ok(proxy) => {
             node.proxies.lock().insert(uid, proxy.clone());
@@ -75,7 +95,8 @@ fn open(node: &Node, settings: &ProxySettings, runners: &mut BTreeMap<Uuid, Runn
     }
 }
 
-/// Returns the time until the next pass.
+/// Stops the proxies that are no longer wanted, and reconciles the others. Returns the time until
+/// the next pass.
 async fn reconcile_all(
     node: &Node,
     settings: &ProxySettings,
@@ -85,7 +106,8 @@ async fn reconcile_all(
     let mut wanted: Vec<(Key, Object<LoadBalancer>)> = Vec::new();
     for key in assigned::<LoadBalancer>(node, &state) {
         match object::by_key(&state, key.as_str()) {
-            Ok(balancer) => wanted.extend(balancer.map(|balancer| (key, balancer))),
+            Ok(Some(balancer)) => wanted.push((key, balancer)),
+            Ok(None) => {}
             Err(error) => {
                 // Its proxy must not be mistaken for that of a deleted load balancer.
                 tracing::warn!(%key, %error, "cannot read a load balancer");
@@ -93,22 +115,25 @@ async fn reconcile_all(
             }
         }
     }
+
     // Removals come first, because they free ports.
     let is_gone = |uid: &&Uuid| wanted.iter().all(|(_, balancer)| balancer.meta.uid != **uid);
     let gone: Vec<Uuid> = runners.keys().filter(is_gone).copied().collect();
     for uid in gone {
         match runners[&uid].remove().await {
             Ok(()) => {
+                tracing::info!(%uid, "stopped the proxy of a load balancer that has left the node");
                 runners.remove(&uid);
                 node.proxies.lock().remove(&uid);
             }
             Err(error) => tracing::warn!(%uid, %error, "cannot stop a load balancer"),
         }
     }
+
     let is_idle = runners.is_empty() && wanted.is_empty();
     let mut delay = if is_idle { node.config.timing.relist } else { POLL_INTERVAL };
     for (key, balancer) in &wanted {
-        open(node, settings, runners, balancer.meta.uid);
+        ensure_runner(node, settings, runners, balancer.meta.uid);
         let Some(runner) = runners.get_mut(&balancer.meta.uid) else { continue };
 
         let span = log_span::for_object(node, &state, key);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::monitoring::event::Level;
 use novacron_model::network::balancer::target::{Target, TargetMode, TargetReport};
 use novacron_model::network::balancer::{
     ACCEPTED, AcceptedSpec, LoadBalancerSpec, ProxyReport, TargetState,
@@ -12,7 +11,7 @@ use novacron_model::network::balancer::{
 use novacron_model::{Code, Error, LoadBalancer, Object, Result, Time};
 use novacron_proxy::acme::Directory;
 use novacron_proxy::certificate::{self, Validity};
-use novacron_proxy::status::Health;
+use novacron_proxy::status::{Health, TargetStatus};
 use novacron_proxy::{Config, Status};
 use novacron_store::version::BALANCER_TARGET_TLS;
 use novacron_store::{Key, Snapshot, object};
@@ -67,11 +66,12 @@ impl Runner {
     }
 
     pub fn remove(&self) -> impl Future<Output = std::io::Result<()>> + use<> {
-        let (proxy, timeout) = (self.proxy.clone(), self.drain_timeout);
+        let proxy = self.proxy.clone();
+        let timeout = self.drain_timeout;
         async move { proxy.remove(timeout).await }
     }
 
-    /// Returns the time until the next pass.
+    /// Configures the proxy and reports its state. Returns the time until the next pass.
     pub async fn reconcile(
         &mut self,
         node: &Node,
@@ -80,23 +80,27 @@ impl Runner {
         balancer: &Object<LoadBalancer>,
     ) -> Result<Duration> {
         let context = Context { node, state, key, balancer };
+
         // Both are planned after the spec, and a stale address would make a new spec fail.
-        let placement = balancer.status.placement.as_ref();
-        let placement = placement.filter(|it| it.generation == balancer.meta.generation);
-        let (Some(placement), Some(selection)) = (placement, &balancer.status.selection) else {
+        let Some(placement) = &balancer.status.placement else { return Ok(POLL_INTERVAL) };
+        let Some(selection) = &balancer.status.selection else { return Ok(POLL_INTERVAL) };
+        if placement.generation != balancer.meta.generation {
             return Ok(POLL_INTERVAL);
-        };
+        }
+
         if let Some(refusal) = self.final_refusal(&context)? {
-            store_report(&context, &refusal, events::between(balancer, &refusal)).await?;
+            store_report(&context, &refusal, events::for_new_report(balancer, &refusal)).await?;
             return Ok(POLL_INTERVAL);
         }
         self.refusal = None;
         self.drain_timeout = balancer.spec.drain_timeout.0;
+
         let address = placement.address.parse().map_err(|_| Error::internal("invalid address"))?;
         let certificates = self.certificates.load(&context).await?;
         let challenges = self.certificates.challenges.clone();
         let inputs = Inputs { address, targets: &selection.targets, certificates, challenges };
         let config = config::build(&balancer.spec, inputs)?;
+
         let mut report = self.base_report(&context, &config);
         let mut new_events = Vec::new();
         match self.proxy.apply(config.clone()).await {
@@ -104,14 +108,18 @@ impl Runner {
                 self.failures = 0;
                 report.targets = self.target_reports(&selection.targets, &config, &status);
                 report.selection_version = selection.version;
-                (report.pid, report.firewall_error) = (Some(status.pid), firewall_error);
+                report.pid = Some(status.pid);
+                report.firewall_error = firewall_error;
                 new_events.extend(self.bans.announce(&status.bans));
+
+                // Only now does the proxy serve the order's challenges.
                 Box::pin(self.certificates.advance(&context)).await;
             }
             Err(novacron_proxy::Error::Refused(reason)) => {
                 let message = format!("{reason} (node \"{}\")", node.name());
-                report.error =
-                    Some(Error::conflict(message).hint("choose another port or address; once this one is usable, any change tries it again"));
+                let hint = "choose another port or address; once this one is usable, any change \
+                            tries it again";
+                report.error = Some(Error::conflict(message).hint(hint));
                 self.refusal = Some(report.clone());
             }
             Err(error) => {
@@ -122,9 +130,11 @@ impl Runner {
                 report.error = Some(Error::unavailable(error.to_string()));
             }
         }
+
         report.acme_error.clone_from(&self.certificates.error);
-        new_events.extend(events::between(balancer, &report));
+        new_events.extend(events::for_new_report(balancer, &report));
         store_report(&context, &report, new_events).await?;
+
         let is_busy = is_waiting(&selection.targets, &report) || self.certificates.is_ordering();
         Ok(if is_busy && report.error.is_none() { FAST_POLL_INTERVAL } else { POLL_INTERVAL })
     }
@@ -133,13 +143,14 @@ impl Runner {
     /// program that is just restarting.
     fn final_refusal(&self, context: &Context<'_>) -> Result<Option<ProxyReport>> {
         let balancer = context.balancer;
-        let report = self.refusal.as_ref().or(balancer.status.current_report());
-        let Some(report) = report.filter(|report| {
-            report.observed_generation == balancer.meta.generation
-                && report.error.as_ref().is_some_and(|error| error.code == Code::Conflict)
-        }) else {
+        let Some(report) = self.refusal.as_ref().or(balancer.status.current_report()) else {
             return Ok(None);
         };
+        let is_refusal = report.error.as_ref().is_some_and(|error| error.code == Code::Conflict);
+        if !is_refusal || report.observed_generation != balancer.meta.generation {
+            return Ok(None);
+        }
+
         let accepted =
             object::section::<AcceptedSpec>(context.state, context.key.as_str(), ACCEPTED)?;
         let has_worked = accepted.is_some_and(|accepted| {
@@ -148,20 +159,21 @@ impl Runner {
             };
             ports(&accepted.spec) == ports(&balancer.spec)
         });
-        Ok((!has_worked).then(|| report.clone()))
+        Ok(if has_worked { None } else { Some(report.clone()) })
     }
 
     /// The report if the configuration cannot be applied, apart from the error.
     fn base_report(&self, context: &Context<'_>, config: &Config) -> ProxyReport {
         let previous = context.balancer.status.current_report();
-        let expiries = config.certificates.iter().filter_map(|it| Validity::of(&it.chain));
+        let expiries =
+            config.certificates.iter().filter_map(|certificate| Validity::of(&certificate.chain));
         ProxyReport {
             node: context.node.config.node.clone(),
             observed_generation: context.balancer.meta.generation,
             error: None,
-            selection_version: previous.map_or(0, |it| it.selection_version),
-            pid: previous.and_then(|it| it.pid),
-            targets: previous.map(|it| it.targets.clone()).unwrap_or_default(),
+            selection_version: previous.map_or(0, |report| report.selection_version),
+            pid: previous.and_then(|report| report.pid),
+            targets: previous.map(|report| report.targets.clone()).unwrap_or_default(),
             certificate_expiry: expiries.map(|validity| Time(validity.not_after)).min(),
             certificate_warnings: certificate_warnings(context.node, config),
             acme_error: self.certificates.error.clone(),
@@ -169,31 +181,36 @@ impl Runner {
         }
     }
 
+    /// The health and the draining of each target that the proxy knows.
     fn target_reports(
         &mut self,
         targets: &[Target],
         config: &Config,
         status: &Status,
     ) -> Vec<TargetReport> {
-        let is_unchanged =
-            |id: &String, mode| targets.iter().any(|it| it.id == *id && it.mode == mode);
+        // A target's drain timeout starts again when its mode changes.
+        let is_unchanged = |id: &String, mode| {
+            targets.iter().any(|target| target.id == *id && target.mode == mode)
+        };
         self.leaving.retain(|id, (mode, _)| is_unchanged(id, *mode));
+
         let mut reports = Vec::new();
         for target in targets {
-            let Some(live) = status.targets.iter().find(|it| it.id == target.id) else { continue };
-            let mut configured = config.backends.iter().flat_map(|backend| &backend.targets);
-            let endpoint =
-                configured.find(|it| it.id == target.id).and_then(|it| it.endpoint.as_ref());
-            let drained = target.mode != TargetMode::Active && {
-                let since = self.leaving.entry(target.id.clone());
-                let (_, since) = since.or_insert_with(|| (target.mode, Instant::now()));
-                live.active == 0
-                    || since.elapsed().as_secs() >= self.drain_timeout
-                    || can_migrate_undrained(target, targets, status)
+            let Some(live) = status.targets.iter().find(|live| live.id == target.id) else {
+                continue;
             };
-            let unresolved = "the guest's address on its bridge is not known yet";
-            let unresolved =
-                (endpoint.is_none() && target.endpoint.is_some()).then_some(unresolved);
+
+            let mut configured = config.backends.iter().flat_map(|backend| &backend.targets);
+            let endpoint = configured
+                .find(|entry| entry.id == target.id)
+                .and_then(|entry| entry.endpoint.as_ref());
+            let is_unresolved = endpoint.is_none() && target.endpoint.is_some();
+            let reason = if is_unresolved {
+                Some("the guest's address on its bridge is not known yet".to_owned())
+            } else {
+                live.reason.clone()
+            };
+
             reports.push(TargetReport {
                 id: target.id.clone(),
                 health: match live.health {
@@ -202,11 +219,29 @@ impl Runner {
                     Health::Unhealthy => TargetState::Unhealthy,
                 },
                 address: endpoint.map(|endpoint| endpoint.address.to_string()),
-                reason: unresolved.map(str::to_owned).or_else(|| live.reason.clone()),
-                drained,
+                reason,
+                drained: self.track_drain(target, live, targets, status),
             });
         }
         reports
+    }
+
+    /// Times the draining of a target that is not active. Returns whether its VM may stop waiting.
+    fn track_drain(
+        &mut self,
+        target: &Target,
+        live: &TargetStatus,
+        targets: &[Target],
+        status: &Status,
+    ) -> bool {
+        if target.mode == TargetMode::Active {
+            return false;
+        }
+
+        let entry = self.leaving.entry(target.id.clone());
+        let (_, since) = entry.or_insert_with(|| (target.mode, Instant::now()));
+        let has_timed_out = since.elapsed().as_secs() >= self.drain_timeout;
+        live.active == 0 || has_timed_out || can_migrate_undrained(target, targets, status)
     }
 }
 
@@ -222,12 +257,13 @@ fn certificate_warnings(node: &Node, config: &Config) -> Vec<String> {
 /// go through a port forward, and they never end if the target is its backend's last.
 fn can_migrate_undrained(target: &Target, targets: &[Target], status: &Status) -> bool {
     let is_healthy = |other: &Target| {
-        status.targets.iter().any(|it| it.id == other.id && it.health == Health::Healthy)
+        status.targets.iter().any(|live| live.id == other.id && live.health == Health::Healthy)
     };
-    let is_alternative = |it: &Target| {
-        it.backend == target.backend && it.mode == TargetMode::Active && is_healthy(it)
+    let is_alternative = |other: &Target| {
+        other.backend == target.backend && other.mode == TargetMode::Active && is_healthy(other)
     };
-    let is_forwarded = target.endpoint.as_ref().is_some_and(|it| it.network.is_none());
+
+    let is_forwarded = target.endpoint.as_ref().is_some_and(|endpoint| endpoint.network.is_none());
     target.mode == TargetMode::Migrating && !(is_forwarded && targets.iter().any(is_alternative))
 }
 
@@ -240,19 +276,37 @@ fn is_waiting(targets: &[Target], report: &ProxyReport) -> bool {
     targets.iter().zip(&report.targets).any(is_open)
 }
 
+/// Stores the proxy's report if it has changed or there are events.
 async fn store_report(
     context: &Context<'_>,
     proxy: &ProxyReport,
-    new_events: Vec<(Level, &'static str, String)>,
+    new_events: Vec<events::EventDraft>,
 ) -> Result<()> {
     let Context { node, state, key, balancer } = *context;
     if balancer.status.proxy.as_ref() == Some(proxy) && new_events.is_empty() {
         return Ok(());
     }
+
     let mut txn = report_txn(state, key, proxy)?;
     for (level, kind, text) in new_events {
         let text = format!("load balancer \"{}\": {text}", balancer.name());
         report::add_event(&mut txn, node, balancer, level, kind, text)?;
     }
-    commit(node, txn).await
+    commit(node, txn).await?;
+
+    log_transition(balancer.status.current_report(), proxy);
+    Ok(())
+}
+
+/// Logs that a proxy has started, failed or recovered.
+fn log_transition(previous: Option<&ProxyReport>, current: &ProxyReport) {
+    let was_failing = previous.is_some_and(|report| report.error.is_some());
+    let is_new_process = previous.and_then(|report| report.pid) != current.pid;
+    match &current.error {
+        Some(error) if !was_failing => tracing::warn!(%error, "cannot configure the proxy"),
+        None if was_failing || is_new_process => {
+            tracing::info!(pid = current.pid, "the proxy is serving");
+        }
+        _ => {}
+    }
 }

@@ -16,27 +16,31 @@ use crate::node::Node;
 pub(super) async fn run(node: Arc<Node>) {
     let mut watch = AssignedWatch::new(&node);
     loop {
-        let (state, mut delay) = (node.store.snapshot(), node.config.timing.relist);
+        let state = node.store.snapshot();
+        let mut delay = node.config.timing.relist;
         for key in assigned::<LoadBalancer>(&node, &state) {
             if let Err(error) = reconcile(&node, &state, &key).await {
                 tracing::debug!(%key, %error, "load balancer not reported");
                 delay = RETRY_DELAY;
             }
         }
+
         if watch.wait(&node, Instant::now() + delay).await.is_none() {
             return;
         }
     }
 }
 
+/// Stores the report that a working proxy would give.
 async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
     let Some(balancer) = object::by_key::<LoadBalancer>(state, key.as_str())? else {
         return Ok(());
     };
+
     let selection = balancer.status.selection.unwrap_or_default();
     let target_report = |target: &Target| TargetReport {
         id: target.id.clone(),
-        health: target.endpoint.as_ref().map_or(TargetState::Pending, |_| TargetState::Healthy),
+        health: if target.endpoint.is_some() { TargetState::Healthy } else { TargetState::Pending },
         address: None,
         reason: None,
         drained: target.mode != TargetMode::Active,
@@ -53,6 +57,7 @@ async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
         acme_error: None,
         firewall_error: None,
     };
+
     if balancer.status.proxy.as_ref() == Some(&report) {
         return Ok(());
     }

@@ -26,6 +26,7 @@ impl AgentHandle {
             Error::unavailable(format!("the proxy of load balancer \"{name}\" {reason}"))
                 .hint(format!("see `novacron lb show {name}`"))
         };
+
         let status = if self.node.config.host.simulated {
             Status::default()
         } else {
@@ -44,47 +45,58 @@ impl AgentHandle {
         for balancer in object::indexed::<LoadBalancer>(&state, key::NODE_INDEX, self.node.name()) {
             let project = balancer.meta.project.as_ref().map_or("", ProjectName::as_str);
             let labels = [("project", project), ("load_balancer", balancer.name())];
+
             let proxy = self.node.proxies.lock().get(&balancer.meta.uid).cloned();
             let status = proxy.and_then(|proxy| proxy.latest());
             let is_up = status.is_some() || self.node.config.host.simulated;
             out.record("novacron_lb_up", &labels, f64::from(is_up));
             collect_targets(out, &labels, &balancer);
+
             if let Some(status) = status {
-                let (open, banned) = (status.open_connections, status.bans.len() as u64);
-                out.record("novacron_lb_connections", &labels, float(open));
-                out.record("novacron_lb_blocked_sources", &labels, float(banned));
+                out.record("novacron_lb_connections", &labels, float(status.open_connections));
+                out.record("novacron_lb_blocked_sources", &labels, float(status.bans.len() as u64));
                 collect_counters(out, &labels, &status.counters);
             }
         }
     }
 }
 
+/// Converts a proxy's status to the form that the API returns.
 fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffic {
     let Status { counters, open_connections, targets, bans, log, .. } = status;
+
     let planned = balancer.status.selection.iter().flat_map(|selection| &selection.targets);
     let targets = planned.filter_map(|target| {
-        let live = targets.iter().find(|it| it.id == target.id)?;
-        let (vm, backend) = (target.vm.clone(), target.backend.to_string());
-        let (active, total, failures) = (live.active, live.total, live.failures);
-        Some(TargetTraffic { vm, backend, active, total, failures })
+        let live = targets.iter().find(|live| live.id == target.id)?;
+        Some(TargetTraffic {
+            vm: target.vm.clone(),
+            backend: target.backend.to_string(),
+            active: live.active,
+            total: live.total,
+            failures: live.failures,
+        })
     });
-    let denied = balancer.spec.deny.iter().filter(|it| it.until.is_none_or(|until| until > now));
-    let denied = denied.map(|it| BlockedSource {
-        source: it.source.clone(),
+
+    let denied =
+        balancer.spec.deny.iter().filter(|rule| rule.until.is_none_or(|until| until > now));
+    let denied = denied.map(|rule| BlockedSource {
+        source: rule.source.clone(),
         reason: DENY_LIST.to_owned(),
-        until: it.until,
+        until: rule.until,
     });
     let banned = bans.into_iter().map(|Blocked { source, until, reason }| BlockedSource {
         source: source.into(),
         reason,
         until: until.map(Time),
     });
+
+    let [.., responses_5xx] = counters.responses;
     Traffic {
         time: now,
         open_connections,
         connections: counters.connections,
         requests: counters.responses.iter().sum(),
-        errors: counters.responses[4],
+        errors: responses_5xx,
         retries: counters.retries,
         rejected: counters.rejected.values().sum(),
         received_bytes: counters.received_bytes,
@@ -97,43 +109,47 @@ fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffi
 
 fn log_entry(entry: LogEntry) -> AccessLogEntry {
     let LogEntry { sequence, client, method, host, path, status, sent_bytes, .. } = entry;
-    let (time, vm, duration_us) = (Time(entry.time), entry.target, entry.duration_micros);
     AccessLogEntry {
         sequence,
-        time,
+        time: Time(entry.time),
         client,
         method,
         host,
         path,
         status,
-        vm,
+        vm: entry.target,
         sent_bytes,
-        duration_us,
+        duration_us: entry.duration_micros,
         rejection_reason: entry.rejection_reason,
     }
 }
 
 type Labels<'a> = [(&'a str, &'a str); 2];
 
-fn with<'a>(labels: &Labels<'a>, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {
+fn with_label<'a>(labels: &Labels<'a>, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {
     [labels[0], labels[1], (name, value)]
 }
 
 fn collect_targets(out: &mut Scrape, labels: &Labels<'_>, balancer: &Object<LoadBalancer>) {
     for backend in &balancer.spec.backends {
-        let labels = with(labels, "backend", backend.name.as_str());
-        let own = balancer.status.targets.iter().filter(|it| it.backend == backend.name);
-        let healthy = own.clone().filter(|it| it.state == TargetState::Healthy).count() as u64;
+        let labels = with_label(labels, "backend", backend.name.as_str());
+        let own = balancer.status.targets.iter().filter(|target| target.backend == backend.name);
+        let healthy =
+            own.clone().filter(|target| target.state == TargetState::Healthy).count() as u64;
         out.record("novacron_lb_targets", &labels, float(own.count() as u64));
         out.record("novacron_lb_healthy_targets", &labels, float(healthy));
     }
-    if let Some(expiry) = balancer.status.current_report().and_then(|it| it.certificate_expiry) {
+
+    if let Some(expiry) =
+        balancer.status.current_report().and_then(|report| report.certificate_expiry)
+    {
         let name = "novacron_lb_certificate_expiry_timestamp_seconds";
         let seconds = float(expiry.since(Time(0)) / 1000);
         out.record(name, labels, seconds);
     }
 }
 
+/// Writes a proxy's counters and its histogram of request durations.
 fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) {
     let requests = counters.responses.iter().sum();
     for (name, value) in [
@@ -145,21 +161,26 @@ fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) 
     ] {
         out.record(name, labels, float(value));
     }
+
     for (code, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counters.responses) {
-        let labels = with(labels, "code", code);
+        let labels = with_label(labels, "code", code);
         out.record("novacron_lb_requests_total", &labels, float(count));
     }
     for (reason, count) in &counters.rejected {
-        let labels = with(labels, "reason", reason);
+        let labels = with_label(labels, "reason", reason);
         out.record("novacron_lb_rejected_total", &labels, float(*count));
     }
+
     let seconds = float(counters.duration_micros) / 1e6;
     out.record("novacron_lb_request_duration_seconds_sum", labels, seconds);
-    let (name, mut cumulative) = ("novacron_lb_request_duration_seconds_bucket", 0);
+
+    // A Prometheus bucket also counts the requests of all buckets below it.
+    let name = "novacron_lb_request_duration_seconds_bucket";
+    let mut cumulative = 0;
     for (bound, count) in DURATION_BUCKETS.into_iter().zip(counters.durations) {
         cumulative += count;
         let bound = (float(bound) / 1e6).to_string();
-        out.record(name, &with(labels, "le", &bound), float(cumulative));
+        out.record(name, &with_label(labels, "le", &bound), float(cumulative));
     }
-    out.record(name, &with(labels, "le", "+Inf"), float(requests));
+    out.record(name, &with_label(labels, "le", "+Inf"), float(requests));
 }
