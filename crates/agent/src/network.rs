@@ -43,39 +43,44 @@ const WATCHED: [&str; 8] = [
     "cluster",
 ];
 
+/// Applies, inspects and reports the node's networks until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let bridges = node.drivers.enabled().into_iter().find_map(novacron_driver::Hypervisor::bridges);
     let mut links: BoxStream<'static, ()> = match bridges {
         Some(bridges) => bridges.changes(),
         None => Box::pin(futures::stream::pending()),
     };
+
     let interval = node.config.timing.usage;
     let mut backoff = Backoff::new(2 * BACKOFF_MIN, interval);
     let mut repair_at = Instant::now();
     let mut inspected = Inspected::default();
+
     while !node.shutdown.is_cancelled() {
         // A new watch skips the changes that this pass covers.
         let state = node.store.snapshot();
         let revision = state.revision();
         let watch = |kind: &str| node.store.watch(Selection::Prefix(format!("{kind}/")), revision);
         let mut watches = WATCHED.map(watch);
+
         let repair = Instant::now() >= repair_at;
         if repair {
             repair_at = Instant::now() + interval;
         }
         let failures = data_path::apply(&node, repair).await;
         inspected.refresh(&node, repair).await;
-        let next = if report_all(&node, &state, &failures, inspected.result.as_ref()).await
-            && failures.is_empty()
-        {
+
+        let all_reported = report_all(&node, &state, &failures, inspected.result.as_ref()).await;
+        let next_pass = if all_reported && failures.is_empty() {
             backoff.reset();
             repair_at
         } else {
             repair_at.min(Instant::now() + backoff.next_delay())
         };
+
         tokio::select! {
             () = node.shutdown.cancelled() => return,
-            () = sleep_until(next) => {}
+            () = sleep_until(next_pass) => {}
             is_open = next_change(&mut watches) => if !is_open { return; },
             Some(()) = links.next() => wake_guests(&node),
         }
@@ -91,6 +96,7 @@ pub(crate) async fn guard_ruleset(node: Arc<Node>) {
             tracing::warn!(%error, "cannot restore the node's nftables table");
         }
         node.proxies.recheck_firewalls();
+
         // Two programs that undo each other's changes must not keep a CPU busy.
         tokio::time::sleep(RESTORE_INTERVAL_MIN).await;
     }
@@ -119,7 +125,8 @@ async fn next_change(watches: &mut [Watch]) -> bool {
     for watch in watches {
         changes.push(Box::pin(watch.next()));
     }
-    futures::future::select_all(changes).await.0.is_some()
+    let (first_change, ..) = futures::future::select_all(changes).await;
+    first_change.is_some()
 }
 
 fn wake_guests(node: &Node) {
@@ -141,29 +148,21 @@ async fn report_all(
     if state.get(&key::object::<novacron_model::Node>(None, node.name())).is_none() {
         return false;
     }
-    let published = encryption::report(node, applied, failures.encryption.as_ref()).await;
-    let mut all_reported =
-        published.inspect_err(|error| tracing::warn!(%error, "WireGuard key not reported")).is_ok();
-    for key in object_keys(applied) {
+
+    let mut all_reported = true;
+    if let Err(error) = encryption::report(node, applied, failures.encryption.as_ref()).await {
+        tracing::warn!(%error, "WireGuard key not reported");
+        all_reported = false;
+    }
+
+    for key in network_keys(applied) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {
             Ok(Some(network)) if network.spec.kind != NetworkKind::User => {
-                let Some(uplink) = uplink::check(node, &state, &network) else { continue };
-                let checked = uplink.and(check(node, &network, failures).await);
-                let name = node.config.node.clone();
-                let inspection = inspection.filter(|_| network.spec.kind == NetworkKind::Managed);
-                let current = match (checked, inspection) {
-                    // A passing failure must not raise the network's MTU.
-                    (Err(error), _) => NetworkNode {
-                        max_mtu: network.status.on(node.name()).and_then(|last| last.max_mtu),
-                        ..NetworkNode::failed(name, error.message)
-                    },
-                    (Ok(()), None) => NetworkNode::ready(name),
-                    (Ok(()), Some(found))
-                        if version::active(state.state()) < version::NETWORK_INSPECTION =>
-                    {
-                        status::of_managed_before_version_5(&name, &network, found)
-                    }
-                    (Ok(()), Some(found)) => status::of_managed(&name, &network, found),
+                let Some(uplink_check) = uplink::check(node, &state, &network) else { continue };
+                let network_check = check(node, &network, failures).await;
+                let current = match uplink_check.and(network_check) {
+                    Ok(()) => ready_status(node, &state, &network, inspection),
+                    Err(error) => failed_status(node, &network, error.message),
                 };
                 report(node, &state, &key, &network, current).await
             }
@@ -178,7 +177,33 @@ async fn report_all(
     all_reported
 }
 
-fn object_keys(state: &Snapshot) -> Vec<Key> {
+/// The status of a usable network. That of a managed network includes the node's inspection.
+fn ready_status(
+    node: &Node,
+    state: &Snapshot,
+    network: &Object<Network>,
+    inspection: Option<&Inspection>,
+) -> NetworkNode {
+    let name = &node.config.node;
+    match inspection {
+        Some(inspection) if network.spec.kind == NetworkKind::Managed => {
+            if version::active(state.state()) < version::NETWORK_INSPECTION {
+                status::managed_report_before_version_5(name, network, inspection)
+            } else {
+                status::managed_report(name, network, inspection)
+            }
+        }
+        _ => NetworkNode::ready(name.clone()),
+    }
+}
+
+fn failed_status(node: &Node, network: &Object<Network>, reason: String) -> NetworkNode {
+    // A temporary failure must not raise the network's MTU.
+    let max_mtu = network.status.on(node.name()).and_then(|last| last.max_mtu);
+    NetworkNode { max_mtu, ..NetworkNode::failed(node.config.node.clone(), reason) }
+}
+
+fn network_keys(state: &Snapshot) -> Vec<Key> {
     let prefix = key::prefix::<Network>(None);
     let records = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     records.map(|record| record.key.clone()).collect()
@@ -192,15 +217,22 @@ async fn check(node: &Node, network: &Object<Network>, failures: &Failures) -> R
     if !network.spec.has_ports() {
         return Ok(());
     }
-    let failure = failures.networks.get(&network.meta.uid).cloned();
-    let is_managed = network.spec.kind == NetworkKind::Managed;
-    let failure = failure.or_else(|| failures.host.clone().filter(|_| is_managed));
-    node.config.network.check().and(failure.map_or(Ok(()), Err)).map_err(|mut error| {
-        error.message = format!("{} on node \"{}\"", error.message, node.name());
-        error
-    })
+
+    let mut failure = failures.networks.get(&network.meta.uid);
+    if failure.is_none() && network.spec.kind == NetworkKind::Managed {
+        failure = failures.host.as_ref();
+    }
+
+    let mut error = match (node.config.network.check(), failure) {
+        (Err(error), _) => error,
+        (Ok(()), Some(failure)) => failure.clone(),
+        (Ok(()), None) => return Ok(()),
+    };
+    error.message = format!("{} on node \"{}\"", error.message, node.name());
+    Err(error)
 }
 
+/// Stores this node's status of a network if it has changed, with an event if its reason has.
 async fn report(
     node: &Node,
     state: &Snapshot,
@@ -212,8 +244,10 @@ async fn report(
     if before == Some(&current) {
         return Ok(());
     }
+
     let section = format!("{}/{}", network::NODES, node.name());
     let mut txn = report::section(state, key, &section, &current)?;
+
     let (level, kind) = match (current.ready, &current.reason) {
         (true, None) => (Level::Info, "network.ready"),
         (true, Some(_)) => (Level::Warning, "network.degraded"),
@@ -226,6 +260,7 @@ async fn report(
     if before.is_none_or(|before| before.reason != current.reason) {
         report::add_event(&mut txn, node, network, level, kind, text)?;
     }
+
     if let Err(error) = node.commit(txn).await {
         report::warn(key, &error);
     }

@@ -50,12 +50,15 @@ pub(super) async fn peers(node: &Node) -> BTreeSet<Ipv4Addr> {
 pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     let mut applied = node.data_path.0.lock().await;
     let state = node.store.snapshot();
-    if !repair && applied.revision == Some(state.revision()) && applied.failures.is_empty() {
+    let is_current = applied.revision == Some(state.revision()) && applied.failures.is_empty();
+    if is_current && !repair {
         return Failures::default();
     }
+
     let links = replication::links(&state, &node.config.node);
     resolve_members(&state, &links, &mut applied.resolved, repair).await;
-    let mut wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
+
+    let mut wanted = desired::node_networks(&state, &node.config.node, &applied.resolved);
     wanted.replication = replication::ports(&state, &node.config.node, &links, &applied.resolved);
     wanted.encryption = encryption::peers(&state, &node.config.node, &links, &applied.resolved);
     applied.partners = encryption::partners(&wanted);
@@ -63,16 +66,22 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);
     applied.peers.clone_from(&wanted.peers);
+
     // A failure outlasts the need for its network until the next repair. Otherwise two nodes that
     // both fail would hand the gateway back and forth without a pause.
     let mut earlier = std::mem::take(&mut applied.failures.networks);
     earlier.retain(|uid, _| !repair && wanted.networks.iter().all(|network| network.uid != *uid));
+
     let mut failures = node.config.network.apply(wanted, repair).await;
     failures.networks.extend(earlier);
-    if let Some(error) = failures.host.as_ref().filter(|_| applied.failures.host != failures.host) {
+    if let Some(error) = &failures.host
+        && applied.failures.host != failures.host
+    {
         tracing::warn!(%error, "cannot apply the node's firewall rules and floating IPs");
     }
-    (applied.revision, applied.failures) = (Some(state.revision()), failures.clone());
+
+    applied.revision = Some(state.revision());
+    applied.failures.clone_from(&failures);
     failures
 }
 
@@ -81,22 +90,26 @@ async fn resolve_members(
     state: &Snapshot,
     links: &[ReplicaLink],
     resolved: &mut Resolved,
-    again: bool,
+    refresh_all: bool,
 ) {
-    let networks = super::object_keys(state);
+    let networks = super::network_keys(state);
     let members = networks.iter().flat_map(|network| desired::underlay(state, network));
     let peers = links.iter().map(|link| link.peer_address.clone());
     let advertised: BTreeSet<String> = members.map(|member| member.address).chain(peers).collect();
+
     for address in advertised {
-        if address.is_empty() || (!again && resolved.contains_key(&address)) {
+        if address.is_empty() || (!refresh_all && resolved.contains_key(&address)) {
             continue;
         }
-        let found = timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address.clone())).await;
-        let first = found.into_iter().flatten().flatten().find_map(|socket| match socket {
-            SocketAddr::V4(socket) => Some(*socket.ip()),
-            SocketAddr::V6(_) => None,
-        });
-        resolved.extend(first.map(|first| (address, first)));
+
+        let lookup = timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address.clone())).await;
+        let Ok(Ok(mut sockets)) = lookup else {
+            tracing::debug!(address = address.as_str(), "cannot resolve the address of a member");
+            continue;
+        };
+        if let Some(SocketAddr::V4(socket)) = sockets.find(SocketAddr::is_ipv4) {
+            resolved.insert(address, *socket.ip());
+        }
     }
 }
 
@@ -108,48 +121,72 @@ pub(crate) async fn protect_replication(node: &Node) -> Result<()> {
 /// Returns once the networks and rules of a machine's NICs are in effect on this node. Call it
 /// before the machine gets those NICs.
 pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> Result<()> {
-    let indexed = (0_u32..).zip(&machine.nics);
-    let needed: Vec<(u32, Uuid)> =
-        indexed.filter_map(|(index, nic)| Some((index, nic.namespace?))).collect();
-    let has_user_nic = machine.nics.iter().any(|it| it.namespace.is_none() && it.bridge.is_none());
+    let mut needed = Vec::new();
+    for (index, nic) in (0_u32..).zip(&machine.nics) {
+        if let Some(network) = nic.namespace {
+            needed.push(NeededPort { nic: index, network });
+        }
+    }
+
+    // A guest with a user-mode NIC needs the node's rules too: it could forge VXLAN packets, or as
+    // root connect to the ports of managed networks.
+    let has_user_nic =
+        machine.nics.iter().any(|nic| nic.namespace.is_none() && nic.bridge.is_none());
     let state = node.store.snapshot();
-    // It could forge VXLAN packets, or as root connect to the ports of managed networks.
     let could_intrude = has_user_nic
         && (desired::has_vxlan_peers(&state)
             || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
     if needed.is_empty() && !could_intrude && !desired::is_confined(vm) {
         return Ok(());
     }
+
     if !needed.is_empty() {
         node.config.network.check()?;
-        timeout(BINDING_TIMEOUT, wait_for_ports(node, vm.meta.uid, &needed)).await.map_err(
-            |_| {
-                Error::unavailable(format!("VM \"{}\" has no port on this node yet", vm.name()))
-                    .hint("see `novacron port list` and `novacron cluster status`")
-            },
-        )?;
+        if timeout(BINDING_TIMEOUT, wait_for_ports(node, vm.meta.uid, &needed)).await.is_err() {
+            let message = format!("VM \"{}\" has no port on this node yet", vm.name());
+            return Err(Error::unavailable(message)
+                .hint("see `novacron port list` and `novacron cluster status`"));
+        }
     }
+
     if !machine.incoming && !node.config.host.simulated {
         let uid = vm.meta.uid.to_string();
         let ports = object::indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid);
-        ports.iter().flat_map(desired::forwards).try_for_each(|forward| forward.check_free())?;
+        for forward in ports.iter().flat_map(desired::forwards) {
+            forward.check_free()?;
+        }
     }
+
+    // The failure of a network that the guest does not use must not keep it from starting.
     let mut failures = apply(node, false).await;
-    let failed = needed.iter().find_map(|(_, network)| failures.networks.remove(network));
-    failed.or(failures.host).map_or(Ok(()), Err)
+    let network_failure = needed.iter().find_map(|port| failures.networks.remove(&port.network));
+    match network_failure.or(failures.host) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
-async fn wait_for_ports(node: &Node, vm: Uuid, needed: &[(u32, Uuid)]) {
+/// The index of a NIC that needs a port, and the uid of its network.
+struct NeededPort {
+    nic: u32,
+    network: Uuid,
+}
+
+/// Waits until the control plane has bound all of these ports to this node.
+async fn wait_for_ports(node: &Node, vm: Uuid, needed: &[NeededPort]) {
     loop {
         let state = node.store.snapshot();
         let mut ports = object::indexed::<Port>(&state, PORT_VM_INDEX, &vm.to_string());
-        ports.retain(|port| port.status.binding.nodes().any(|it| *it == node.config.node));
-        let is_bound = |nic: &(u32, Uuid)| {
-            ports.iter().any(|port| (port.spec.nic, port.spec.network_uid) == *nic)
+        ports.retain(|port| port.status.binding.nodes().any(|name| *name == node.config.node));
+        let is_bound = |wanted: &NeededPort| {
+            ports
+                .iter()
+                .any(|port| port.spec.nic == wanted.nic && port.spec.network_uid == wanted.network)
         };
         if needed.iter().all(is_bound) {
             return;
         }
+
         let mut changes = node.store.watch(Selection::Prefix("port/".to_owned()), state.revision());
         if changes.next().await.is_none() {
             // The store has shut down; only the caller's timeout ends the wait.

@@ -31,7 +31,8 @@ pub(super) fn underlay(state: &Snapshot, network_key: &Key) -> Vec<UnderlayNode>
 /// number, and no members.
 pub(super) fn has_vxlan_peers(state: &Snapshot) -> bool {
     let prefix = key::prefix::<Network>(None);
-    let mut numbers = state.scan(&prefix, &prefix).filter(|it| it.key.section() == Some(SEGMENT));
+    let mut numbers =
+        state.scan(&prefix, &prefix).filter(|record| record.key.section() == Some(SEGMENT));
     numbers.any(|record| underlay(state, &Key::new(record.key.object_key())).len() != 1)
 }
 
@@ -45,21 +46,26 @@ pub(super) fn has_managed_networks(state: &Snapshot) -> bool {
 /// its spec has changed.
 pub(super) fn has_user_mode_guests(state: &Snapshot, node: &Name) -> bool {
     assigned_vms(state, node).any(|vm_key| {
+        // A VM that cannot be read may have such a NIC.
         let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else { return true };
-        let is_user_mode = |nic: &Nic| {
-            let found =
-                nic.network.as_ref().zip(project_of(&vm_key).ok()).and_then(|(name, project)| {
-                    object::get::<Network>(state, Some(project), name.as_str()).ok().flatten()
-                });
-            found.is_none_or(|network| network.spec.kind == NetworkKind::User)
-        };
+
         let running = vm.status.runtime.iter().flat_map(|runtime| &runtime.hardware);
         let mut nics =
             vm.spec.nics.iter().flatten().chain(running.flat_map(|hardware| &hardware.nics));
         !vm.spec.driver.is_container()
             && (vm.spec.run != Run::Stopped || has_process(&vm))
-            && nics.any(is_user_mode)
+            && nics.any(|nic| may_be_user_mode(state, &vm_key, nic))
     })
+}
+
+/// Whether a NIC is on a `user` network, or its network is unknown.
+fn may_be_user_mode(state: &Snapshot, vm_key: &Key, nic: &Nic) -> bool {
+    let Some(name) = &nic.network else { return true };
+    let Ok(project) = project_of(vm_key) else { return true };
+    match object::get::<Network>(state, Some(project), name.as_str()) {
+        Ok(Some(network)) => network.spec.kind == NetworkKind::User,
+        Ok(None) | Err(_) => true,
+    }
 }
 
 fn assigned_vms(state: &Snapshot, node: &Name) -> impl Iterator<Item = Key> {
@@ -72,31 +78,40 @@ fn has_process(vm: &Object<Vm>) -> bool {
     runtime.is_some_and(|runtime| !matches!(runtime.state, VmState::Stopped | VmState::Failed))
 }
 
-/// Leaves out [`NodeNetworks::has_user_mode_guests`], which reads every VM of the node.
-pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
+/// The networks, floating IPs and confined guests that a node must have. Leaves out
+/// [`NodeNetworks::has_user_mode_guests`], which reads every VM of the node.
+pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
     let mut desired = NodeNetworks {
         has_managed_networks: has_managed_networks(state),
         has_vxlan_peers: has_vxlan_peers(state),
         ..NodeNetworks::default()
     };
-    for network_key in super::object_keys(state) {
+
+    for network_key in super::network_keys(state) {
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
             tracing::warn!(%network_key, %error, "cannot read the network");
         }
     }
+
     for floating in object::list::<FloatingIp>(state, None) {
-        let holder = floating.status.holder.filter(|holder| holder.node.as_ref() == Some(node));
-        desired.held.extend(floating.spec.address.zip(holder.map(|holder| holder.ports)));
+        if let Some(holder) = floating.status.holder
+            && holder.node.as_ref() == Some(node)
+            && let Some(address) = floating.spec.address
+        {
+            desired.held.insert(address, holder.ports);
+        }
     }
+
+    // A guest that is told to stop stays confined until its process has ended.
     for vm_key in assigned_vms(state, node) {
-        let Ok(Some(head)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
-        let may_run = || {
+        let Ok(Some(spec_only)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
+        let is_still_running = || {
             let vm = object::by_key::<Vm>(state, vm_key.as_str()).ok().flatten();
             vm.is_some_and(|vm| has_process(&vm))
         };
-        if is_confined(&head) && (head.spec.run != Run::Stopped || may_run()) {
-            desired.confined.insert(head.meta.uid);
+        if is_confined(&spec_only) && (spec_only.spec.run != Run::Stopped || is_still_running()) {
+            desired.confined.insert(spec_only.meta.uid);
         }
     }
     desired
@@ -121,17 +136,21 @@ impl Builder<'_> {
     fn add(&self, desired: &mut NodeNetworks) -> Result<()> {
         let Self { state, node, .. } = *self;
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
-        let Some(network) = found.filter(|it| it.spec.has_ports()) else { return Ok(()) };
+        let Some(network) = found.filter(|network| network.spec.has_ports()) else { return Ok(()) };
+
+        // The peers count even if this node turns out not to need the network.
         let members = underlay(state, self.network_key);
         let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
         if network.status.segment.is_some() {
             let others = members.iter().filter(|member| member.node != *node);
             desired.peers.extend(others.filter_map(address_of));
         }
+
         let ports = ports_on(state, &network);
         let routed = self.routed_networks(&network)?;
         let mut routed_ports: Vec<_> =
             routed.iter().flat_map(|other| ports_on(state, other)).collect();
+
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
         let is_here = |port: &Object<Port>| port.status.binding.nodes().any(|other| other == node);
         let is_routing = ports.iter().chain(&routed_ports).any(is_here);
@@ -142,6 +161,7 @@ impl Builder<'_> {
             }
             routed_ports.clear();
         }
+
         let Some(transport) = self.transport(&network, &members, gateway, &routed, is_routing)
         else {
             return Ok(());
@@ -149,6 +169,7 @@ impl Builder<'_> {
         desired.members.extend(members.iter().filter_map(address_of));
         let excluded = members.iter().filter(|member| member.is_excluded);
         desired.excluded.extend(excluded.filter_map(address_of));
+
         if gateway == Some(node) {
             let uid = network.meta.uid.to_string();
             let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid);
@@ -156,6 +177,7 @@ impl Builder<'_> {
         }
         let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
         desired.forwards.extend(placed.flat_map(forwards));
+
         let ports = self.port_configs(ports, &members);
         desired.networks.push(NetworkConfig {
             uid: network.meta.uid,
@@ -185,6 +207,7 @@ impl Builder<'_> {
             .iter()
             .filter_map(|member| Some((&member.node, *self.resolved.get(&member.address)?)))
             .collect();
+
         let config = |port: Object<Port>| {
             let binding = &port.status.binding;
             let others = binding.nodes().filter(|other| *other != self.node);
@@ -209,6 +232,7 @@ impl Builder<'_> {
             |port: &&PortConfig| port.is_local || !port.spec.allowed_addresses.is_empty();
         let names: BTreeSet<&Name> =
             ports.iter().filter(is_needed).flat_map(|port| &port.spec.security_groups).collect();
+
         let read = |name: &Name| {
             let group = object::get::<SecurityGroup>(self.state, project, name.as_str()).ok()??;
             Some((name.clone(), group.spec.rules))
@@ -216,6 +240,8 @@ impl Builder<'_> {
         Ok(names.into_iter().filter_map(read).collect())
     }
 
+    /// How the network's packets leave this node: through a host bridge or the VXLAN overlay.
+    /// `None` for an overlay that has no segment or subnet yet.
     fn transport(
         &self,
         network: &Object<Network>,
@@ -231,6 +257,7 @@ impl Builder<'_> {
                 guest_addresses: network.spec.guest_addresses.clone(),
             });
         }
+
         let address_of = |node: &Name| {
             let member = members.iter().find(|member| member.node == *node)?;
             Some(addressing::node_address(member.number))
@@ -239,6 +266,7 @@ impl Builder<'_> {
             Some((addressing::node_address(peer.number), *self.resolved.get(&peer.address)?))
         });
         let own = members.iter().find(|member| member.node == *self.node);
+
         Some(Transport::Overlay(Overlay {
             number: network.status.segment?.number,
             subnet: network.spec.subnet?,
@@ -270,6 +298,7 @@ fn routed_network(network: &Object<Network>) -> Option<RoutedNetwork> {
     })
 }
 
+/// See [`PortConfig::is_secondary`].
 fn is_secondary(state: &Snapshot, port: &Object<Port>) -> bool {
     let is_earlier =
         |other: &Object<Port>| other.spec.nic < port.spec.nic && other.spec.host_address.is_some();
@@ -277,11 +306,13 @@ fn is_secondary(state: &Snapshot, port: &Object<Port>) -> bool {
     port.spec.nic > 0 && object::indexed::<Port>(state, PORT_VM_INDEX, &vm).iter().any(is_earlier)
 }
 
+/// The NAT rules of a floating IP: those for single ports, then the one for the whole address.
 fn translations(floating: &Object<FloatingIp>) -> Vec<Translation> {
     let translation = |vm: &Name, port| {
         let target = floating.status.binding.as_ref()?.target(vm)?.host_address;
         Some(Translation { address: floating.spec.address?, port, target })
     };
+
     let single = floating.spec.forwards.iter().filter_map(|forward| {
         translation(&forward.vm, Some((forward.protocol, forward.port, forward.guest_port)))
     });

@@ -12,7 +12,7 @@ use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::desired::{self, Resolved};
 use super::replication::ReplicaLink;
-use super::{data_path, object_keys};
+use super::{data_path, network_keys};
 use crate::node::Node;
 use crate::report;
 
@@ -22,12 +22,16 @@ const NAMED_PEERS_MAX: usize = 3;
 /// Settings that cannot be read must not lead to plain text. A witness has no guests or volumes.
 fn is_encrypted(state: &Snapshot, node: &Name) -> bool {
     let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
-    let stored = state.read::<ClusterSettings>(settings::KEY);
-    stored.map_or(true, |stored| stored.is_some_and(|stored| stored.encrypt_overlay))
-        && member.is_none_or(|member| member.spec.role != MemberRole::Witness)
+    let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);
+    let is_enabled = match state.read::<ClusterSettings>(settings::KEY) {
+        Ok(stored) => stored.is_some_and(|stored| stored.encrypt_overlay),
+        Err(_) => true,
+    };
+    is_enabled && !is_witness
 }
 
-/// See [`NodeNetworks::encryption`].
+/// The nodes to which this one needs a tunnel; `None` without encryption. See
+/// [`NodeNetworks::encryption`].
 pub(super) fn peers(
     state: &Snapshot,
     node: &Name,
@@ -37,22 +41,26 @@ pub(super) fn peers(
     if !is_encrypted(state, node) {
         return None;
     }
-    let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
-    let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
+
     let mut peers = BTreeMap::new();
     let mut add = |name: &Name, advertised: &String, key, data_address| {
-        let address = resolved.get(advertised).filter(|address| !address.is_loopback());
-        if let Some(&address) = address.filter(|_| name != node) {
+        let Some(&address) = resolved.get(advertised) else { return };
+        if name != node && !address.is_loopback() {
             peers.insert(name.clone(), TunnelPeer { key, address, data_address });
         }
     };
+
     // Every managed network lists all members.
-    let mut lists = object_keys(state).into_iter().map(|key| desired::underlay(state, &key));
+    let mut lists = network_keys(state).into_iter().map(|key| desired::underlay(state, &key));
     for member in lists.find(|members| !members.is_empty()).unwrap_or_default() {
         add(&member.node, &member.address, member.wireguard_key, None);
     }
+
+    // Replication uses the data network only if both nodes have an address in it.
+    let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
     for link in links {
-        let data_address = link.peer_data_address.filter(|_| has_data_address);
+        let data_address = if has_data_address { link.peer_data_address } else { None };
         add(&link.peer, &link.peer_address, link.peer_key.clone(), data_address);
     }
     Some(peers.into_values().collect())
@@ -70,6 +78,7 @@ pub(super) fn partners(desired: &NodeNetworks) -> BTreeSet<Ipv4Addr> {
 pub(super) async fn report(node: &Node, applied: &Snapshot, failure: Option<&Error>) -> Result<()> {
     let state = node.store.snapshot();
     let Some(member) = object::get::<Member>(&state, None, node.name())? else { return Ok(()) };
+
     let mut status = None;
     if is_encrypted(applied, &node.config.node) && !node.config.host.simulated {
         let tunnels = node.config.network.tunnels().await;
@@ -80,6 +89,7 @@ pub(super) async fn report(node: &Node, applied: &Snapshot, failure: Option<&Err
     if member.status.wireguard == status {
         return Ok(());
     }
+
     let key = Key::from(key::object::<Member>(None, node.name()));
     let txn = match &status {
         Some(status) => report::section(&state, &key, SECTION, status)?,
@@ -92,10 +102,12 @@ fn handshake_error(tunnels: &Tunnels, partners: &BTreeSet<Ipv4Addr>) -> Option<S
     let failed =
         tunnels.without_handshake.iter().filter(|endpoint| partners.contains(endpoint.ip()));
     let endpoints: Vec<String> = failed.take(NAMED_PEERS_MAX).map(ToString::to_string).collect();
-    (!endpoints.is_empty()).then(|| {
-        let endpoints = endpoints.join(", ");
-        format!(
-            "no handshake with {endpoints}; that node is down, or a firewall drops the UDP port"
-        )
-    })
+    if endpoints.is_empty() {
+        return None;
+    }
+
+    let endpoints = endpoints.join(", ");
+    Some(format!(
+        "no handshake with {endpoints}; that node is down, or a firewall drops the UDP port"
+    ))
 }

@@ -22,11 +22,13 @@ pub(super) struct ReplicaLink {
     peer_port: u16,
 }
 
+/// The connections of this node's replicated volumes whose two ends have reported their ports.
 pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
     let link = |volume: &novacron_model::Object<Volume>| {
         let port =
             |node| volume.status.replica_report(node)?.port.filter(|port| PORTS.contains(port));
-        let peer = volume.status.replication()?.0.peer_of(node)?;
+        let (placement, _) = volume.status.replication()?;
+        let peer = placement.peer_of(node)?;
         let member = object::get::<Member>(state, None, peer.as_str()).ok()??;
         Some(ReplicaLink {
             port: port(node)?,
@@ -37,6 +39,7 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
             peer_port: port(peer)?,
         })
     };
+
     object::indexed::<Volume>(state, INDEX, node.as_str()).iter().filter_map(link).collect()
 }
 
@@ -50,6 +53,7 @@ pub(super) fn ports(
     let own = volumes.iter().filter_map(|volume| volume.status.replica_report(node)?.port);
     let own = own.filter(|port| PORTS.contains(port)).collect();
     let mut ports = ReplicationPorts { own, ..ReplicationPorts::default() };
+
     for link in links {
         for &peer in resolved.get(&link.peer_address).into_iter().chain(&link.peer_data_address) {
             ports.inbound.insert((peer, link.port));

@@ -6,37 +6,38 @@ use novacron_model::{Name, Network, Object};
 use novacron_network::driver::Inspection;
 
 /// The report on a managed network, from the inspection of its node.
-pub(super) fn of_managed(
+pub(super) fn managed_report(
     node: &Name,
     network: &Object<Network>,
-    found: &Inspection,
+    inspection: &Inspection,
 ) -> NetworkNode {
     let mtu = network.status.effective_mtu(&network.spec);
     // The network's MTU is about to follow this report, if it can.
     let lowest = network.spec.mtu.unwrap_or_else(|| network.spec.min_mtu());
-    let too_large = found
+    let too_large = inspection
         .underlay_mtu
         .filter(|link| lowest + VXLAN_OVERHEAD > *link)
         .map(|link| mtu_problem(mtu, link));
-    let problem = found.problem.clone().or(too_large);
+    let problem = inspection.problem.clone().or(too_large);
+
     NetworkNode {
         reason: problem.map(|problem| format!("on node \"{node}\", {problem}")),
-        max_mtu: max_mtu(found),
-        warnings: warnings(node, &network.spec, found),
+        max_mtu: max_mtu(inspection),
+        warnings: warnings(node, &network.spec, inspection),
         ..NetworkNode::ready(node.clone())
     }
 }
 
-/// Like [`of_managed`], without the fields that cluster version 4 lacks. The MTU is then fixed.
-pub(super) fn of_managed_before_version_5(
+/// Like [`managed_report`], without the fields that cluster version 4 lacks. The MTU is then fixed.
+pub(super) fn managed_report_before_version_5(
     node: &Name,
     network: &Object<Network>,
-    found: &Inspection,
+    inspection: &Inspection,
 ) -> NetworkNode {
     let mut fixed = network.clone();
     fixed.spec.mtu = Some(network.status.effective_mtu(&network.spec));
     NetworkNode {
-        reason: of_managed(node, &fixed, found).reason,
+        reason: managed_report(node, &fixed, inspection).reason,
         ..NetworkNode::ready(node.clone())
     }
 }
@@ -50,16 +51,17 @@ fn mtu_problem(mtu: u32, link: u32) -> String {
 }
 
 /// A single node leaves room for VXLAN too, so that the MTU stays the same when others join.
-fn max_mtu(found: &Inspection) -> Option<u32> {
-    let underlay = found.underlay_mtu.or(found.default_route_mtu)?.saturating_sub(VXLAN_OVERHEAD);
-    Some(found.default_route_mtu.map_or(underlay, |outbound| outbound.min(underlay)))
+fn max_mtu(inspection: &Inspection) -> Option<u32> {
+    let underlay =
+        inspection.underlay_mtu.or(inspection.default_route_mtu)?.saturating_sub(VXLAN_OVERHEAD);
+    Some(inspection.default_route_mtu.map_or(underlay, |outbound| outbound.min(underlay)))
 }
 
 /// Tenants read these, so they do not name the node's networks.
-fn warnings(node: &Name, spec: &NetworkSpec, found: &Inspection) -> Vec<String> {
+fn warnings(node: &Name, spec: &NetworkSpec, inspection: &Inspection) -> Vec<String> {
     let subnets = spec.subnet.iter().chain(&spec.subnet6);
-    let overlapping =
-        subnets.filter(|subnet| found.host_networks.iter().any(|other| subnet.overlaps(*other)));
+    let overlapping = subnets
+        .filter(|subnet| inspection.host_networks.iter().any(|other| subnet.overlaps(*other)));
     let mut warnings: Vec<String> = overlapping
         .map(|subnet| {
             format!(
@@ -67,7 +69,8 @@ fn warnings(node: &Name, spec: &NetworkSpec, found: &Inspection) -> Vec<String> 
             )
         })
         .collect();
-    if found.default_route_mtu.is_none() {
+
+    if inspection.default_route_mtu.is_none() {
         warnings.push(format!("node \"{node}\" has no default route"));
     }
     warnings
@@ -88,18 +91,18 @@ mod tests {
     #[test]
     fn a_small_link_lowers_the_mtu_or_is_reported() {
         let node = Name::new("a").unwrap();
-        let found = Inspection {
+        let inspection = Inspection {
             default_route_mtu: Some(1500),
             underlay_mtu: Some(1400),
             ..Inspection::default()
         };
         let derived = network(&json!({"kind": "managed", "subnet": "10.1.0.0/24"}));
-        let report = of_managed(&node, &derived, &found);
+        let report = managed_report(&node, &derived, &inspection);
         assert_eq!((report.max_mtu, report.reason), (Some(1350), None));
         let fixed = network(&json!({"kind": "managed", "subnet": "10.1.0.0/24", "mtu": 1450}));
-        let old = of_managed_before_version_5(&node, &derived, &found);
+        let old = managed_report_before_version_5(&node, &derived, &inspection);
         assert_eq!(old.max_mtu, None);
-        for report in [of_managed(&node, &fixed, &found), old] {
+        for report in [managed_report(&node, &fixed, &inspection), old] {
             assert!(report.ready && report.reason.unwrap().ends_with("allows 1350 and not 1450"));
         }
     }

@@ -13,36 +13,50 @@ use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, k
 use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
 use novacron_store::{Key, Selection, Snapshot, object};
 use tokio::time::sleep;
+use tracing::Instrument;
 use uuid::Uuid;
 
 use crate::node::Node;
-use crate::report;
+use crate::{log_span, report};
 
 /// LACP changes its state without a notification, so an impaired uplink is checked this often.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Collects the notifications of several changes to the host's links.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(300);
 
-/// The rollbacks that the store does not have yet, with their generations and reasons.
-type Rollbacks = BTreeMap<Uuid, (u64, String)>;
+/// The rollbacks that the store does not have yet, by the uid of their uplink.
+type Rollbacks = BTreeMap<Uuid, Rollback>;
 
+struct Rollback {
+    /// The generation of the spec that was undone.
+    generation: u64,
+    reason: String,
+}
+
+/// Reconciles the uplinks whenever they or the host's links change, and periodically.
 pub(crate) async fn run(node: Arc<Node>) {
     let mut links = match node.config.network.uplinks() {
         Some(driver) => driver.changes(),
         None => Box::pin(futures::stream::pending()),
     };
     let mut rollbacks = Rollbacks::new();
+
     while !node.shutdown.is_cancelled() {
         let state = node.store.snapshot();
         let prefix = key::prefix::<Uplink>(None);
         let has_uplinks = state.scan(&prefix, &prefix).next().is_some();
-        let kinds = ["uplink/", "network/"].into_iter().take(1 + usize::from(has_uplinks));
         let watch = |kind: &str| node.store.watch(Selection::Prefix(kind.into()), state.revision());
-        let mut watches: Vec<_> = kinds.map(watch).collect();
+        let mut watches = vec![watch("uplink/")];
+        if has_uplinks {
+            // The networks decide which VLANs an uplink carries.
+            watches.push(watch("network/"));
+        }
+
         let is_healthy = reconcile(&node, &state, &mut rollbacks).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "the uplinks are not reported yet");
             false
         });
+
         let interval = if is_healthy { node.config.timing.usage } else { RECHECK_INTERVAL };
         tokio::select! {
             () = node.shutdown.cancelled() => return,
@@ -53,29 +67,37 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Returns whether every uplink is as it should be.
+/// Builds and reports the uplinks, and tries at most one change. Returns whether all are healthy.
 async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> Result<bool> {
     // A state without this node says nothing about its uplinks.
     if state.get(&key::object::<NodeKind>(None, node.name())).is_none() {
         return Ok(false);
     }
+
     let uplinks = read_all(state)?;
-    let desired: Vec<_> = uplinks.iter().map(|uplink| desired(node, state, uplink)).collect();
+    let desired: Vec<_> =
+        uplinks.iter().map(|uplink| desired_uplink(node, state, uplink)).collect();
     let observed = match node.config.network.uplinks() {
         Some(driver) => driver.reconcile(desired.clone()).await,
         None => Err(Error::unsupported("the node cannot configure its host's links")),
     };
     let observed = observed.unwrap_or_else(|error| vec![Err(error); uplinks.len()]);
+
     let mut is_healthy = true;
     for ((uplink, desired), observed) in uplinks.iter().zip(desired).zip(observed) {
-        let observed = observed.unwrap_or_else(|error| unknown(&desired, error));
-        let current = describe(node, uplink, &desired, observed, rollbacks);
+        let observed = observed.unwrap_or_else(|error| failed_observation(&desired, error));
+        let current = build_report(node, uplink, &desired, observed, rollbacks);
         is_healthy &= current.reason.is_none();
+
         if uplink.status.on(node.name()) != Some(&current) {
-            store(node, state, uplink, &current).await?;
+            store_report(node, state, uplink, &current).await?;
         } else if current.phase == UplinkPhase::Waiting && has_turn(node, uplink) {
-            if let Some(reason) = trial::apply(node, uplink, desired, current).await {
-                rollbacks.insert(uplink.meta.uid, (uplink.meta.generation, reason));
+            let uplink_key = Key::from(key::object::<Uplink>(None, uplink.name()));
+            let span = log_span::for_object(node, state, &uplink_key);
+            let rollback = trial::apply(node, uplink, desired, current).instrument(span).await;
+            if let Some(reason) = rollback {
+                let generation = uplink.meta.generation;
+                rollbacks.insert(uplink.meta.uid, Rollback { generation, reason });
             }
             // The other observations are old by now.
             return Ok(false);
@@ -92,25 +114,27 @@ fn read_all(state: &Snapshot) -> Result<Vec<Object<Uplink>>> {
     specs.filter_map(|record| object::by_key(state, record.key.as_str()).transpose()).collect()
 }
 
-fn desired(node: &Node, state: &Snapshot, uplink: &Object<Uplink>) -> DesiredUplink {
+fn desired_uplink(node: &Node, state: &Snapshot, uplink: &Object<Uplink>) -> DesiredUplink {
     let tag = |network_key: &Key| {
         let spec = object::get_spec::<Network>(state, network_key.as_str()).ok()??.spec;
-        spec.vlan.filter(|_| spec.uplink.is_some_and(|name| name.as_str() == uplink.name()))
+        if spec.uplink?.as_str() == uplink.name() { spec.vlan } else { None }
     };
+
     let nics = uplink.spec.nics_of(node.name()).to_vec();
     DesiredUplink {
         name: uplink.name().to_owned(),
         uid: uplink.meta.uid,
         settings: UplinkSettings { nics, bond: uplink.spec.bond, mtu: uplink.spec.mtu },
-        vlans: super::object_keys(state).iter().filter_map(tag).collect(),
+        vlans: super::network_keys(state).iter().filter_map(tag).collect(),
     }
 }
 
-fn unknown(desired: &DesiredUplink, error: Error) -> ObservedUplink {
+/// Stands in for an uplink that could not be observed. That is no fault on a node without its NICs.
+fn failed_observation(desired: &DesiredUplink, error: Error) -> ObservedUplink {
     let is_unused = desired.settings.nics.is_empty();
     ObservedUplink {
         is_current: is_unused,
-        obstacle: Some(error.message).filter(|_| !is_unused),
+        obstacle: if is_unused { None } else { Some(error.message) },
         link: if is_unused { UplinkLink::Unused } else { UplinkLink::Down },
         problem: None,
         mode: None,
@@ -124,7 +148,8 @@ fn has_turn(node: &Node, uplink: &Object<Uplink>) -> bool {
     })
 }
 
-fn describe(
+/// This node's report on an uplink.
+fn build_report(
     node: &Node,
     uplink: &Object<Uplink>,
     desired: &DesiredUplink,
@@ -133,19 +158,29 @@ fn describe(
 ) -> UplinkNode {
     let generation = uplink.meta.generation;
     let on_node = |problem: &String| format!("on node \"{}\", {problem}", node.name());
+
+    // A generation that was rolled back keeps that phase, so that it is not tried again.
     let stored = uplink.status.on(node.name()).filter(|stored| {
         stored.generation == generation && stored.phase == UplinkPhase::RolledBack
     });
-    let unreported = rollbacks.get(&uplink.meta.uid).filter(|(undone, _)| *undone == generation);
-    let rollback = unreported.map(|(_, reason)| on_node(reason));
-    let rollback = rollback.or_else(|| stored?.reason.clone());
-    let problem = observed.problem.as_ref().map(on_node);
-    let (phase, reason) = match observed.obstacle.as_ref().map(on_node) {
-        _ if observed.is_current => (UplinkPhase::Applied, problem),
-        _ if rollback.is_some() => (UplinkPhase::RolledBack, rollback),
-        Some(obstacle) => (UplinkPhase::Blocked, Some(obstacle)),
-        None => (UplinkPhase::Waiting, problem),
+    let rollback = match rollbacks.get(&uplink.meta.uid) {
+        Some(unreported) if unreported.generation == generation => {
+            Some(on_node(&unreported.reason))
+        }
+        _ => stored.and_then(|stored| stored.reason.clone()),
     };
+
+    let problem = observed.problem.as_ref().map(on_node);
+    let (phase, reason) = if observed.is_current {
+        (UplinkPhase::Applied, problem)
+    } else if rollback.is_some() {
+        (UplinkPhase::RolledBack, rollback)
+    } else if let Some(obstacle) = &observed.obstacle {
+        (UplinkPhase::Blocked, Some(on_node(obstacle)))
+    } else {
+        (UplinkPhase::Waiting, problem)
+    };
+
     UplinkNode {
         node: node.config.node.clone(),
         generation,
@@ -158,7 +193,8 @@ fn describe(
     }
 }
 
-async fn store(
+/// Stores this node's report, with an event if the uplink has a new problem or has come up.
+async fn store_report(
     node: &Node,
     state: &Snapshot,
     uplink: &Object<Uplink>,
@@ -169,17 +205,19 @@ async fn store(
     let mut txn = report::section(state, &uplink_key, &section, current)?
         .require(report::unchanged(state, uplink_key.as_str()))
         .require(report::unchanged(state, &key::section(uplink_key.as_str(), &section)));
+
     let name = uplink.name();
     let before = uplink.status.on(node.name());
     let has_changed = before.is_none_or(|before| before.reason != current.reason);
     let was_up = before.is_some_and(|before| before.link == UplinkLink::Up);
-    if let Some(reason) = current.reason.as_ref().filter(|_| has_changed) {
+    if has_changed && let Some(reason) = &current.reason {
         let text = format!("uplink \"{name}\": {reason}");
         report::add_event(&mut txn, node, uplink, Level::Warning, "uplink.degraded", text)?;
     } else if current.link == UplinkLink::Up && !was_up {
         let text = format!("uplink \"{name}\" is up on node \"{}\"", node.name());
         report::add_event(&mut txn, node, uplink, Level::Info, "uplink.up", text)?;
     }
+
     node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
 }
 
@@ -193,8 +231,11 @@ pub(super) fn check(
     let Some(name) = &network.spec.uplink else { return Some(Ok(())) };
     let uplink = object::get::<Uplink>(state, None, name.as_str()).ok()??;
     let here = uplink.status.on(node.name())?;
+    if network.spec.vlan.is_some_and(|tag| !here.vlans.contains(&tag)) {
+        return None;
+    }
+
     let problem = match here.link {
-        _ if network.spec.vlan.is_some_and(|tag| !here.vlans.contains(&tag)) => return None,
         UplinkLink::Unused => "has no NIC",
         UplinkLink::Down => "is down",
         _ if network.spec.filter && here.mode == Some(UplinkMode::Macvtap) => {

@@ -20,7 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PEERS_MAX: usize = 3;
 
-/// Returns why the change was rolled back, if it was. `waiting` is this node's stored report.
+/// Tries a change, and returns why it was rolled back, if it was. `waiting` is this node's stored
+/// report.
 pub(super) async fn apply(
     node: &Node,
     uplink: &Object<Uplink>,
@@ -29,26 +30,35 @@ pub(super) async fn apply(
 ) -> Option<String> {
     let driver = node.config.network.uplinks()?;
     let name = uplink.name();
+
     // The only voter of a cluster commits without any other node, so it needs a second test.
     let has_peers = reaches_peer(node).await;
     let had_lan = outage(waiting.link, waiting.reason.as_deref()).is_none();
     let verifying = UplinkNode { phase: UplinkPhase::Verifying, ..waiting };
+
+    tracing::info!(generation = uplink.meta.generation, "trying a change of an uplink");
     let trial = async {
         driver.begin_trial(desired).await.map_err(|error| error.message)?;
         sleep(SETTLE_TIME).await;
+
         let contact = timeout(CONTACT_TIMEOUT, make_contact(node, name, &verifying, has_peers));
         contact.await.map_err(|_| "it cut the node off from the cluster".to_owned())?;
         if had_lan {
             wait_for_lan(driver, name).await?;
         }
+
         driver.confirm_trial(name.to_owned()).await.map_err(|error| error.message)
     };
     let failure = match node.shutdown.run_until_cancelled(trial).await {
-        Some(Ok(())) => return None,
+        Some(Ok(())) => {
+            tracing::info!("confirmed a change of an uplink");
+            return None;
+        }
         Some(Err(reason)) => Some(reason),
         // The next daemon tries again.
         None => None,
     };
+
     tracing::warn!(uplink = name, reason = failure, "rolling back a change of an uplink");
     if let Err(error) = driver.restore().await {
         tracing::warn!(%error, uplink = name, "cannot restore the previous links");
@@ -59,7 +69,8 @@ pub(super) async fn apply(
 /// Why guests may not reach the LAN through links in this state.
 fn outage(link: UplinkLink, problem: Option<&str>) -> Option<&str> {
     let problem = problem.unwrap_or("it has no NIC");
-    (!link.carries_traffic() || status_reason::is_lacp_unanswered(problem)).then_some(problem)
+    let is_cut_off = !link.carries_traffic() || status_reason::is_lacp_unanswered(problem);
+    is_cut_off.then_some(problem)
 }
 
 async fn wait_for_lan(driver: &HostUplinks, name: &str) -> Result<(), String> {
@@ -67,7 +78,11 @@ async fn wait_for_lan(driver: &HostUplinks, name: &str) -> Result<(), String> {
     loop {
         let assessed = driver.assess_trial(name.to_owned()).await;
         let (link, problem) = assessed.map_err(|error| error.message)?;
-        match outage(link, problem.as_deref()).filter(|_| link != UplinkLink::Unused) {
+        if link == UplinkLink::Unused {
+            return Ok(());
+        }
+
+        match outage(link, problem.as_deref()) {
             None => return Ok(()),
             Some(problem) if Instant::now() > deadline => return Err(problem.to_owned()),
             Some(_) => sleep(RETRY_DELAY).await,
@@ -80,11 +95,12 @@ async fn make_contact(node: &Node, name: &str, verifying: &UplinkNode, has_peers
     while has_peers && !reaches_peer(node).await {
         sleep(RETRY_DELAY).await;
     }
+
     loop {
         let state = node.store.snapshot();
         // The next pass removes the links of a deleted uplink.
         let Ok(Some(uplink)) = object::get::<Uplink>(&state, None, name) else { return };
-        if super::store(node, &state, &uplink, verifying).await.is_ok() {
+        if super::store_report(node, &state, &uplink, verifying).await.is_ok() {
             return;
         }
         sleep(RETRY_DELAY).await;
@@ -97,6 +113,8 @@ async fn reaches_peer(node: &Node) -> bool {
     let connect = |peer: Name| async move {
         matches!(timeout(CONNECT_TIMEOUT, node.config.peers.call(&peer)).await, Ok(Ok(_)))
     };
+
     let names = others.filter_map(|member| Name::new(member.name()).ok()).take(PEERS_MAX);
-    futures::future::join_all(names.map(connect).collect::<Vec<_>>()).await.contains(&true)
+    let attempts: Vec<_> = names.map(connect).collect();
+    futures::future::join_all(attempts).await.contains(&true)
 }
