@@ -41,6 +41,8 @@ impl Control for QemuHypervisor {
         let guest = self.guest(handle)?;
         let before = guest.phase().await?;
         guest.call("system_reset", Value::Null).await?;
+
+        // QEMU has stopped such a guest's CPUs, and a reset does not start them.
         if matches!(before, Phase::ShutDown | Phase::Crashed) {
             guest.await_reset().await?;
             guest.call("cont", Value::Null).await?;

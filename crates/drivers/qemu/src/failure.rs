@@ -57,13 +57,13 @@ pub(super) fn is_nbd_server_gone(error: &Error) -> bool {
 
 /// Builds the error for a failed start from QEMU's output.
 pub(super) fn start_error(name: &str, exit_status: Option<&str>, output: &str) -> Error {
-    let line = last_line(output);
     // Lines of advice may follow the line with the cause.
     if let Some(error) = output.lines().rev().find_map(known_error) {
         return error;
     }
+
     let exit_status = exit_status.unwrap_or("QEMU exited");
-    let message = match line {
+    let message = match last_line(output) {
         Some(line) => format!("VM \"{name}\" could not be started: {line}"),
         None => format!("VM \"{name}\" could not be started: {exit_status} without output"),
     };
@@ -84,11 +84,13 @@ pub(super) fn exit_reason(exit_status: Option<&str>, output: &str) -> String {
 fn last_line(output: &str) -> Option<&str> {
     let is_qemu_output = |line: &&str| !line.is_empty() && !line.starts_with(super::LOG_MARK);
     let line = output.lines().rev().map(str::trim).find(is_qemu_output)?;
+
     let program = line.split_once("qemu-system").or_else(|| line.split_once("qemu-kvm"));
     let text = program.and_then(|(_, rest)| rest.split_once(": "));
     Some(text.map_or(line, |(_, text)| text))
 }
 
+/// Translates a line of QEMU's output, if it names a cause of a failed start that users can fix.
 fn known_error(line: &str) -> Option<Error> {
     // `…: CPUID.07H:EBX.avx512f [bit 16]`
     if let Some((_, feature)) = line.split_once("support requested feature: ") {
@@ -96,24 +98,30 @@ fn known_error(line: &str) -> Option<Error> {
         let name = name.splitn(3, '.').last()?;
         return Some(Error::unsupported(format!("this machine's CPU lacks {name}")));
     }
+
+    // `… host forwarding rule 'tcp:127.0.0.1:8080-:80'`
     if line.contains("host forwarding rule") {
         let rule = line.split('\'').nth(1).unwrap_or(line);
         let mut parts = rule.split(':');
-        let (address, port) = (parts.nth(1)?, parts.next()?.trim_end_matches('-'));
+        let address = parts.nth(1)?;
+        let port = parts.next()?.trim_end_matches('-');
         return Some(
             Error::conflict(format!("port {port} on {address} is used by another program"))
                 .hint("choose another host port, or stop the program that listens on it"),
         );
     }
+
     if line.contains("Failed to get") && line.contains("lock") {
         return Some(novacron_driver::disk_locked());
     }
+
     if line.contains("Cannot allocate memory") || line.contains("cannot set up guest memory") {
         return Some(
             Error::new(Code::Exhausted, format!("the node is out of memory: {line}"))
                 .hint("stop other VMs, or give this one less memory"),
         );
     }
+
     if line.contains("No space left on device") {
         return Some(Error::new(Code::StorageFull, format!("a disk is full: {line}")));
     }

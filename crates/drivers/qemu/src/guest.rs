@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::backup::scratch::ScratchClaim;
 use super::log::Log;
 use super::qga::Qga;
-use super::qmp::{Event, Qmp, QmpError};
+use super::qmp::{Event, Qmp, QmpError, items};
 use super::run_dir::{Marker, QMP, RunDir};
 use super::serial::SerialHub;
 use super::{migration, status};
@@ -94,6 +94,7 @@ impl Guest {
                     backoff.reset();
                     self.forward_events(qmp, events).await;
                     self.link.send_replace(None);
+                    tracing::debug!(uid = %self.handle.uid, "the control channel closed");
                 }
                 Err(error) => {
                     tracing::debug!(uid = %self.handle.uid, %error, "no control channel yet");
@@ -109,6 +110,8 @@ impl Guest {
             Error::unavailable(format!("cannot connect to QEMU's control channel: {error}"))
         })?;
         let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(error))?;
+
+        // Commands must never reach the process of another guest.
         let response = qmp.call("query-uuid", Value::Null).await;
         let response = response.map_err(|error| self.qmp_error(error))?;
         let expected = self.run.read_uuid()?.unwrap_or(self.handle.uid);
@@ -125,6 +128,7 @@ impl Guest {
     async fn forward_events(self: &Arc<Self>, qmp: Qmp, mut events: broadcast::Receiver<Event>) {
         let qmp = Arc::new(qmp);
         self.link.send_replace(Some(Arc::clone(&qmp)));
+
         // Events may have been missed while disconnected.
         self.detect_agent(&qmp).await;
         loop {
@@ -143,9 +147,11 @@ impl Guest {
         if event.name == "RESUME" {
             self.sync_clock();
         }
+
         if event.name == "VSERPORT_CHANGE" && event.data["id"] == "agent" {
-            self.agent_port(event.data["open"] == true);
-            if event.data["open"] == true {
+            let is_open = event.data["open"] == true;
+            self.set_agent_present(is_open);
+            if is_open {
                 self.online_hotplugged();
             }
         } else if status::affects_state(&event.name) {
@@ -188,6 +194,7 @@ impl Guest {
             let qmp = link.wait_for(Option::is_some).await.ok().and_then(|qmp| qmp.clone());
             qmp.ok_or_else(|| not_running(self.handle.uid))
         };
+
         tokio::select! {
             () = self.exited.cancelled() => Err(not_running(self.handle.uid)),
             linked = tokio::time::timeout(time_limit, linked) => linked.unwrap_or_else(|_| {
@@ -263,24 +270,25 @@ impl Guest {
 
     /// Queries the state of a guest whose memory is fully present.
     pub async fn query_state(self: &Arc<Self>) -> Result<Observed> {
-        let run_state = self.run_state();
         let (run_state, transfer) = match self.run.sending() {
             // The order matters: if the transfer finished before the guest was seen running, the
             // migration was rolled back.
             Some(sending) => {
                 let mirrors = self.mirrors().await?;
                 let migration_info = self.call("query-migrate", Value::Null).await?;
-                let run_state = run_state.await?;
+                let run_state = self.run_state().await?;
                 let transfer = migration::transfer(sending, &migration_info, &run_state, &mirrors);
                 (run_state, Some(transfer))
             }
-            None => (run_state.await?, None),
+            None => (self.run_state().await?, None),
         };
+
         let (phase, reason) = self.phase_of(&run_state);
         let mut reason = reason.map(str::to_owned);
         if phase == Phase::PausedOnIoError {
             reason = Some(status::io_error(&self.call("query-block", Value::Null).await?));
         }
+
         let started = self.run.started();
         Ok(Observed { phase, started, reason, agent: self.agent_cache(), transfer, partial: false })
     }
@@ -290,6 +298,7 @@ impl Guest {
         if !cache.present {
             return None;
         }
+
         if cache.queried_at.is_none_or(|queried_at| queried_at.elapsed() > AGENT_FRESH) {
             cache.queried_at = Some(Instant::now());
             self.refresh_agent_info();
@@ -299,18 +308,19 @@ impl Guest {
 
     pub(super) async fn detect_agent(self: &Arc<Self>, qmp: &Qmp) {
         let devices = qmp.call("query-chardev", Value::Null).await.unwrap_or(json!([]));
-        let devices = devices.as_array().map_or(&[][..], Vec::as_slice);
-        let open = |device: &Value| device["label"] == "agent0" && device["frontend-open"] == true;
-        if devices.iter().any(open) {
-            self.agent_port(true);
+        let is_open =
+            |device: &Value| device["label"] == "agent0" && device["frontend-open"] == true;
+        if items(&devices).any(is_open) {
+            self.set_agent_present(true);
         }
     }
 
     /// A program in the guest opened or closed the agent's port.
-    fn agent_port(self: &Arc<Self>, open: bool) {
+    fn set_agent_present(self: &Arc<Self>, open: bool) {
         let mut cache = self.lock_agent();
         *cache = AgentCache { present: open, info: None, queried_at: open.then(Instant::now) };
         drop(cache);
+
         if open {
             self.refresh_agent_info();
         } else {
@@ -325,11 +335,14 @@ impl Guest {
                 () = guest.exited.cancelled() => return,
                 info = guest.agent_info() => info,
             };
+
             let mut cache = guest.lock_agent();
-            let info = info.ok().filter(|_| cache.present);
+            // The agent may have closed its port during the query.
+            let info = if cache.present { info.ok() } else { None };
             let changed = cache.info != info;
             cache.info = info;
             drop(cache);
+
             if changed {
                 guest.emit("AGENT");
             }

@@ -15,6 +15,7 @@ impl InstalledVersion {
     pub async fn read(&self, binary: &Path) -> Option<String> {
         let file = std::fs::metadata(binary).ok()?;
         let identity = (file.ino(), file.ctime());
+
         let mut known = self.0.lock().await;
         if known.as_ref().is_none_or(|(read_from, _)| *read_from != identity) {
             *known = Some((identity, start::version(binary).await.ok()?));

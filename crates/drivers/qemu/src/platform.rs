@@ -6,6 +6,7 @@ use novacron_model::{Error, Result};
 use serde_json::json;
 
 use super::guest::Guest;
+use super::qmp::items;
 
 impl Guest {
     /// Asks the process itself, because it may be older than the installed QEMU.
@@ -13,6 +14,7 @@ impl Guest {
         let class = self.call("qom-get", json!({"path": "/machine", "property": "type"})).await?;
         let name = class.as_str().and_then(|class| class.strip_suffix("-machine"));
         let name = name.ok_or_else(|| Error::internal(format!("unknown machine class {class}")))?;
+
         Ok(Platform {
             machine_type: name.to_owned(),
             pvpanic_pci: self.has_argument(r#""driver":"pvpanic-pci""#)?,
@@ -43,16 +45,17 @@ impl Guest {
         let mut mtus = Vec::new();
         for parent in ["/machine/peripheral", "/machine/peripheral-anon"] {
             let children = self.call("qom-list", json!({"path": parent})).await?;
-            let children = children.as_array().into_iter().flatten();
-            for nic in children.filter(|child| child["type"] == "child<virtio-net-pci>") {
+            for nic in items(&children).filter(|child| child["type"] == "child<virtio-net-pci>") {
                 let path = format!("{parent}/{}", nic["name"].as_str().unwrap_or_default());
                 let netdev =
                     self.call("qom-get", json!({"path": path, "property": "netdev"})).await?;
                 let index = netdev.as_str().and_then(|id| id.strip_prefix("net")?.parse().ok());
                 let Some(index): Option<usize> = index else { continue };
+
                 let mtu =
                     self.call("qom-get", json!({"path": path, "property": "host_mtu"})).await?;
                 let mtu = mtu.as_u64().and_then(|mtu| u32::try_from(mtu).ok());
+
                 mtus.resize(mtus.len().max(index + 1), ETHERNET_MTU);
                 mtus[index] = mtu.filter(|mtu| *mtu != 0).unwrap_or(ETHERNET_MTU);
             }

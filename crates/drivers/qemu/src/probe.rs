@@ -14,9 +14,9 @@ use novacron_model::Error;
 use novacron_model::compute::vm::Cpu;
 use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
 use serde_json::{Value, json};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
-use super::qmp::{Qmp, QmpError};
+use super::qmp::{Qmp, QmpError, items};
 use super::{cpu, start};
 
 /// The timeout for queries that normally take under 100 ms.
@@ -77,33 +77,47 @@ pub(super) async fn query(
     without: &[String],
 ) -> (QemuFeatures, Result<Cpu, String>) {
     let query = async {
-        let (local, remote) = UnixStream::pair()?;
-        local.set_nonblocking(true)?;
-        let remote = OwnedFd::from(remote);
-        let mut command = Command::new(binary);
-        // QEMU does not exit when its monitor is closed.
-        die_with_parent(&mut command);
-        let _qemu = command
-            .args(["-machine", machine, "-accel", accelerator.as_str(), "-nodefaults"])
-            .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
-            .stdin(Stdio::from(remote.try_clone()?))
-            .stdout(Stdio::from(remote))
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()?;
-        // The command holds the other end, which would hide that QEMU has exited.
-        drop(command);
-        let local = tokio::net::UnixStream::from_std(local)?;
-        let (qmp, _) = Qmp::connect(local).await.map_err(std::io::Error::other)?;
+        let (_qemu, monitor) = spawn_paused(binary, machine, accelerator)?;
+        let (qmp, _) = Qmp::connect(monitor).await.map_err(std::io::Error::other)?;
         let features = query_features(&qmp).await.map_err(std::io::Error::other)?;
         let cpu = cpu::query(&qmp, accelerator, without).await;
         Ok::<_, std::io::Error>((features, cpu.map_err(|error| error.to_string())))
     };
-    let unknown = |why: String| (QemuFeatures::default(), Err(why));
-    match tokio::time::timeout(TIMEOUT, query).await {
-        Ok(result) => result.unwrap_or_else(|error| unknown(error.to_string())),
-        Err(_) => unknown(format!("QEMU did not respond within {} s", TIMEOUT.as_secs())),
-    }
+
+    let reason = match tokio::time::timeout(TIMEOUT, query).await {
+        Ok(Ok(result)) => return result,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("QEMU did not respond within {} s", TIMEOUT.as_secs()),
+    };
+    tracing::debug!(%reason, "cannot probe QEMU; assuming a complete, recent build");
+    (QemuFeatures::default(), Err(reason))
+}
+
+/// Starts a paused QEMU that is killed when it is dropped. Returns it with its QMP socket.
+fn spawn_paused(
+    binary: &Path,
+    machine: &str,
+    accelerator: Accelerator,
+) -> std::io::Result<(Child, tokio::net::UnixStream)> {
+    let (local, remote) = UnixStream::pair()?;
+    local.set_nonblocking(true)?;
+    let remote = OwnedFd::from(remote);
+
+    let mut command = Command::new(binary);
+    // QEMU does not exit when its monitor is closed.
+    die_with_parent(&mut command);
+    let qemu = command
+        .args(["-machine", machine, "-accel", accelerator.as_str(), "-nodefaults"])
+        .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
+        .stdin(Stdio::from(remote.try_clone()?))
+        .stdout(Stdio::from(remote))
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()?;
+
+    // The command holds the other end, which would hide that QEMU has exited.
+    drop(command);
+    Ok((qemu, tokio::net::UnixStream::from_std(local)?))
 }
 
 async fn query_features(qmp: &Qmp) -> Result<QemuFeatures, QmpError> {
@@ -122,11 +136,13 @@ fn parse(machines: &Value, pvpanic_pci: bool, schema: &Value) -> QemuFeatures {
             wanted.iter().all(|name| names.iter().any(|known| known.as_str() == Some(*name)))
         })
     };
+
     let optional = [
         (PVPANIC_PCI, pvpanic_pci),
         (ZSTD, has_enum(&["none", "zlib", "zstd"])),
         (POST_COPY_PREEMPT, has_enum(&["postcopy-ram", "postcopy-preempt"])),
     ];
+
     QemuFeatures {
         machine_types: machine_types(machines),
         lacks: optional.into_iter().filter(|(_, has)| !has).map(|(name, _)| name).collect(),
@@ -142,20 +158,18 @@ fn machine_types(machines: &Value) -> Vec<String> {
     let Some(newest) = newest.and_then(|machine| machine["name"].as_str()) else {
         return Vec::new();
     };
+
     // `pc-q35-` or `pc-q35-rhel`. This excludes variants such as Ubuntu's `pc-q35-jammy-hpb`.
     let family = newest.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     let version = |name: &str| -> Option<Vec<u32>> {
         name.strip_prefix(family)?.split('.').map(|number| number.parse().ok()).collect()
     };
+
     let names = items(machines).filter_map(|machine| machine["name"].as_str());
     let mut older: Vec<&str> =
         names.filter(|name| *name != newest && version(name).is_some()).collect();
     older.sort_by_key(|name| Reverse(version(name)));
     [newest].into_iter().chain(older).take(MACHINE_TYPES_MAX).map(str::to_owned).collect()
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -56,18 +56,21 @@ impl Qga {
     /// Synchronizes with the agent on where the next response starts.
     pub async fn sync(&mut self) -> Result<(), QgaError> {
         self.responded = None;
-        let number = number();
+
+        let id = sync_id();
         let time_limit = self.sync_timeout;
-        let command = json!({"execute": "guest-sync-delimited", "arguments": {"id": number}});
+        let command = json!({"execute": "guest-sync-delimited", "arguments": {"id": id}});
         // The 0xFF byte makes the agent discard a partial command.
         let line = [b"\xff", command.to_string().as_bytes(), b"\n"].concat();
+
         let exchange = async {
             self.stream.write_all(&line).await.map_err(|_| QgaError::NoResponse)?;
+            // Whatever precedes the response with this id is left over from an earlier session.
             loop {
                 let line = self.line().await?;
                 let Some(mark) = line.iter().rposition(|byte| *byte == 0xff) else { continue };
                 let response: Value = serde_json::from_slice(&line[mark + 1..]).unwrap_or_default();
-                if response["return"] == number {
+                if response["return"] == id {
                     return Ok(());
                 }
             }
@@ -102,6 +105,7 @@ impl Qga {
         if !arguments.is_null() {
             message["arguments"] = arguments;
         }
+
         let line = format!("{message}\n");
         let written = tokio::time::timeout(CALL_TIMEOUT, self.stream.write_all(line.as_bytes()));
         match written.await {
@@ -115,6 +119,7 @@ impl Qga {
             if let Some(line) = take_line(&mut self.buffer) {
                 return Ok(line);
             }
+
             if self.buffer.len() > LINE_MAX {
                 return Err(QgaError::NoResponse);
             }
@@ -128,7 +133,7 @@ impl Qga {
 
 /// A sync id that differs from those of earlier sessions. It fits a double, because some agents
 /// parse numbers as doubles.
-fn number() -> u64 {
+fn sync_id() -> u64 {
     Uuid::now_v7().as_u64_pair().1 & ((1 << 53) - 1)
 }
 
@@ -139,6 +144,7 @@ fn read_response(command: &str, line: &[u8]) -> Result<Value, QgaError> {
     if let Some(value) = fields.remove("return") {
         return Ok(value);
     }
+
     let error = fields.remove("error").unwrap_or_default();
     // Older agents report a disabled command as a generic error.
     let is_disabled = error["desc"].as_str().is_some_and(error_text::is_disabled);

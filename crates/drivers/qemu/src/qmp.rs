@@ -68,19 +68,22 @@ impl Qmp {
         let stream = Arc::new(stream);
         let pending = Arc::new(Pending::default());
         let closed = CancellationToken::new();
+
         let (events, receiver) = broadcast::channel(256);
-        let (greeting, greeted) = oneshot::channel();
+        let (greeting_tx, greeting_rx) = oneshot::channel();
         let reader = Reader {
             stream: Arc::clone(&stream),
             pending: Arc::clone(&pending),
             events,
-            greeting: Some(greeting),
+            greeting: Some(greeting_tx),
         };
-        let ending = closed.clone();
+        let reader_closed = closed.clone();
         let task = tokio::spawn(async move {
-            let _guard = ending.drop_guard();
+            // Wakes the pending calls, however the reader ends.
+            let _guard = reader_closed.drop_guard();
             reader.run().await;
         });
+
         let qmp = Self {
             stream,
             writing: tokio::sync::Mutex::default(),
@@ -90,7 +93,8 @@ impl Qmp {
             reader: task.abort_handle(),
             time_limit,
         };
-        match tokio::time::timeout(time_limit, greeted).await {
+
+        match tokio::time::timeout(time_limit, greeting_rx).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(QmpError::Closed),
             Err(_) => {
@@ -131,6 +135,7 @@ impl Qmp {
         self.closed.cancelled().await;
     }
 
+    /// Sends a command, with `fd` if there is one, and waits for the response with its id.
     async fn call_with(
         &self,
         command: &str,
@@ -139,15 +144,19 @@ impl Qmp {
         time_limit: Duration,
     ) -> Result<Value, QmpError> {
         let span = novacron_trace::Span::child(format_args!("qmp: {command}"));
+
+        // The call is registered before it is sent, or the reader could miss its response.
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (response, response_rx) = oneshot::channel();
-        self.pending.lock().insert(id, response);
+        let (response_tx, response_rx) = oneshot::channel();
+        self.pending.lock().insert(id, response_tx);
         let _pending_guard = PendingGuard { pending: &self.pending, id };
+
         let mut line = json!({"execute": command, "id": id});
         if !arguments.is_null() {
             line["arguments"] = arguments;
         }
         let line = format!("{line}\n");
+
         let exchange = async {
             self.send(line.as_bytes(), fd).await.map_err(|_| QmpError::Closed)?;
             tokio::select! {
@@ -155,14 +164,15 @@ impl Qmp {
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }
         };
-        span.finish(match tokio::time::timeout(time_limit, exchange).await {
+        let result = match tokio::time::timeout(time_limit, exchange).await {
             Err(_) => Err(QmpError::Timeout { command: command.to_owned(), time_limit }),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(value))) => Ok(value),
             Ok(Ok(Err(ErrorResponse { class, text }))) => {
                 Err(QmpError::Refused { command: command.to_owned(), class, text })
             }
-        })
+        };
+        span.finish(result)
     }
 
     async fn send(&self, mut line: &[u8], mut fd: Option<BorrowedFd<'_>>) -> io::Result<()> {
@@ -180,6 +190,11 @@ impl Qmp {
     }
 }
 
+/// The elements of a list in a response. Any other value has none.
+pub(super) fn items(list: &Value) -> std::slice::Iter<'_, Value> {
+    list.as_array().map(Vec::as_slice).unwrap_or_default().iter()
+}
+
 fn send_some(socket: BorrowedFd<'_>, line: &[u8], fd: Option<BorrowedFd<'_>>) -> io::Result<usize> {
     let fds = fd.as_slice();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -187,6 +202,7 @@ fn send_some(socket: BorrowedFd<'_>, line: &[u8], fd: Option<BorrowedFd<'_>>) ->
     if !fds.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(fds));
     }
+
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
     Ok(sendmsg(socket, &[io::IoSlice::new(line)], &mut control, flags)?)
 }
@@ -218,6 +234,7 @@ impl Reader {
             while let Some(line) = wire::take_line(&mut buffer) {
                 self.deliver(wire::read(&line));
             }
+
             if buffer.len() > LINE_MAX || self.stream.readable().await.is_err() {
                 return;
             }

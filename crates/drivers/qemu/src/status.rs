@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::qmp::items;
 use novacron_driver::Phase;
 use novacron_model::status_reason;
 
@@ -24,9 +25,8 @@ pub(super) fn phase(run_state: &str) -> (Phase, Option<&'static str>) {
 
 /// Explains a pause on an I/O error from each device's `io-status` in `query-block`.
 pub(super) fn io_error(blocks: &Value) -> String {
-    let devices = blocks.as_array().map_or(&[][..], Vec::as_slice);
-    let full = devices.iter().any(|device| device["io-status"] == "nospace");
-    if full {
+    let is_full = items(blocks).any(|device| device["io-status"] == "nospace");
+    if is_full {
         status_reason::io_pause("the disk under a volume is full; free space, then resume")
     } else {
         status_reason::io_pause("a volume could not be written; check its disk, then resume")

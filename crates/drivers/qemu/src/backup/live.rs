@@ -24,6 +24,7 @@ use sha2::{Digest, Sha256};
 use super::fill::{FILL_PREFIX, POLL_INTERVAL};
 use crate::failure::is_nbd_server_gone;
 use crate::guest::Guest;
+use crate::qmp::items;
 use crate::run_dir::io_failed;
 
 pub(super) const SOCKET: &str = "backup.sock";
@@ -52,13 +53,11 @@ impl Guest {
     pub(crate) async fn dirty_bitmaps(&self) -> Result<Vec<(String, DirtyBitmap)>> {
         let mut all = Vec::new();
         for node in self.block_nodes().await? {
-            for bitmap in node["dirty-bitmaps"].as_array().into_iter().flatten() {
-                let Some((node, name)) = node["node-name"].as_str().zip(bitmap["name"].as_str())
-                else {
-                    continue;
-                };
+            let Some(node_name) = node["node-name"].as_str() else { continue };
+            for bitmap in items(&node["dirty-bitmaps"]) {
+                let Some(name) = bitmap["name"].as_str() else { continue };
                 let consistent = bitmap["inconsistent"] != true && bitmap["recording"] == true;
-                all.push((node.to_owned(), DirtyBitmap { name: name.to_owned(), consistent }));
+                all.push((node_name.to_owned(), DirtyBitmap { name: name.to_owned(), consistent }));
             }
         }
         Ok(all)
@@ -77,12 +76,18 @@ impl Guest {
                 any_left = true;
             } else {
                 self.remove_bitmap(&node, &bitmap.name).await?;
+                tracing::info!(
+                    uid = %self.handle.uid,
+                    block_node = %node,
+                    bitmap = %bitmap.name,
+                    "removed an inconsistent dirty bitmap"
+                );
             }
         }
         Ok(any_left)
     }
 
-    /// The disk must have its scratch image.
+    /// Adds a disk's new bitmap, switch and filter. The disk must have its scratch image.
     pub(super) async fn prepare_capture(
         &self,
         node: &str,
@@ -95,6 +100,7 @@ impl Guest {
 
         self.call("blockdev-add", switch_options(node, node)).await?;
         self.redirect_device(node, &helper("switch", node)).await?;
+
         let filter = json!({
             "driver": "copy-before-write", "node-name": helper("filter", node), "file": node,
             "target": helper("scratch", node), "discard": "unmap",
@@ -106,10 +112,11 @@ impl Guest {
     /// Connects the device that uses node `from`, if there is one, to node `to`.
     async fn redirect_device(&self, from: &str, to: &str) -> Result<()> {
         let blocks = self.call("query-block", Value::Null).await?;
-        let mut blocks = blocks.as_array().map_or(&[][..], Vec::as_slice).iter();
-        let Some(block) = blocks.find(|block| block["inserted"]["node-name"] == from) else {
+        let Some(block) = items(&blocks).find(|block| block["inserted"]["node-name"] == from)
+        else {
             return Ok(());
         };
+
         let change = json!({"path": block["qdev"], "property": "drive", "value": to});
         self.call("qom-set", change).await.map(drop)
     }
@@ -119,6 +126,8 @@ impl Guest {
         Ok(nodes.iter().filter_map(|node| node["node-name"].as_str().map(str::to_owned)).collect())
     }
 
+    /// Points all switches at their filters in one command, so that the disks' views are from the
+    /// same instant.
     pub(super) async fn start_capture(&self) -> Result<()> {
         let names = self.node_names().await?;
         let prepared = names.iter().filter(|node| names.contains(&helper("filter", node)));
@@ -127,9 +136,16 @@ impl Guest {
         if options.is_empty() {
             return Ok(());
         }
+
+        tracing::debug!(
+            uid = %self.handle.uid,
+            disks = options.len(),
+            "starting copy-before-write"
+        );
         self.call("blockdev-reopen", json!({"options": options})).await.map(drop)
     }
 
+    /// Exports a disk over NBD twice: as it was when the capture started, and as it is now.
     pub(super) async fn export_capture(
         &self,
         node: &str,
@@ -141,11 +157,13 @@ impl Guest {
             "discard": "unmap",
         });
         self.call("blockdev-add", options).await?;
+
+        // NBD cannot export a bitmap that still changes, so the view gets a disabled copy.
         let mut bitmaps = Vec::new();
         if let Some(base) = &disk.base_bitmap {
             let add = json!({"node": node, "name": EXPORTED_BITMAP, "disabled": true});
-            let merge = json!({"node": node, "target": EXPORTED_BITMAP, "bitmaps": [base]});
             self.call("block-dirty-bitmap-add", add).await?;
+            let merge = json!({"node": node, "target": EXPORTED_BITMAP, "bitmaps": [base]});
             self.call("block-dirty-bitmap-merge", merge).await?;
             bitmaps.push(json!({"node": node, "name": EXPORTED_BITMAP}));
         }
@@ -181,6 +199,12 @@ impl Guest {
         options["name"] = json!(name);
         options["node-name"] = json!(node);
         self.call("block-export-add", options).await?;
+        tracing::debug!(
+            uid = %self.handle.uid,
+            export = %name,
+            block_node = node,
+            "added an NBD export"
+        );
         self.connect_export(name).await
     }
 
@@ -202,8 +226,7 @@ impl Guest {
 
     pub(super) async fn export_ids(&self) -> Result<Vec<String>> {
         let exports = self.call("query-block-exports", Value::Null).await?;
-        let exports = exports.as_array().into_iter().flatten();
-        Ok(exports.filter_map(|export| export["id"].as_str().map(str::to_owned)).collect())
+        Ok(items(&exports).filter_map(|export| export["id"].as_str().map(str::to_owned)).collect())
     }
 
     /// Also stops the NBD server, unless an instant restore fills a disk through it.
@@ -219,6 +242,8 @@ impl Guest {
         Ok(())
     }
 
+    /// Removes whatever exists of a capture's helper nodes and bitmap copies, and frees its scratch
+    /// space.
     pub(super) async fn release_capture(&self) -> Result<()> {
         // A removed export holds its node until its last request has ended.
         while self.export_ids().await?.iter().any(|id| id.starts_with(HELPER_PREFIX)) {
@@ -227,6 +252,7 @@ impl Guest {
 
         let names = self.node_names().await?;
         for node in &names {
+            // QEMU deletes only unused nodes, so each role comes before those that it uses.
             for role in ["view", "switch", "filter", "scratch", "window", "file"] {
                 let name = helper(role, node);
                 if !names.contains(&name) {
@@ -247,6 +273,7 @@ impl Guest {
                 self.remove_bitmap(&node, &bitmap.name).await?;
             }
         }
+
         self.scratch_claim.lock().take();
         Ok(())
     }

@@ -38,6 +38,7 @@ pub(super) fn read(line: &[u8]) -> Message {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(line) else {
         return Message::Invalid;
     };
+
     if fields.contains_key("QMP") {
         return Message::Greeting;
     }
@@ -45,6 +46,7 @@ pub(super) fn read(line: &[u8]) -> Message {
         let data = fields.remove("data").unwrap_or(Value::Null);
         return Message::Event(Event { name, data });
     }
+
     let Some(id) = fields.get("id").and_then(Value::as_u64) else { return Message::Invalid };
     if let Some(value) = fields.remove("return") {
         return Message::Response { id, response: Ok(value) };
