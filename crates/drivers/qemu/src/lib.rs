@@ -214,43 +214,57 @@ struct Shared {
 
 /// The features for which the host's software is missing now.
 fn missing_features(features: &probe::QemuFeatures) -> Vec<&'static str> {
-    vm_state::missing()
-        .chain((!tpm::is_installed()).then_some("tpm"))
-        .chain((!offline::can_convert()).then_some(VIRT_V2V))
-        .chain(features.lacks.iter().copied())
-        .collect()
+    let mut missing: Vec<_> = vm_state::missing().collect();
+    if !tpm::is_installed() {
+        missing.push("tpm");
+    }
+    if !offline::can_convert() {
+        missing.push(VIRT_V2V);
+    }
+    missing.extend_from_slice(&features.lacks);
+    missing
+}
+
+/// The configured or else the detected accelerator, with the reason for the choice.
+fn choose_accelerator(configured: Option<Accelerator>) -> (Accelerator, String) {
+    let (detected, detection_reason) = hardware::accelerator();
+    match configured {
+        Some(wanted) if wanted != detected => (wanted, "set in the configuration".to_owned()),
+        _ => (detected, detection_reason),
+    }
 }
 
 impl QemuHypervisor {
     /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
     /// background task it starts trims logs.
     pub async fn new(mut config: QemuConfig) -> Result<Self> {
-        if config.data_dir.to_str().is_none_or(|_| !config.data_dir.is_absolute()) {
+        if config.data_dir.to_str().is_none() || !config.data_dir.is_absolute() {
             return Err(Error::invalid(
                 "data_dir",
                 format!("{} is not absolute, or not UTF-8", config.data_dir.display()),
             ));
         }
+
         config.binary = probe::find_binary(&config.binary);
         let version = start::version(&config.binary).await?;
-        let (detected, detection_reason) = hardware::accelerator();
-        let (accelerator, reason) = match config.accelerator {
-            Some(wanted) if wanted != detected => (wanted, "set in the configuration".to_owned()),
-            _ => (detected, detection_reason),
-        };
+        let (accelerator, reason) = choose_accelerator(config.accelerator);
         let (features, cpu) =
             probe::query(&config.binary, "none", accelerator, &config.cpu_without).await;
+
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
-        let root = rustix::process::geteuid().is_root();
-        let as_root = user::why_unavailable(config.own_users, &version).filter(|_| root);
+
+        let is_privileged = rustix::process::geteuid().is_root();
+        let as_root =
+            if is_privileged { user::why_unavailable(config.own_users, &version) } else { None };
+
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             no_io_threads: io_threads::why_unavailable(&version),
             accelerator,
             features,
             no_io_uring: novacron_host::features::why_no_io_uring(),
-            own_users: root && as_root.is_none(),
+            own_users: is_privileged && as_root.is_none(),
             cgroups: Cgroups::probe(),
             devices: passthrough::HostDevices::new(&config),
             links: open_links()?.map(Arc::new),
@@ -264,18 +278,17 @@ impl QemuHypervisor {
             exit_reasons: Mutex::default(),
             guest_locks: Mutex::default(),
         });
+
         tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
         shared.release_stale_devices().await;
-        let bridges = shared.links.is_some().then_some(BRIDGES);
-        let faults = post_copy::is_allowed() && (!shared.own_users || user::can_use_userfaultfd());
-        let post_copy = faults.then_some(POST_COPY);
+
         let capabilities = Capabilities {
             driver: DRIVER,
             version,
             accelerator: accelerator.as_str().to_owned(),
             reason,
             max_cpus: CPUS_MAX,
-            optional: CAPABILITIES.into_iter().chain(bridges).chain(post_copy).collect(),
+            optional: shared.optional_capabilities(),
             lacks: missing_features(&shared.features),
             cpu: cpu.as_ref().ok().cloned(),
             machine_types: shared.features.machine_types.clone(),
@@ -286,7 +299,10 @@ impl QemuHypervisor {
     /// Warnings about this node's limitations, as sentences for users.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
-        remarks.extend(self.as_root.map(|why| format!("guests run as root: {why}")));
+
+        if let Some(why) = self.as_root {
+            remarks.push(format!("guests run as root: {why}"));
+        }
         if self.shared.cgroups.is_empty() {
             remarks.push(
                 "guests share the daemon's cgroup because it may not create others: a service \
@@ -309,6 +325,7 @@ impl QemuHypervisor {
                     .to_owned(),
             );
         }
+
         remarks
     }
 
@@ -347,9 +364,11 @@ impl Hypervisor for QemuHypervisor {
         let _guard = guest_lock.lock().await;
         if let Some(guest) = self.shared.find(machine.uid)? {
             novacron_driver::same_epoch(&guest.handle, machine)?;
+            // An earlier daemon may have died between the start and this step.
             guest.limit_all(&machine.drives).await?;
             return Ok(guest.handle.clone());
         }
+
         self.shared.start(machine).await
     }
 
@@ -361,6 +380,7 @@ impl Hypervisor for QemuHypervisor {
                 observed => return observed,
             }
         }
+
         let reason = self.shared.exit_reason(handle.uid, handle.boot_id == hardware::boot_id());
         Ok(Observed::absent(reason))
     }
@@ -399,9 +419,17 @@ impl Hypervisor for QemuHypervisor {
     async fn guests(&self) -> Result<Vec<Handle>> {
         let runs = &self.shared.runs;
         let listed = std::fs::read_dir(runs).map_err(|error| io_failed("list", runs, &error))?;
-        let uids = listed.flatten().filter_map(|run| run.file_name().to_str()?.parse().ok());
-        let guests = uids.filter_map(|uid| self.shared.find(uid).transpose());
-        guests.map(|guest| Ok(guest?.handle.clone())).collect()
+
+        let mut handles = Vec::new();
+        for entry in listed.flatten() {
+            let uid = entry.file_name().to_str().and_then(|name| name.parse::<Uuid>().ok());
+            if let Some(uid) = uid
+                && let Some(guest) = self.shared.find(uid)?
+            {
+                handles.push(guest.handle.clone());
+            }
+        }
+        Ok(handles)
     }
 
     async fn stop(&self, handle: &Handle, how: Stop) -> Result<()> {
@@ -416,6 +444,7 @@ impl Hypervisor for QemuHypervisor {
         let guest_lock = self.shared.guest_lock(handle.uid);
         let _guard = guest_lock.lock().await;
         let Some(guest) = self.shared.live(handle)? else { return Ok(()) };
+
         guest.terminate().await?;
         guest.run.clear()
     }
@@ -433,13 +462,16 @@ impl Hypervisor for QemuHypervisor {
         if self.shared.find(uid)?.is_some() {
             return Err(still_running(uid));
         }
+
         self.shared.devices.release(uid, &[]).await;
         self.run_dir(uid).remove()?;
+
         let state_dir = VmStateDir::new(&self.shared.config.data_dir, uid);
         if state_dir.tpm_path().exists() {
             tpm::stop(&state_dir.tpm_path()).await?;
         }
         state_dir.remove()?;
+
         self.shared.exit_reasons.lock().remove(&uid);
         self.shared.guest_locks.lock().remove(&uid);
         Ok(())
@@ -529,6 +561,21 @@ impl Hypervisor for QemuHypervisor {
 }
 
 impl Shared {
+    /// The names of the optional capabilities that the driver has on this host.
+    fn optional_capabilities(&self) -> Vec<&'static str> {
+        let mut names = CAPABILITIES.to_vec();
+        if self.links.is_some() {
+            names.push(BRIDGES);
+        }
+
+        let has_userfaultfd =
+            post_copy::is_allowed() && (!self.own_users || user::can_use_userfaultfd());
+        if has_userfaultfd {
+            names.push(POST_COPY);
+        }
+        names
+    }
+
     fn serial_log(&self, run: &RunDir) -> Log {
         Log::new(run.path(), "serial", self.config.serial_history, self.largest_file)
     }
@@ -543,6 +590,7 @@ impl Shared {
         if let Some(guest) = guests.get(&handle.uid) {
             return Ok((guest.handle == *handle).then(|| Arc::clone(guest)));
         }
+
         if handle.driver != DRIVER || handle.boot_id != hardware::boot_id() {
             return Ok(None);
         }
@@ -550,9 +598,13 @@ impl Shared {
         if RunDir::new(&self.runs, handle.uid).read_pid()? != Some(handle.pid) {
             return Ok(None);
         }
-        let process = self.process(handle.uid, handle.pid)?;
-        let same = process.filter(|process| process.start_ticks == handle.start_ticks);
-        Ok(same.map(|process| self.adopt_orphan(&mut guests, handle.clone(), process)))
+
+        let Some(process) = self.process(handle.uid, handle.pid)? else { return Ok(None) };
+        // The pid may have been reused by another process.
+        if process.start_ticks != handle.start_ticks {
+            return Ok(None);
+        }
+        Ok(Some(self.adopt_orphan(&mut guests, handle.clone(), process)))
     }
 
     /// Returns the live guest of a VM, even if an earlier daemon started it.
@@ -561,19 +613,23 @@ impl Shared {
         if let Some(guest) = guests.get(&uid) {
             return Ok(Some(Arc::clone(guest)));
         }
+
         let run = RunDir::new(&self.runs, uid);
-        let (Some(pid), Some(epoch)) = (run.read_pid()?, run.read_epoch()?) else {
-            return Ok(None);
-        };
+        let pid = run.read_pid()?;
+        let epoch = run.read_epoch()?;
+        let Some(pid) = pid else { return Ok(None) };
+        let Some(epoch) = epoch else { return Ok(None) };
         let Some(process) = self.process(uid, pid)? else { return Ok(None) };
 
         // The pid may have been reused by another process.
         let failed = |error| io_failed("inspect the process of", run.path(), &error);
         let is_guest = process.mentions(&uid.to_string()).map_err(failed)?;
-        Ok(is_guest.then(|| {
-            let handle = handle_of(uid, epoch, &process);
-            self.adopt_orphan(&mut guests, handle, process)
-        }))
+        if !is_guest {
+            return Ok(None);
+        }
+
+        let handle = handle_of(uid, epoch, &process);
+        Ok(Some(self.adopt_orphan(&mut guests, handle, process)))
     }
 
     /// Adopts a guest that an earlier daemon started and may not have moved into its cgroup.
@@ -583,6 +639,12 @@ impl Shared {
         handle: Handle,
         process: Process,
     ) -> Arc<Guest> {
+        tracing::info!(
+            uid = %handle.uid,
+            pid = handle.pid,
+            epoch = handle.epoch,
+            "adopting a running QEMU"
+        );
         let guest = self.adopt(guests, handle, process);
         guest.thaw_if_marked(self.stop.clone());
         self.move_to_cgroup(Arc::clone(&guest));
@@ -592,15 +654,21 @@ impl Shared {
     /// Moves the guest into its own cgroup in the background.
     fn move_to_cgroup(&self, guest: Arc<Guest>) {
         let cgroups = self.cgroups.clone();
-        let (uid, pid) = (guest.handle.uid, guest.process.pid);
+        let uid = guest.handle.uid;
+        let pid = guest.process.pid;
         let tpm = VmStateDir::new(&self.config.data_dir, uid).tpm_path();
+
         tokio::task::spawn_blocking(move || {
             let is_alive = || !guest.exited.is_cancelled();
             cgroups.add_process(uid, pid, is_alive);
-            let options = tuning::TuningRecord::read(&guest.run).ok().and_then(|it| it.options);
-            if let Some(options) = options {
+
+            if let Ok(record) = tuning::TuningRecord::read(&guest.run)
+                && let Some(options) = record.options
+            {
                 cgroups.limit_cpu(uid, pid, &options, is_alive);
             }
+
+            // The TPM emulator must outlive the daemon too.
             if tpm.exists() {
                 for pid in tpm::processes(&tpm) {
                     cgroups.add_process(uid, pid, is_alive);
@@ -615,6 +683,7 @@ impl Shared {
         Process::open(pid).map_err(failed)
     }
 
+    /// Adds a process to the registry, and starts the tasks that connect to it and await its exit.
     fn adopt(
         self: &Arc<Self>,
         guests: &mut BTreeMap<Uuid, Arc<Guest>>,
@@ -637,6 +706,7 @@ impl Shared {
             stats_query: Arc::default(),
             scratch_claim: Mutex::default(),
         });
+
         guests.insert(uid, Arc::clone(&guest));
         guest.keep_connected(self.stop.clone());
         let reaper = reap(Arc::clone(self), Arc::clone(&guest));
@@ -649,12 +719,14 @@ impl Shared {
         if let Some(reason) = self.exit_reasons.lock().get(&uid) {
             return Some(reason.clone());
         }
+
         if !same_boot {
             return Some("the node was rebooted".to_owned());
         }
+
         // A clean shutdown clears the directory.
         let run = RunDir::new(&self.runs, uid);
-        run.read_epoch().ok()??;
+        let Ok(Some(_)) = run.read_epoch() else { return None };
         Some(failure::exit_reason(None, &qemu_output(&run, self.largest_file, QEMU_LOG_KEEP)))
     }
 }
@@ -663,15 +735,26 @@ impl Shared {
 async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
     let ended = guest.process.ended().await.map(|how| format!("QEMU {how}"));
+    // Only the daemon that started the process learns its exit status.
+    tracing::info!(
+        %uid,
+        pid = guest.handle.pid,
+        reason = ended.as_deref(),
+        "the guest's process ended"
+    );
+
     // Before the guest counts as gone, so that the devices are free for its next start.
     shared.devices.release(uid, &[]).await;
+
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
     shared.exit_reasons.lock().insert(uid, failure::exit_reason(ended.as_deref(), &output));
+
     let mut guests = shared.guests.lock();
     if guests.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &guest)) {
         guests.remove(&uid);
     }
     drop(guests);
+
     shared.cgroups.remove(uid);
     guest.exited.cancel();
     guest.emit("EXITED");
@@ -681,25 +764,41 @@ impl Guest {
     /// Asks QEMU to quit, then kills it. Returns once it has exited.
     async fn terminate(&self) -> Result<()> {
         let quit = async {
-            let qmp = self.qmp_within(QUIT_TIMEOUT).await;
-            if let Ok(qmp) = qmp {
+            if let Ok(qmp) = self.qmp_within(QUIT_TIMEOUT).await {
                 // The connection may close before the response arrives.
                 let _ = qmp.call("quit", Value::Null).await;
                 self.exited.cancelled().await;
             }
         };
+
         // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
         // other side.
-        if !self.run.is_marked(Marker::PostCopySource) && !self.run.is_marked(Marker::Partial) {
+        let is_in_post_copy =
+            self.run.is_marked(Marker::PostCopySource) || self.run.is_marked(Marker::Partial);
+        if !is_in_post_copy {
+            tracing::debug!(uid = %self.handle.uid, pid = self.handle.pid, "asking QEMU to quit");
             let _ = tokio::time::timeout(QUIT_TIMEOUT, quit).await;
         }
         if self.exited.is_cancelled() {
             return Ok(());
         }
+
+        let reason = if is_in_post_copy {
+            "it is one side of a post-copy"
+        } else {
+            "it did not quit in time"
+        };
+        tracing::info!(uid = %self.handle.uid, pid = self.handle.pid, reason, "killing QEMU");
+        self.kill().await
+    }
+
+    /// Kills QEMU, and returns once it has exited.
+    async fn kill(&self) -> Result<()> {
         let killed = self.process.kill();
         killed.map_err(|error| {
             Error::internal(format!("process {} cannot be killed: {error}", self.handle.pid))
         })?;
+
         let exited = tokio::time::timeout(KILL_TIMEOUT, self.exited.cancelled()).await;
         exited.map_err(|_| {
             Error::new(
@@ -716,6 +815,7 @@ fn open_links() -> Result<Option<Links>> {
     if network::privileges::missing_privilege().is_some() {
         return Ok(None);
     }
+
     let opened = Links::new();
     let failed =
         |error| Error::unavailable(format!("cannot query the kernel's network links: {error}"));
@@ -737,6 +837,7 @@ fn handle_of(uid: Uuid, epoch: u64, process: &Process) -> Handle {
 async fn trim_logs(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(TRIM_EVERY).await;
+
         let guests: Vec<Arc<Guest>> = shared.guests.lock().values().cloned().collect();
         let limit = shared.largest_file;
         let trim = move || {
@@ -748,6 +849,7 @@ async fn trim_logs(shared: Arc<Shared>) {
                 }
             }
         };
+
         // The task fails only by a panic, which has already been reported.
         let _ = tokio::task::spawn_blocking(trim).await;
     }
@@ -761,7 +863,9 @@ fn qemu_log(run: &RunDir, largest_file: Option<u64>) -> Log {
 fn qemu_output(run: &RunDir, largest_file: Option<u64>, limit: u64) -> String {
     let tail = qemu_log(run, largest_file).tail(limit).unwrap_or_default();
     let text = String::from_utf8_lossy(&tail);
-    text.rsplit_once(LOG_MARK)
-        .map_or(&*text, |(_, since)| since.split_once('\n').map_or("", |(_, output)| output))
-        .to_owned()
+
+    // Each start writes a marked line with the arguments.
+    let Some((_, since_mark)) = text.rsplit_once(LOG_MARK) else { return text.to_string() };
+    let (_arguments, output) = since_mark.split_once('\n').unwrap_or_default();
+    output.to_owned()
 }

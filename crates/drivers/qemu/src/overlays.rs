@@ -21,17 +21,24 @@ pub(crate) fn directory(run: &RunDir) -> PathBuf {
 /// Puts a new overlay on each drive of a test, which then is only read.
 pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
     let Some(test) = &machine.test_boot else { return Ok(()) };
+
     let directory = directory(run);
     let failed = |error| io_failed("create overlays in", &directory, &error);
     remove(run.path()).and_then(|()| fs::create_dir(&directory)).map_err(failed)?;
+
     for (number, drive) in machine.drives.iter_mut().enumerate() {
-        let size = test.disk_sizes.get(number).filter(|_| drive.backing.is_none());
-        let size = size.ok_or_else(|| Error::internal("a drive cannot take an overlay"))?;
+        // The drive becomes the backing image, of which there can be only one.
+        let size = match test.disk_sizes.get(number) {
+            Some(size) if drive.backing.is_none() => size,
+            _ => return Err(Error::internal("a drive cannot take an overlay")),
+        };
+
         let path = directory.join(format!("{number}.qcow2"));
         let create = |file| {
             qcow2::create_with_key(&file, qcow2::Geometry::new(*size), None, drive.key.as_ref())
         };
         File::create(&path).and_then(create).map_err(failed)?;
+
         let original = std::mem::replace(&mut drive.source, DiskSource::File(path));
         drive.backing = Some((original, drive.format));
         drive.format = DiskFormat::Qcow2;

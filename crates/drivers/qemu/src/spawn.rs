@@ -34,10 +34,8 @@ pub(super) struct Launch<'a> {
 }
 
 impl Launch<'_> {
-    /// Returns the new process's pid. The caller must reap it.
+    /// Spawns the process and returns its pid. The caller must reap it.
     pub fn start(self) -> io::Result<u32> {
-        let sockets: Vec<RawFd> = self.sockets.iter().map(AsRawFd::as_raw_fd).collect();
-        let (cpus, own_device) = (self.cpus, self.own_device);
         let mut command = Command::new(self.binary);
         command
             .args(self.arguments)
@@ -49,22 +47,29 @@ impl Launch<'_> {
             .stdin(Stdio::null())
             .stdout(self.log.try_clone()?)
             .stderr(self.log);
+
+        let sockets: Vec<RawFd> = self.sockets.iter().map(AsRawFd::as_raw_fd).collect();
+        let cpus = self.cpus;
+        let own_device = self.own_device;
         // SAFETY: both hooks only make system calls; they neither allocate nor take locks, as
         // required between fork and exec. The descriptors stay open until `spawn` returns.
         unsafe {
             if self.locks_memory {
                 command.pre_exec(|| super::passthrough::allow_locked_memory(None));
             }
-            command.pre_exec(move || enter(&sockets, cpus.as_ref(), own_device));
+            command.pre_exec(move || prepare_child(&sockets, cpus.as_ref(), own_device));
         }
+
         let child = command.spawn()?;
         Ok(child.id())
     }
 }
 
-/// Runs in the child.
-fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Result<()> {
+/// Detaches the child from the daemon, and leaves only `sockets` open for QEMU. Runs between fork
+/// and exec, so it must not allocate or log.
+fn prepare_child(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Result<()> {
     rustix::process::setsid()?;
+
     if let Some(cpus) = cpus {
         // An invalid CPU set is reported later, when the threads are pinned.
         let _ = rustix::thread::sched_setaffinity(None, cpus);
@@ -73,9 +78,11 @@ fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Resu
         // Pre-copy does not need the device, and post-copy reports its absence before it starts.
         let _ = super::user::use_device();
     }
+
     // A core file would hold the guest's memory.
     let none = Rlimit { current: Some(0), maximum: Some(0) };
     rustix::process::setrlimit(Resource::Core, none)?;
+
     close_all_at_exec()?;
     for socket in sockets {
         rustix::io::fcntl_setfd(borrow(*socket), FdFlags::empty())?;
@@ -97,6 +104,7 @@ pub(super) fn close_all_at_exec() -> io::Result<()> {
 fn close_listed_at_exec() -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let listing = rustix::fs::open(c"/proc/self/fd", flags, Mode::empty())?;
+
     let mut buffer = [MaybeUninit::uninit(); 2048];
     let mut entries = RawDir::new(&listing, &mut buffer);
     while let Some(entry) = entries.next() {

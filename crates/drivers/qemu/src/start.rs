@@ -1,19 +1,22 @@
 //! Starts a guest: creates its directory and sockets, spawns QEMU and waits for its first response.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::process::Process;
 use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::compute::host_device::DeviceBus;
 use novacron_model::{Error, Result};
 
 use super::command::host_devices::{ClaimedDevice, needs_extra_ports};
 use super::disk_io::DiskIo;
-use super::guest::{CONNECT_TIMEOUT, allocation_time};
+use super::guest::{CONNECT_TIMEOUT, Guest, allocation_time};
 use super::run_dir::{AGENT, Marker, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
@@ -31,6 +34,7 @@ impl Shared {
         if !machine.tpm {
             return self.start_guest(machine).await;
         }
+
         let state = self.state_dir(machine).tpm_path();
         tpm::stop(&state).await?;
         let started = self.start_guest(machine).await;
@@ -50,26 +54,30 @@ impl Shared {
         VmStateDir::new(&super::overlays::directory(&run), machine.uid)
     }
 
+    /// Spawns QEMU, adds it to the registry, and returns once it responds and is configured.
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
         self.exit_reasons.lock().remove(&machine.uid);
         run.create()?;
+
+        // The record explains the options that this host lacks, so it is made before they are
+        // dropped.
         self.tuning_record(machine).write(&run)?;
         let mut machine = self.supported(machine);
         super::overlays::create(&mut machine, &run)?;
         let machine = &machine;
-        let taps = self.taps(machine).await?;
-        let user = self.own_users.then(|| user::uid_for(machine.uid));
-        let claimed = self.devices.claim(machine.uid, &machine.devices, user).await;
-        let launched = claimed.and_then(|devices| self.launch(machine, &run, taps, devices));
-        if launched.is_err() {
-            self.devices.release(machine.uid, &[]).await;
-        }
-        let pid = launched?;
-        let Some(process) = self.process(machine.uid, pid)? else {
-            self.devices.release(machine.uid, &[]).await;
-            return Err(self.start_failed(machine, &run));
-        };
+
+        let process = self.spawn_process(machine, &run).await?;
+        let pid = process.pid;
+        tracing::info!(
+            vm = %machine.name,
+            uid = %machine.uid,
+            pid,
+            epoch = machine.epoch,
+            incoming = machine.incoming,
+            "started QEMU"
+        );
+
         let handle = handle_of(machine.uid, machine.epoch, &process);
         let guest = self.adopt(&mut self.guests.lock(), handle.clone(), process);
         if let Err(error) = run.write_pid(pid) {
@@ -78,17 +86,8 @@ impl Shared {
             run.clear()?;
             return Err(error);
         }
-        let configure = async {
-            let span = novacron_trace::Span::child("qmp: connect");
-            let dimms = machine.slots.iter().flat_map(|slots| slots.layout.dimms.iter().copied());
-            let allocation: Duration = dimms.chain([machine.memory]).map(allocation_time).sum();
-            span.finish(guest.qmp_within(CONNECT_TIMEOUT + allocation).await)?;
-            if let Some(affinity) = &machine.affinity {
-                guest.set_affinity(affinity).await?;
-            }
-            guest.limit_all(&machine.drives).await
-        };
-        match configure.await {
+
+        match configure_guest(&guest, machine).await {
             Ok(()) => {
                 // Only now: a process cannot create threads while the kernel moves it to a cgroup.
                 self.move_to_cgroup(Arc::clone(&guest));
@@ -104,6 +103,28 @@ impl Shared {
         }
     }
 
+    /// Opens the guest's taps, claims its host devices and spawns QEMU. The devices return to the
+    /// host if QEMU does not start.
+    async fn spawn_process(&self, machine: &Machine, run: &RunDir) -> Result<Process> {
+        let taps = self.taps(machine).await?;
+        let user = self.own_users.then(|| user::uid_for(machine.uid));
+        let claimed = self.devices.claim(machine.uid, &machine.devices, user).await;
+
+        let launched = claimed.and_then(|devices| self.launch(machine, run, taps, devices));
+        if launched.is_err() {
+            self.devices.release(machine.uid, &[]).await;
+        }
+        let pid = launched?;
+
+        let Some(process) = self.process(machine.uid, pid)? else {
+            self.devices.release(machine.uid, &[]).await;
+            return Err(self.start_failed(machine, run));
+        };
+        Ok(process)
+    }
+
+    /// Creates the files and sockets that QEMU needs, and spawns the TPM emulator and QEMU. Returns
+    /// QEMU's pid.
     fn launch(
         &self,
         machine: &Machine,
@@ -114,21 +135,31 @@ impl Shared {
         prepare_run(machine, run)?;
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let work_dir = run.create_work_dir(user)?;
-        machine.drives.iter().try_for_each(|drive| super::disk_source::link_sockets(run, drive))?;
+        for drive in &machine.drives {
+            super::disk_source::link_sockets(run, drive)?;
+        }
+
+        // A post-copy needs a userfaultfd device that the guest's user can open, and a second
+        // monitor.
         let own_device = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
             oob_monitor::make(run)?;
         }
+
         let sockets = [run.listen(QMP)?, run.listen(SERIAL)?, run.listen(AGENT)?];
         let [qmp, serial, agent] = sockets.each_ref().map(AsRawFd::as_raw_fd);
-        let in_run = |error| io_failed("write the logs in", run.path(), &error);
+
+        let log_failed = |error| io_failed("write the logs in", run.path(), &error);
         let serial_log = self.serial_log(run);
-        serial_log.prepare().map_err(in_run)?;
+        serial_log.prepare().map_err(log_failed)?;
+
         let state_dir = self.state_dir(machine);
         let firmware = state_dir.firmware(machine.firmware, machine.uefi_loader.as_deref())?;
         state_dir.enroll_certificates(machine)?;
-        let (tpm, swtpm) = machine.tpm.then(tpm::sockets).transpose()?.unzip();
+        let tpm_sockets = if machine.tpm { Some(tpm::sockets()?) } else { None };
+        let (tpm, swtpm) = tpm_sockets.unzip();
+
         let key_pipes = key_pipes(machine)?;
         let context = command::LaunchContext {
             accelerator: self.accelerator,
@@ -144,16 +175,22 @@ impl Shared {
             agent,
         };
         let arguments = command::arguments(machine, &context)?;
-        let mut log = qemu_log(run, self.largest_file).prepare().map_err(in_run)?;
-        let args: Vec<_> = arguments.iter().map(|arg| arg.to_string_lossy()).collect();
-        let now = jiff::Timestamp::now();
-        // A full log must not prevent the start.
-        let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {}: {}", machine.epoch, args.join(" "));
+
+        let mut log = qemu_log(run, self.largest_file).prepare().map_err(log_failed)?;
+        log_arguments(&mut log, machine.epoch, &arguments);
         if let Some(socket) = swtpm {
-            tpm::start(&state_dir.tpm()?, &socket, log.try_clone().map_err(in_run)?)?;
+            tpm::start(&state_dir.tpm()?, &socket, log.try_clone().map_err(log_failed)?)?;
         }
+
+        // The next daemon needs both to adopt the process, so they are written before it exists.
         run.write_epoch(machine.epoch)?;
         run.write_uuid(machine.smbios_uuid.unwrap_or(machine.uid))?;
+
+        let mut descriptors: Vec<_> = sockets.into_iter().map(OwnedFd::from).collect();
+        descriptors.extend(tpm);
+        descriptors.extend(key_pipes.into_values());
+        descriptors.extend(taps.into_values().flat_map(Tap::into_descriptors));
+
         let launch = Launch {
             binary: &self.config.binary,
             arguments: &arguments,
@@ -162,13 +199,7 @@ impl Shared {
             locks_memory: machine.devices.iter().any(|device| device.bus != DeviceBus::Usb),
             cpus: machine.affinity.as_ref().map(affinity::union_mask),
             log,
-            sockets: sockets
-                .into_iter()
-                .map(OwnedFd::from)
-                .chain(tpm)
-                .chain(key_pipes.into_values())
-                .chain(taps.into_values().flat_map(Tap::into_descriptors))
-                .collect(),
+            sockets: descriptors,
         };
         launch.start().map_err(|error| no_qemu(&self.config.binary, &error))
     }
@@ -181,27 +212,58 @@ impl Shared {
     ) -> command::Backends {
         let key_pipes =
             key_pipes.iter().map(|(source, pipe)| (source.clone(), pipe.as_raw_fd())).collect();
-        let disks = machine.drives.iter().map(|it| DiskIo::for_drive(it, machine.tuning.as_ref()));
+        let disks =
+            machine.drives.iter().map(|drive| DiskIo::for_drive(drive, machine.tuning.as_ref()));
         let no_json_netdev = self.features.no_json_netdev;
         command::Backends { no_json_netdev, host_devices, disks: disks.collect(), key_pipes }
     }
 
+    /// Cleans up after a QEMU that exited during its start, and explains the exit.
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
         let output = qemu_output(run, self.largest_file, 16 << 10);
         let ended = self.exit_reasons.lock().remove(&machine.uid);
+
         // The failed attempt's files no longer describe a live guest.
         if let Err(error) = run.clear() {
             return error;
         }
+
         tpm::start_error(&output, &self.config.data_dir)
             .unwrap_or_else(|| failure::start_error(&machine.name, ended.as_deref(), &output))
     }
 }
 
+/// Waits for a new process to respond, and then pins its threads and limits its disks' I/O.
+async fn configure_guest(guest: &Guest, machine: &Machine) -> Result<()> {
+    // QEMU responds only once it has allocated the guest's memory.
+    let span = novacron_trace::Span::child("qmp: connect");
+    let dimms = machine.slots.iter().flat_map(|slots| slots.layout.dimms.iter().copied());
+    let allocation: Duration = dimms.chain([machine.memory]).map(allocation_time).sum();
+    span.finish(guest.qmp_within(CONNECT_TIMEOUT + allocation).await)?;
+
+    if let Some(affinity) = &machine.affinity {
+        guest.set_affinity(affinity).await?;
+    }
+    guest.limit_all(&machine.drives).await
+}
+
+/// Writes the line that separates a new process's output from the previous one's.
+fn log_arguments(log: &mut File, epoch: u64, arguments: &[OsString]) {
+    let args: Vec<_> = arguments.iter().map(|arg| arg.to_string_lossy()).collect();
+    let now = jiff::Timestamp::now();
+    // A full log must not prevent the start.
+    let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {epoch}: {}", args.join(" "));
+}
+
 /// The pipes with the keys of the encrypted drives, by their source.
 fn key_pipes(machine: &Machine) -> Result<BTreeMap<String, OwnedFd>> {
-    let encrypted = machine.drives.iter().filter_map(|drive| Some((drive, drive.key.as_ref()?)));
-    encrypted.map(|(drive, key)| Ok((drive.source.to_string(), keys::pipe(key)?))).collect()
+    let mut pipes = BTreeMap::new();
+    for drive in &machine.drives {
+        if let Some(key) = &drive.key {
+            pipes.insert(drive.source.to_string(), keys::pipe(key)?);
+        }
+    }
+    Ok(pipes)
 }
 
 /// Checks the disks and resets the markers of the run directory.
@@ -209,9 +271,11 @@ fn prepare_run(machine: &Machine, run: &RunDir) -> Result<()> {
     for drive in &machine.drives {
         // QEMU ignores the header's backing file: it is given the image explicitly, or none.
         if let Some(path) = drive.source.path() {
-            qcow2::check_names((path, drive.format), true)?;
+            let may_name_image = true;
+            qcow2::check_names((path, drive.format), may_name_image)?;
         }
     }
+
     // Remove the markers of the previous process.
     run.unmark()?;
     if needs_extra_ports(&machine.devices) {

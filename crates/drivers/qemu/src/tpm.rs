@@ -37,11 +37,12 @@ pub(super) fn sockets() -> Result<(OwnedFd, OwnedFd)> {
 /// Starts swtpm on the directory `state`, which no other process may be using. It serves the socket
 /// `remote` and writes its errors to `log`.
 pub(super) fn start(state: &Path, remote: &OwnedFd, log: fs::File) -> Result<()> {
-    let remote_fd = remote.as_raw_fd();
     // swtpm's options cannot escape a comma, so such a directory becomes its working directory.
     let (working_directory, state) =
         if has_comma(state) { (state, Path::new(".")) } else { (Path::new("/"), state) };
     let state = state.display();
+
+    let remote_fd = remote.as_raw_fd();
     let mut command = Command::new(PROGRAM);
     command
         .args(["socket", "--tpm2", "--terminate"])
@@ -51,6 +52,8 @@ pub(super) fn start(state: &Path, remote: &OwnedFd, log: fs::File) -> Result<()>
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log);
+
+    // swtpm gets its own session, so that it outlives the daemon, and inherits only its socket.
     // SAFETY: the closure only makes system calls, as required between fork and exec; the
     // descriptor stays open until `spawn` returns.
     unsafe {
@@ -62,6 +65,8 @@ pub(super) fn start(state: &Path, remote: &OwnedFd, log: fs::File) -> Result<()>
         });
     }
     let mut child = command.spawn().map_err(|error| failed(&error))?;
+    tracing::debug!(pid = child.id(), "started the TPM emulator");
+
     // Reap the child. If the daemon dies first, init does.
     thread::Builder::new()
         .name("tpm".to_owned())
@@ -75,6 +80,7 @@ pub(super) fn start_error(output: &str, data_dir: &Path) -> Option<Error> {
     let mut messages = output.lines().filter_map(|line| line.strip_prefix("swtpm: "));
     // swtpm also reports that a QEMU that failed for another reason has gone.
     let cause = messages.find(|message| !message.contains("disconnected"))?;
+
     let error = Error::unavailable(format!("the TPM emulator failed: {cause}"));
     if !cause.contains("Permission denied") {
         return Some(error.hint("see the VM's qemu log"));
@@ -96,18 +102,20 @@ pub(super) fn apparmor_advice(data_dir: &Path) -> String {
 pub(super) async fn stop(state: &Path) -> Result<()> {
     let started = Instant::now();
     loop {
-        let left = processes(state);
-        if left.is_empty() {
+        let pids = processes(state);
+        if pids.is_empty() {
             return Ok(());
         }
+
         if started.elapsed() > 2 * TIMEOUT {
             return Err(Error::unavailable(format!(
                 "TPM process {} from an earlier start does not exit",
-                left[0]
+                pids[0]
             )));
         }
         if started.elapsed() > TIMEOUT {
-            for pid in left {
+            for pid in pids {
+                tracing::info!(pid, "killing a TPM emulator that has outlived its guest");
                 // If this fails, the process is found again, and reported in the end.
                 let _ = signal_if(pid, Signal::KILL, || processes(state).contains(&pid));
             }
@@ -118,20 +126,24 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
 
 /// The swtpm processes that use this state directory; at most one is expected.
 pub(super) fn processes(state: &Path) -> Vec<u32> {
-    let wanted = format!("dir={},", state.display());
-    let directory = fs::canonicalize(state).ok().filter(|_| has_comma(state));
+    // A directory with a comma is the process's working directory instead of an argument.
+    let directory = if has_comma(state) { fs::canonicalize(state).ok() } else { None };
     let works_in_directory = |pid: &u32| {
         directory.is_some() && fs::read_link(format!("/proc/{pid}/cwd")).ok() == directory
     };
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| {
+
+    let wanted = format!("dir={},", state.display());
+    let uses_state = |pid: &u32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let mut args = line.split(|byte| *byte == 0);
-        args.next().is_some_and(|program| program.ends_with(PROGRAM.as_bytes()))
-            && (args.any(|arg| arg.starts_with(wanted.as_bytes())) || works_in_directory(pid))
-    })
-    .collect()
+        let is_swtpm = args.next().is_some_and(|program| program.ends_with(PROGRAM.as_bytes()));
+        is_swtpm && (args.any(|arg| arg.starts_with(wanted.as_bytes())) || works_in_directory(pid))
+    };
+
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let pids =
+        entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    pids.filter(uses_state).collect()
 }
 
 fn has_comma(path: &Path) -> bool {

@@ -55,27 +55,30 @@ fn has_ids(map: &str) -> bool {
 
 /// Whether a dedicated guest user can use userfaultfd, which a post-copy target needs.
 pub(super) fn can_use_userfaultfd() -> bool {
-    let all = fs::read_to_string("/proc/sys/vm/unprivileged_userfaultfd");
-    Path::new(DEVICE).exists() || all.is_ok_and(|all| all.trim() == "1")
+    let unprivileged = fs::read_to_string("/proc/sys/vm/unprivileged_userfaultfd");
+    Path::new(DEVICE).exists() || unprivileged.is_ok_and(|setting| setting.trim() == "1")
 }
 
 /// Creates [`OWN_DEVICE`] in a guest's run directory.
 pub(super) fn make_device(run: &Path, user: u32) -> io::Result<()> {
-    let (own, number) = (run.join(OWN_DEVICE), fs::metadata(DEVICE)?.rdev());
-    mknodat(CWD, &own, FileType::CharacterDevice, Mode::RUSR | Mode::WUSR, number)?;
-    lchown(own, Some(user), Some(user))
+    let path = run.join(OWN_DEVICE);
+    let number = fs::metadata(DEVICE)?.rdev();
+    mknodat(CWD, &path, FileType::CharacterDevice, Mode::RUSR | Mode::WUSR, number)?;
+    lchown(path, Some(user), Some(user))
 }
 
 /// Bind-mounts the private device over the host's, for this process only. Runs between fork and
 /// exec, so it only makes system calls.
 pub(super) fn use_device() -> io::Result<()> {
-    let done = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+    let check = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     let mount = |from: &CStr, to: &CStr, flags| {
         // SAFETY: both paths are NUL-terminated; none of these flags reads a type or data.
-        done(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), null(), flags, null()) })
+        check(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), null(), flags, null()) })
     };
+
     // SAFETY: the call takes only flags, and this flag does not affect descriptors.
-    done(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
+    check(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
+    // The mounts below must not propagate to the host.
     mount(c"", c"/", libc::MS_REC | libc::MS_SLAVE)?;
     mount(c"../userfaultfd", c"/dev/userfaultfd", libc::MS_BIND)?;
     // The data directory may be mounted with `nodev`.
