@@ -29,7 +29,8 @@ pub(super) fn choose(machine: &Machine, accelerator: Accelerator) -> Result<Opti
     let available = match accelerator {
         // The host's own CPU model comes with the host's bits.
         Accelerator::Kvm if machine.cpu.is_none() => {
-            return require(least_bits(max_memory), *HOST_BITS).map(|()| None);
+            require(least_bits(max_memory), *HOST_BITS)?;
+            return Ok(None);
         }
         Accelerator::Kvm => *HOST_BITS,
         Accelerator::Tcg => BITS_MAX,
@@ -37,9 +38,11 @@ pub(super) fn choose(machine: &Machine, accelerator: Accelerator) -> Result<Opti
 
     let has_pci_device = machine.devices.iter().any(|device| device.bus != DeviceBus::Usb);
     let for_devices = has_pci_device.then_some(DEVICE_BITS.min(available));
-    let recorded = machine.platform.as_ref().and_then(|platform| platform.address_bits);
+    let needed = for_memory(machine.memory, max_memory).max(for_devices);
 
-    let bits = recorded.or(for_memory(machine.memory, max_memory).max(for_devices));
+    // A guest that has run in another process keeps the bits that it knows.
+    let recorded = machine.platform.as_ref().and_then(|platform| platform.address_bits);
+    let bits = recorded.or(needed);
 
     // Some hosts have fewer bits than QEMU's default.
     require(bits.unwrap_or(least_bits(machine.memory)), available)?;
@@ -50,6 +53,7 @@ fn require(bits: u32, available: u32) -> Result<()> {
     if bits <= available {
         return Ok(());
     }
+
     let message = format!(
         "the guest needs {bits} physical address bits, and this host's CPU has {available}"
     );
@@ -77,8 +81,9 @@ fn for_memory(memory: Bytes, max_memory: Bytes) -> Option<u32> {
 /// Reads `address sizes : 46 bits physical, 48 bits virtual`. Without that line, QEMU decides.
 fn host_bits() -> u32 {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let before = info.split_once(" bits physical").map(|(before, _)| before);
-    before.and_then(|text| text.rsplit(' ').next()?.parse().ok()).unwrap_or(BITS_MAX)
+    let Some((before, _)) = info.split_once(" bits physical") else { return BITS_MAX };
+    let last_word = before.rsplit(' ').next().unwrap_or_default();
+    last_word.parse().unwrap_or(BITS_MAX)
 }
 
 #[cfg(test)]

@@ -82,6 +82,10 @@ pub(super) struct Backends {
     pub host_devices: Vec<host_devices::ClaimedDevice>,
 }
 
+/// Builds the arguments of a guest's process.
+///
+/// The order matters: QEMU gives each PCI device without an address the next free slot, and a
+/// migration needs the same addresses on both sides.
 pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Result<Vec<OsString>> {
     let mut args = Args {
         backends: context.backends.clone(),
@@ -90,17 +94,24 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
         nic_mtus: machine.platform.iter().flat_map(|platform| platform.nic_mtus.clone()).collect(),
         ..Args::default()
     };
-    args.identity(machine, context)?;
+
+    args.identity(machine);
+    args.process_options(context)?;
+    args.cpus(machine, context.accelerator)?;
+    args.option("-m", format!("size={}k", machine.memory.0 / 1024));
     args.timers(machine, context.accelerator);
     args.sleep_states(machine);
     args.tuning(machine);
     args.memory(machine);
     args.hotplug_slots(machine);
+
     args.channels(context)?;
     args.firmware(machine, context.firmware.as_ref(), context.tpm)?;
     args.boot(&machine.boot, context.accelerator);
+
     for (index, drive) in machine.drives.iter().enumerate() {
-        args.drive(args.disk_slot(index, drive)?, drive)?;
+        let slot = args.disk_slot(index, drive)?;
+        args.drive(slot, drive)?;
     }
     for cdrom in &machine.cdroms {
         args.cdrom(cdrom)?;
@@ -108,6 +119,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     if let Some(cidata) = &machine.cidata {
         args.cidata(cidata, machine.drives.len())?;
     }
+
     let (numbered, others): (Vec<_>, Vec<_>) =
         machine.nics.iter().enumerate().partition(|(_, nic)| nic.pci_slot.is_some());
     for (index, nic) in others {
@@ -115,11 +127,13 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     }
     args.fixed_devices(machine);
     args.host_devices(&context.backends.host_devices);
+
     // These come last, because QEMU puts a PCI device that names no bus on the newest root bus.
     args.numbered_slots(&machine.nics);
     for (index, nic) in numbered {
         args.nic(index, nic, context.taps.get(&index))?;
     }
+
     if machine.paused || machine.incoming {
         args.arg("-S");
     }
@@ -170,18 +184,24 @@ impl Args {
         }
     }
 
-    fn identity(&mut self, machine: &Machine, context: &LaunchContext<'_>) -> Result<()> {
+    fn identity(&mut self, machine: &Machine) {
         let name = escape_commas(&printable(&machine.name));
         self.option("-name", format!("guest={name},process=vm-{name}"));
         self.option("-uuid", machine.smbios_uuid.unwrap_or(machine.uid).to_string());
         if let Some(id) = machine.generation_id {
             self.json("-device", json!({"driver": "vmgenid", "guid": id}));
         }
+    }
+
+    /// Adds the options that govern the process's lifetime and privileges.
+    fn process_options(&mut self, context: &LaunchContext<'_>) -> Result<()> {
         self.arg("-nodefaults");
         self.arg("-no-user-config");
+
         // Keep the process alive after shutdown; otherwise the reason would be lost with it.
         self.arg("-no-shutdown");
         self.option("-action", "panic=pause");
+
         if let Some(user) = context.user {
             // QEMU drops privileges with the same system calls that raise them, so they must stay
             // allowed. After the drop they fail anyway.
@@ -190,30 +210,37 @@ impl Args {
         } else {
             self.option("-sandbox", format!("{SANDBOX},elevateprivileges=deny"));
         }
+
         self.option("-pidfile", text(context.pid_file)?);
-        let mut cpu = cpu::argument(machine.cpu.as_ref(), context.accelerator);
-        if let Some(bits) = address_bits::choose(machine, context.accelerator)? {
+        Ok(())
+    }
+
+    /// Adds the accelerator, the CPU model and the number of CPUs.
+    fn cpus(&mut self, machine: &Machine, accelerator: Accelerator) -> Result<()> {
+        let mut cpu = cpu::argument(machine.cpu.as_ref(), accelerator);
+        if let Some(bits) = address_bits::choose(machine, accelerator)? {
             cpu = format!("{cpu},phys-bits={bits}");
         }
-        let (accelerator, cpu) = match (context.accelerator, machine.preset) {
-            (Accelerator::Kvm, Preset::Linux) => ("kvm".to_owned(), cpu),
-            (Accelerator::Kvm, Preset::Windows) => ("kvm".to_owned(), format!("{cpu},{HYPER_V}")),
-            (Accelerator::Tcg, _) => {
-                (format!("tcg,thread=multi,tb-size={TRANSLATION_CACHE_MIB}"), cpu)
-            }
+        if accelerator == Accelerator::Kvm && machine.preset == Preset::Windows {
+            cpu = format!("{cpu},{HYPER_V}");
+        }
+
+        let accelerator = match accelerator {
+            Accelerator::Kvm => "kvm".to_owned(),
+            Accelerator::Tcg => format!("tcg,thread=multi,tb-size={TRANSLATION_CACHE_MIB}"),
         };
         self.option("-accel", accelerator);
         self.option("-cpu", cpu);
         self.option("-smp", machine.cpus.to_string());
-        self.option("-m", format!("size={}k", machine.memory.0 / 1024));
         Ok(())
     }
 
     /// Adds a memory backend, bound to host cells, for each NUMA node of the guest.
     fn memory(&mut self, machine: &Machine) {
         let cells = &machine.cells[..];
+
         // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
-        let single = match cells {
+        let only_backend = match cells {
             [only] => Some(backend("pc.ram", only)),
             // With slots, the boot memory must be allocated before any module. Under TCG, a
             // migration aborts QEMU once the first block that it allocated has been unplugged.
@@ -222,32 +249,38 @@ impl Args {
             })),
             _ => None,
         };
-        if let Some(single) = single {
-            self.json("-object", tuning::page_size(machine, single));
+        if let Some(only_backend) = only_backend {
+            self.json("-object", tuning::page_size(machine, only_backend));
             self.option("-machine", "memory-backend=pc.ram");
             return;
         }
-        let mut next = 0;
+
+        // Each NUMA node gets the next range of CPUs.
+        let mut next_cpu = 0;
         for (number, cell) in cells.iter().enumerate() {
             let id = format!("cell{number}");
             self.json("-object", tuning::page_size(machine, backend(&id, cell)));
+
             let cpus = match cell.cpus {
                 0 => String::new(),
-                count => format!(",cpus={next}-{}", next + count - 1),
+                count => format!(",cpus={next_cpu}-{}", next_cpu + count - 1),
             };
-            next += cell.cpus;
+            next_cpu += cell.cpus;
             self.option("-numa", format!("node,nodeid={number},memdev={id}{cpus}"));
         }
     }
 
+    /// Adds the sockets of QMP, the serial console and the guest agent.
     fn channels(&mut self, context: &LaunchContext<'_>) -> Result<()> {
         let socket = |id: &str, fd: i32| format!("socket,id={id},fd={fd},server=on,wait=off");
         self.option("-chardev", socket("qmp", context.qmp));
         self.option("-mon", "chardev=qmp,mode=control");
+
         let log = escape_commas(text(context.serial_log)?);
         let serial = socket("serial0", context.serial);
         self.option("-chardev", format!("{serial},logfile={log},logappend=on"));
         self.option("-serial", "chardev:serial0");
+
         self.option("-chardev", socket("agent0", context.agent));
         self.json("-device", json!({"driver": "virtio-serial-pci", "id": "channels"}));
         // Only a port with an id emits an event when a guest program opens it.
@@ -266,6 +299,7 @@ impl Args {
 
     fn boot(&mut self, boot: &Boot, accelerator: Accelerator) {
         self.option("-boot", "menu=off,strict=on");
+
         let Boot::Kernel { kernel, initrd, cmdline } = boot else { return };
         self.option("-kernel", kernel);
         if let Some(initrd) = initrd {
@@ -277,19 +311,33 @@ impl Args {
         }
     }
 
-    fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
-        let id = format!("net{index}");
+    /// Adds a NIC's backend: an empty hub for a test boot, else its tap or a user network.
+    fn nic_backend(
+        &mut self,
+        id: &str,
+        index: usize,
+        nic: &NicPort,
+        tap: Option<&Tap>,
+    ) -> Result<()> {
         if self.is_isolated {
             self.netdev(json!({"type": "hubport", "id": id, "hubid": index}));
         } else if let Some(tap) = tap {
             let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
             let queues: Vec<_> = tap.queues().map(number).collect();
             let vhost: Vec<_> = tap.vhost.iter().map(number).collect();
-            self.netdev(tuning::tap_backend(&id, &queues, &vhost));
+            self.netdev(tuning::tap_backend(id, &queues, &vhost));
         } else {
             let forwards: Vec<Value> = nic.forwards.iter().map(forward).collect::<Result<_>>()?;
             self.netdev(json!({"type": "user", "id": id, "hostfwd": forwards}));
         }
+        Ok(())
+    }
+
+    /// Adds a NIC and its backend.
+    fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
+        let id = format!("net{index}");
+        self.nic_backend(&id, index, nic, tap)?;
+
         let mac = nic.mac.map(|byte| format!("{byte:02x}")).join(":");
         let driver = match nic.model {
             NicModel::Virtio => "virtio-net-pci",
@@ -297,14 +345,22 @@ impl Args {
         };
         // Without the option ROM: guests do not boot from the network.
         let mut device = json!({"driver": driver, "netdev": id, "mac": mac, "romfile": ""});
-        // A migration needs the same device, even if the network's MTU has changed since the start.
-        let known = self.nic_mtus.get(index).copied().filter(|_| nic.namespace.is_some());
-        let mtu = tap.map_or(ETHERNET_MTU, |tap| known.unwrap_or(tap.mtu));
+
+        let mtu = match (tap, self.nic_mtus.get(index)) {
+            (None, _) => ETHERNET_MTU,
+            // A migration needs the same device, even if the network's MTU has changed since the
+            // start.
+            (Some(_), Some(known)) if nic.namespace.is_some() => *known,
+            (Some(tap), _) => tap.mtu,
+        };
         if mtu != ETHERNET_MTU && nic.model == NicModel::Virtio {
             // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
             device["host_mtu"] = mtu.into();
         }
-        tuning::multiqueue(tap.map_or(1, |tap| tap.queues().count()), &mut device);
+
+        let queues = tap.map_or(1, |tap| tap.queues().count());
+        tuning::multiqueue(queues, &mut device);
+
         self.place_nic(index, &mut device);
         if nic.pci_slot.is_some() {
             numbered_slots::place(index, &mut device);
@@ -313,21 +369,25 @@ impl Args {
         Ok(())
     }
 
+    /// Adds the devices that every guest has.
     fn fixed_devices(&mut self, machine: &Machine) {
         self.json(
             "-object",
             json!({"qom-type": "rng-random", "id": "random", "filename": "/dev/urandom"}),
         );
         self.json("-device", json!({"driver": "virtio-rng-pci", "rng": "random"}));
+
         let on_pci = machine.platform.as_ref().is_none_or(|platform| platform.pvpanic_pci);
         let pvpanic = if on_pci { "pvpanic-pci" } else { "pvpanic" };
         self.json("-device", json!({"driver": pvpanic}));
+
         self.json("-device", json!({"driver": "VGA"}));
         // A tablet gives the screen an absolute pointer.
         self.json("-device", json!({"driver": "qemu-xhci", "id": "usb"}));
         self.json("-device", json!({"driver": "usb-tablet", "bus": "usb.0"}));
         // Connections are passed in over QMP; no VNC socket listens.
         self.option("-vnc", "none");
+
         for port in 0..SPARE_PORTS {
             let id = spare_port(port);
             self.json("-device", root_port(&id, port + 1, SPARE_SLOT.into(), port));

@@ -108,12 +108,13 @@ pub(super) async fn query(
     accelerator: Accelerator,
     without: &[String],
 ) -> Result<Cpu, QmpError> {
-    let off: serde_json::Map<String, Value> =
+    let disabled: serde_json::Map<String, Value> =
         without.iter().map(|feature| (feature.clone(), false.into())).collect();
-    let request = json!({"type": "full", "model": {"name": "max", "props": off}});
+    let request = json!({"type": "full", "model": {"name": "max", "props": disabled}});
     let response = qmp.call("query-cpu-model-expansion", request).await?;
+
     let properties = &response["model"]["props"];
-    let kvm = parse_kvm(properties).filter(|_| accelerator == Accelerator::Kvm);
+    let kvm = if accelerator == Accelerator::Kvm { parse_kvm(properties) } else { None };
     Ok(Cpu { kvm, ..parse_features(properties) })
 }
 

@@ -26,22 +26,27 @@ impl Args {
         let node = format!("disk{index}");
         let io = self.backends.disks.get(index).copied().unwrap_or_default();
         let mut block = io.apply(disk_block(&node, drive)?);
+
         if let Some(pipe) = self.backends.key_pipes.get(&drive.source.to_string()) {
-            let (id, file) = (secret_id(&node), format!("/proc/self/fd/{pipe}"));
+            let id = secret_id(&node);
+            let file = format!("/proc/self/fd/{pipe}");
             self.json("-object", json!({"qom-type": "secret", "id": id, "file": file}));
             // The overlay of a test has the key of the volume below it.
             if self.is_isolated {
                 block["backing"]["encrypt"] = encrypt_option(&node);
             }
         }
+
         self.json("-blockdev", block);
         self.disk_device(index, &node, drive);
         Ok(())
     }
 
+    /// Adds the device of a disk, and first the port or controller that it needs.
     fn disk_device(&mut self, index: usize, node: &str, drive: &Drive) {
         let mut device = disk_device(node, drive);
         device["bootindex"] = json!(drive.boot_index);
+
         if drive.bus == DiskBus::Sata {
             device["driver"] = json!("ide-hd");
             device["bus"] = json!(self.sata_port());
@@ -53,7 +58,8 @@ impl Args {
                 device["bus"] = json!(self.disk_port(port));
             }
         } else {
-            if !std::mem::replace(&mut self.has_scsi, true) {
+            if !self.has_scsi {
+                self.has_scsi = true;
                 let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi"});
                 self.use_io_thread(index, &mut scsi);
                 self.json("-device", scsi);
@@ -61,6 +67,7 @@ impl Args {
             device["driver"] = json!("scsi-hd");
             device["bus"] = json!("scsi.0");
         }
+
         if device["driver"] == "virtio-blk-pci" {
             self.use_io_thread(index, &mut device);
         }
@@ -70,10 +77,10 @@ impl Args {
     /// Adds a dedicated root port, so that the disk can be hot-unplugged. The first disk is on the
     /// root bus instead, because guests usually boot from it.
     fn disk_port(&mut self, number: usize) -> String {
-        let (slot, function) = (number / FUNCTIONS, number % FUNCTIONS);
         let id = format!("port{number}");
         let chassis = SPARE_PORTS + 1 + number;
-        let slot = usize::from(SPARE_SLOT) - 1 - slot;
+        let slot = usize::from(SPARE_SLOT) - 1 - number / FUNCTIONS;
+        let function = number % FUNCTIONS;
         self.json("-device", root_port(&id, chassis, slot, function));
         id
     }
@@ -91,6 +98,7 @@ impl Args {
                 "file": {"driver": "file", "filename": text(path)?, "read-only": true},
             }),
         );
+
         let mut device = json!({"driver": "virtio-blk-pci", "drive": "cidata", "serial": "cidata"});
         if self.slots.is_some() {
             super::slots::place_cidata(&mut device);
@@ -109,6 +117,7 @@ impl Args {
         if let Some(medium) = &cdrom.medium {
             self.json("-blockdev", medium_block(&node, medium)?);
         }
+
         let mut device = json!({
             "driver": "ide-cd",
             "id": cdrom_id(&cdrom.name),
@@ -124,11 +133,13 @@ impl Args {
 
     /// Returns the next free SATA port, adding a controller if needed.
     fn sata_port(&mut self) -> String {
-        let (controller, port) = (self.sata / SATA_PORTS, self.sata % SATA_PORTS);
+        let controller = self.sata / SATA_PORTS;
+        let port = self.sata % SATA_PORTS;
         self.sata += 1;
         if controller == 0 {
             return format!("ide.{port}");
         }
+
         if port == 0 {
             self.json("-device", json!({"driver": "ich9-ahci", "id": format!("sata{controller}")}));
         }
@@ -147,6 +158,7 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     });
     block["file"]["node-name"] = json!(format!("{node}-file"));
     block["file"]["discard"] = json!("unmap");
+
     if drive.key.is_some() {
         block["encrypt"] = encrypt_option(node);
     }
@@ -154,6 +166,7 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
         block["read-only"] = json!(true);
         block["file"]["read-only"] = json!(true);
     }
+
     match (&drive.backing, drive.format) {
         (Some((source, format)), DiskFormat::Qcow2) => {
             block["backing"] = backing(source, *format)?;

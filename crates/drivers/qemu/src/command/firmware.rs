@@ -16,7 +16,15 @@ pub(in super::super) struct FirmwareFiles {
     pub variables: PathBuf,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
 impl Args {
+    /// Adds the machine type, its UEFI flash drives and its TPM. `tpm` is the descriptor of the
+    /// socket to the TPM emulator.
     pub(super) fn firmware(
         &mut self,
         machine: &Machine,
@@ -24,19 +32,21 @@ impl Args {
         tpm: Option<i32>,
     ) -> Result<()> {
         let name = machine.platform.as_ref().map_or("q35", |platform| &platform.machine_type);
-        let mut kind = format!("{},usb=off", super::escape_commas(name));
+        let mut machine_options = format!("{},usb=off", super::escape_commas(name));
+
         if let Some(files) = files {
-            self.flash("firmware", text(&files.code)?, true);
-            self.flash("variables", text(&files.variables)?, false);
-            kind += ",pflash0=firmware,pflash1=variables";
+            self.flash("firmware", text(&files.code)?, Access::ReadOnly);
+            self.flash("variables", text(&files.variables)?, Access::ReadWrite);
+            machine_options += ",pflash0=firmware,pflash1=variables";
         }
         if machine.firmware == Firmware::UefiSecure {
             // Only code in system management mode may write the variables.
-            kind += ",smm=on";
+            machine_options += ",smm=on";
             self.option("-global", "driver=cfi.pflash01,property=secure,value=on");
             self.option("-global", "ICH9-LPC.disable_s3=1");
         }
-        self.option("-machine", kind);
+        self.option("-machine", machine_options);
+
         if let Some(socket) = tpm {
             self.option("-chardev", format!("socket,id=tpm,fd={socket}"));
             self.option("-tpmdev", "emulator,id=tpm0,chardev=tpm");
@@ -45,7 +55,8 @@ impl Args {
         Ok(())
     }
 
-    fn flash(&mut self, node: &str, path: &str, read_only: bool) {
+    fn flash(&mut self, node: &str, path: &str, access: Access) {
+        let read_only = access == Access::ReadOnly;
         self.json(
             "-blockdev",
             json!({

@@ -25,7 +25,7 @@ pub(crate) struct ClaimedDevice {
 impl ClaimedDevice {
     /// The device's options in the guest's `port`, counted from 0 on its bus.
     pub fn options(&self, port: usize) -> Value {
-        let (id, address) = (device_id(&self.device), &self.device.address);
+        let id = device_id(&self.device);
         let bus = match self.device.bus {
             DeviceBus::Pci => "pci",
             DeviceBus::Mdev => "mdev",
@@ -37,7 +37,8 @@ impl ClaimedDevice {
                 });
             }
         };
-        let sysfs = format!("/sys/bus/{bus}/devices/{address}");
+
+        let sysfs = format!("/sys/bus/{bus}/devices/{}", self.device.address);
         json!({"driver": "vfio-pci", "id": id, "bus": spare_port(port), "sysfsdev": sysfs})
     }
 }
@@ -55,11 +56,14 @@ impl Args {
     pub(super) fn host_devices(&mut self, devices: &[ClaimedDevice]) {
         let (usb, pci): (Vec<_>, Vec<_>) =
             devices.iter().partition(|claimed| claimed.device.bus == DeviceBus::Usb);
+
         for port in SPARE_PORTS..pci.len() {
             let function = port - SPARE_PORTS;
             let id = spare_port(port);
             self.json("-device", root_port(&id, EXTRA_CHASSIS + function, EXTRA_SLOT, function));
         }
+
+        // Each bus counts its ports from 0.
         for (port, claimed) in pci.iter().enumerate().chain(usb.iter().enumerate()) {
             self.json("-device", claimed.options(port));
         }

@@ -25,11 +25,13 @@ impl Args {
         if nics.iter().all(|nic| nic.pci_slot.is_none()) {
             return;
         }
+
         let bus = json!({
             "driver": "pxb-pcie", "id": BUS, "bus": "pcie.0", "addr": BUS_ADDRESS,
             "bus_nr": BUS_NUMBER,
         });
         self.json("-device", bus);
+
         for (index, nic) in nics.iter().enumerate() {
             let Some(slot) = nic.pci_slot else { continue };
             let port = json!({
@@ -42,5 +44,6 @@ impl Args {
 }
 
 pub(super) fn place(nic: usize, device: &mut Value) {
-    (device["bus"], device["addr"]) = (json!(port_id(nic)), json!("0"));
+    device["bus"] = json!(port_id(nic));
+    device["addr"] = json!("0");
 }

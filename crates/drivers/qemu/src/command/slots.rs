@@ -45,44 +45,58 @@ impl Args {
     pub(super) fn hotplug_slots(&mut self, machine: &Machine) {
         let Some(slots) = &machine.slots else { return };
         self.slots = Some(slots.clone());
-        // Drives are numbered by their slots from here on.
-        let in_order = std::mem::take(&mut self.backends.disks);
-        for (drive, io) in machine.drives.iter().zip(in_order) {
-            let slot = slots.layout.slot_of(&drive.serial).unwrap_or_default();
-            let disks = &mut self.backends.disks;
-            disks.resize(disks.len().max(slot + 1), DiskIo::default());
-            disks[slot] = io;
-        }
-        // QEMU merges repeated `-smp` and `-m` options.
-        let HotplugSlots { cpus, max_cpus, max_memory, layout } = slots;
-        let sockets =
-            layout.numa_nodes.filter(|nodes| max_cpus.is_multiple_of(*nodes)).unwrap_or(1);
-        self.option("-smp", format!("cpus={cpus},maxcpus={max_cpus},sockets={sockets},threads=1"));
-        if *max_memory > machine.memory {
-            self.option("-m", format!("slots={DIMM_SLOTS},maxmem={}k", max_memory.0 / 1024));
-        }
-        for (slot, size) in layout.dimms.iter().enumerate() {
-            let dimm = dimm_options(machine, slot, *size);
-            self.json("-object", dimm.backend);
-            self.json("-device", dimm.device);
-        }
+        self.index_disks_by_slot(&machine.drives, slots);
+        self.cpu_and_memory_slots(machine, slots);
+
         // Without its own hot-plug controller the bridge uses ACPI, which is immediate.
         let bridge = json!({
             "driver": "pci-bridge", "id": BRIDGE, "addr": BRIDGE_ADDRESS, "chassis_nr": 1,
             "shpc": false, "mem-reserve": BRIDGE_WINDOW.0,
         });
         self.json("-device", bridge);
-        let mut scsi =
-            json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": layout.boot_cpus});
+
+        let queues = slots.layout.boot_cpus;
+        let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": queues});
         put_on_bridge(&mut scsi, SCSI_SLOT);
         self.use_io_thread(BLK_DISKS, &mut scsi);
         self.json("-device", scsi);
+
         // Pages that the guest reports as free would return to the host's huge page pool.
         let reporting = machine.tuning.is_none_or(|options| !options.huge_pages);
         let balloon = json!({
             "driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": reporting,
         });
         self.json("-device", balloon);
+    }
+
+    /// Reorders the drives' I/O modes, because drives are numbered by their slots from here on.
+    fn index_disks_by_slot(&mut self, drives: &[Drive], slots: &HotplugSlots) {
+        let in_order = std::mem::take(&mut self.backends.disks);
+        for (drive, io) in drives.iter().zip(in_order) {
+            let slot = slots.layout.slot_of(&drive.serial).unwrap_or_default();
+            let disks = &mut self.backends.disks;
+            disks.resize(disks.len().max(slot + 1), DiskIo::default());
+            disks[slot] = io;
+        }
+    }
+
+    /// Adds the limits up to which CPUs and memory can be plugged, and the present memory modules.
+    fn cpu_and_memory_slots(&mut self, machine: &Machine, slots: &HotplugSlots) {
+        let HotplugSlots { cpus, max_cpus, max_memory, layout } = slots;
+        let sockets =
+            layout.numa_nodes.filter(|nodes| max_cpus.is_multiple_of(*nodes)).unwrap_or(1);
+
+        // QEMU merges repeated `-smp` and `-m` options.
+        self.option("-smp", format!("cpus={cpus},maxcpus={max_cpus},sockets={sockets},threads=1"));
+        if *max_memory > machine.memory {
+            self.option("-m", format!("slots={DIMM_SLOTS},maxmem={}k", max_memory.0 / 1024));
+        }
+
+        for (slot, size) in layout.dimms.iter().enumerate() {
+            let dimm = dimm_options(machine, slot, *size);
+            self.json("-object", dimm.backend);
+            self.json("-device", dimm.device);
+        }
     }
 
     /// The number of a drive in its block node's name and its address. Without slots, it is the
@@ -96,13 +110,17 @@ impl Args {
     /// Sets the driver and the address of a virtio disk.
     pub(super) fn place_disk(&self, slot: usize, device: &mut Value) {
         if slot >= BLK_DISKS {
-            (device["driver"], device["bus"]) = (json!("scsi-hd"), json!("scsi.0"));
-            (device["scsi-id"], device["lun"]) = (json!(slot), json!(0));
+            device["driver"] = json!("scsi-hd");
+            device["bus"] = json!("scsi.0");
+            device["scsi-id"] = json!(slot);
+            device["lun"] = json!(0);
             return;
         }
+
         device["driver"] = json!("virtio-blk-pci");
         // The default is the CPU count at start, which differs on a migration target.
-        device["num-queues"] = json!(self.slots.as_ref().map_or(1, |it| it.layout.boot_cpus));
+        let queues = self.slots.as_ref().map_or(1, |slots| slots.layout.boot_cpus);
+        device["num-queues"] = json!(queues);
         if slot > 0 {
             put_on_bridge(device, LAST_NIC_SLOT + slot);
         }
@@ -111,11 +129,11 @@ impl Args {
     pub(super) fn place_nic(&self, index: usize, device: &mut Value) {
         if self.slots.is_some() {
             device["id"] = json!(nic_id(index));
-            let extra = index.checked_sub(LAST_NIC_SLOT);
-            put_on_bridge(
-                device,
-                extra.map_or(FIRST_NIC_SLOT + index, |extra| EXTRA_NIC_SLOT + extra),
-            );
+            let slot = match index.checked_sub(LAST_NIC_SLOT) {
+                None => FIRST_NIC_SLOT + index,
+                Some(extra) => EXTRA_NIC_SLOT + extra,
+            };
+            put_on_bridge(device, slot);
         }
     }
 
@@ -141,7 +159,8 @@ pub(super) fn place_cidata(device: &mut Value) {
 }
 
 fn put_on_bridge(device: &mut Value, slot: usize) {
-    (device["bus"], device["addr"]) = (json!(BRIDGE), json!(format!("{slot:#x}")));
+    device["bus"] = json!(BRIDGE);
+    device["addr"] = json!(format!("{slot:#x}"));
 }
 
 pub(crate) fn nic_id(index: usize) -> String {
@@ -161,6 +180,7 @@ pub(crate) fn dimm_options(machine: &Machine, slot: usize, size: Bytes) -> Devic
         _ => json!({"qom-type": "memory-backend-ram", "id": memory}),
     };
     options["size"] = json!(size.0);
+
     let device = json!({"driver": "pc-dimm", "id": id, "memdev": memory, "slot": slot});
     DeviceOptions { backend: tuning::page_size(machine, options), device }
 }
@@ -170,6 +190,7 @@ pub(crate) fn disk_options(machine: &Machine, drive: &Drive) -> Result<DeviceOpt
     let slot = args.disk_slot(0, drive)?;
     args.backends.disks = vec![DiskIo::for_drive(drive, machine.tuning.as_ref()); slot + 1];
     args.drive(slot, drive)?;
+
     let mut device = args.last_json("-device");
     // A drive that was there at start may have the same place in the boot order.
     if let Some(options) = device.as_object_mut() {

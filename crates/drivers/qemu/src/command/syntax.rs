@@ -6,13 +6,19 @@ use super::escape_commas;
 
 /// Formats a flat JSON object. A list of `{"str": …}` items repeats its key.
 pub(super) fn key_values(object: &Value) -> String {
+    let Some(fields) = object.as_object() else { return String::new() };
+
     let mut pairs = Vec::new();
-    for (key, value) in object.as_object().into_iter().flatten() {
-        let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    for (key, value) in fields {
+        let values = match value {
+            Value::Array(list) => list.as_slice(),
+            scalar => std::slice::from_ref(scalar),
+        };
         for value in values {
             let text = match value.get("str").unwrap_or(value) {
                 Value::String(text) => escape_commas(text),
-                Value::Bool(on) => if *on { "on" } else { "off" }.to_owned(),
+                Value::Bool(true) => "on".to_owned(),
+                Value::Bool(false) => "off".to_owned(),
                 other => other.to_string(),
             };
             pairs.push(format!("{key}={text}"));

@@ -32,7 +32,8 @@ pub(super) fn io_threads(machine: &Machine) -> usize {
 pub(super) fn page_size(machine: &Machine, mut backend: Value) -> Value {
     if machine.huge_pages {
         backend["qom-type"] = json!("memory-backend-memfd");
-        (backend["hugetlb"], backend["hugetlbsize"]) = (json!(true), json!(HUGE_PAGE.0));
+        backend["hugetlb"] = json!(true);
+        backend["hugetlbsize"] = json!(HUGE_PAGE.0);
         backend["prealloc"] = json!(true);
     }
     backend
@@ -53,7 +54,8 @@ pub(crate) fn tap_backend(id: &str, queues: &[String], vhost: &[String]) -> Valu
 
 pub(super) fn multiqueue(queues: usize, device: &mut Value) {
     if queues > 1 {
+        device["mq"] = json!(true);
         // One interrupt for each direction of each queue, one for control, one for configuration.
-        (device["mq"], device["vectors"]) = (json!(true), json!(2 * queues + 2));
+        device["vectors"] = json!(2 * queues + 2);
     }
 }
