@@ -10,6 +10,7 @@ use novacron_model::Result;
 use serde_json::{Value, json};
 
 use crate::guest::Guest;
+use crate::qmp::items;
 
 /// Even an idle stream is fast enough for fewer bits.
 const NEGLIGIBLE_BITS: u64 = 64 << 10;
@@ -27,9 +28,16 @@ impl Guest {
         }
 
         let sent = info["ram"]["transferred"].as_u64().unwrap_or(0);
-        let bandwidth = sent * 1000 / info["total-time"].as_u64().unwrap_or(0).max(1);
+        let elapsed_ms = info["total-time"].as_u64().unwrap_or(0).max(1);
+        let bandwidth = sent * 1000 / elapsed_ms;
         let downtime_ms = crate::migration::millis(max_downtime).max(1);
 
+        tracing::debug!(
+            uid = %self.handle.uid,
+            bits,
+            downtime_ms,
+            "allowing for dirty bitmaps in the downtime"
+        );
         self.call("migrate-set-parameters", json!({"downtime-limit": downtime_ms})).await?;
         self.set_switchover_bandwidth(bandwidth + bits * 1000 / downtime_ms).await;
         Ok(())
@@ -47,7 +55,7 @@ impl Guest {
 /// The bits of a block node's named bitmaps. Those of mirrors have no name and do not migrate.
 fn bitmap_bits(node: &Value) -> u64 {
     let size = node["image"]["virtual-size"].as_u64().unwrap_or(0);
-    let bitmaps = node["dirty-bitmaps"].as_array().into_iter().flatten();
+    let bitmaps = items(&node["dirty-bitmaps"]);
     let named = bitmaps.filter(|bitmap| bitmap["name"].is_string());
     named.filter_map(|bitmap| size.checked_div(bitmap["granularity"].as_u64()?)).sum()
 }

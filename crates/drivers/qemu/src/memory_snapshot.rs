@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::QemuHypervisor;
 use super::guest::Guest;
-use super::migration::{BANDWIDTH, POLL_INTERVAL};
+use super::migration::{BANDWIDTH, MigrateMode, POLL_INTERVAL};
 use super::run_dir::io_failed;
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -41,6 +41,7 @@ impl MemorySnapshots for QemuHypervisor {
     ) -> Result<SavedMemory> {
         let guest = self.guest(handle)?;
         guest.check_as_started().map_err(|error| error.hint("restart the VM first"))?;
+
         let saved = guest.save_memory(path_of(volume)?, capacity).await;
         // After a migration, QEMU opens the disks again only when the guest continues.
         self.roll_back(handle, !resume).await?;
@@ -51,7 +52,8 @@ impl MemorySnapshots for QemuHypervisor {
         let path = path_of(volume)?;
         let read =
             async { copy(File::open(path).await?.take(saved.size.0), tokio::io::sink()).await };
-        if read.await.map_err(|error| io_failed("read", path, &error))? == *saved {
+        let found = read.await.map_err(|error| io_failed("read", path, &error))?;
+        if found == *saved {
             return Ok(());
         }
         Err(Error::conflict("the saved memory is damaged"))
@@ -60,12 +62,15 @@ impl MemorySnapshots for QemuHypervisor {
     async fn load(&self, handle: &Handle, volume: &DiskSource, saved: &SavedMemory) -> Result<()> {
         let path = path_of(volume)?;
         let file = File::open(path).await.map_err(|error| io_failed("open", path, &error))?;
+
         let guest = self.guest(handle)?;
         self.receive(handle, MigrationMethod::default()).await?;
         let mut stream = self.connect_incoming(handle).await?;
+
         // QEMU closes the socket once it has what it needs, so only its state tells the result.
         let sent = copy(file.take(saved.size.0), &mut stream).await;
         drop(stream);
+
         let loaded = async {
             while guest.run_state().await? == "inmigrate" {
                 sleep(POLL_INTERVAL).await;
@@ -73,8 +78,12 @@ impl MemorySnapshots for QemuHypervisor {
             Ok(())
         };
         let loaded = timeout(STALL_TIMEOUT, loaded).await.unwrap_or_else(|_| Err(stalled()));
+
         loaded.map_err(|error| {
-            let cause = sent.err().map_or(error.message, |error| error.to_string());
+            let cause = match sent {
+                Err(send_error) => send_error.to_string(),
+                Ok(_) => error.message,
+            };
             Error::unavailable(format!("QEMU did not accept the saved memory: {cause}"))
                 .hint("the VM's QEMU log has the reason")
         })
@@ -82,26 +91,34 @@ impl MemorySnapshots for QemuHypervisor {
 }
 
 impl Guest {
+    /// Migrates the guest into the file at `path`, which holds `capacity` bytes, and flushes it.
     async fn save_memory(&self, path: &Path, capacity: Bytes) -> Result<SavedMemory> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io_error::full(path),
             _ => io_failed("save the memory in", path, &error),
         };
         let file = File::options().write(true).open(path).await.map_err(failed)?;
+
         let unused = ["return-path", "auto-converge", "pause-before-switchover", "dirty-bitmaps"];
         let capabilities = unused.map(|name| (name, false));
         let limits = json!({"max-bandwidth": BANDWIDTH});
         self.configure_migration(MigrationMethod::default(), &capabilities, limits).await?;
-        let mut streams = self.migrate(false).await?;
-        let stream = timeout(STALL_TIMEOUT, streams.next()).await.ok().flatten();
+
+        let mut streams = self.migrate(MigrateMode::Start).await?;
+        let Ok(Some(stream)) = timeout(STALL_TIMEOUT, streams.next()).await else {
+            return Err(stalled());
+        };
+
         let mut file = BufWriter::with_capacity(BUFFER_BYTES, file);
-        let saved = copy(stream.ok_or_else(stalled)?.take(capacity.0), &mut file).await;
-        let saved = saved.map_err(failed)?;
+        let saved = copy(stream.take(capacity.0), &mut file).await.map_err(failed)?;
+        // The copy stops at the capacity, so a full volume may lack the end of the stream.
         if saved.size == capacity {
             return Err(Error::conflict("the guest's memory does not fit into its volume"));
         }
+
         file.get_ref().sync_all().await.map_err(failed)?;
         timeout(STALL_TIMEOUT, self.migration_result()).await.map_err(|_| stalled())??;
+        tracing::debug!(uid = %self.handle.uid, bytes = saved.size.0, "saved the guest's memory");
         Ok(saved)
     }
 
@@ -130,12 +147,14 @@ async fn copy(
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut digest = Sha256::new();
     let mut size = Bytes(0);
+
     loop {
         let length = timeout(STALL_TIMEOUT, from.read(&mut buffer)).await??;
         if length == 0 {
             to.flush().await?;
             return Ok(SavedMemory { size, sha256: hex(&digest.finalize()) });
         }
+
         digest.update(&buffer[..length]);
         timeout(STALL_TIMEOUT, to.write_all(&buffer[..length])).await??;
         size.0 += length as u64;

@@ -19,7 +19,8 @@ use uuid::Uuid;
 
 use super::guest::Guest;
 use super::mirror::Job;
-use super::run_dir::{Marker, io_failed};
+use super::qmp::items;
+use super::run_dir::{Marker, OutgoingMigration, io_failed};
 use super::{QemuHypervisor, oob_monitor};
 use novacron_driver::migration::post_copy_source_cannot_resume;
 use novacron_driver::{
@@ -44,6 +45,14 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sampling is unreliable for smaller guests; they are assumed to dirty all their memory.
 const SAMPLED_FROM: u64 = 128 << 20;
 
+/// What a `migrate` command does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MigrateMode {
+    Start,
+    /// Continues a post-copy whose stream has broken.
+    ResumePostCopy,
+}
+
 #[async_trait]
 impl Migration for QemuHypervisor {
     async fn measure_dirty_rate(&self, handle: &Handle, threshold: Bytes) -> Result<Bytes> {
@@ -53,6 +62,7 @@ impl Migration for QemuHypervisor {
         if size < SAMPLED_FROM {
             return Ok(Bytes(size));
         }
+
         for period in SHORT_SAMPLES_MS.map(Duration::from_millis) {
             let dirty_rate = guest.measure_dirty_rate_within(period).await?;
             if dirty_rate <= threshold {
@@ -70,33 +80,29 @@ impl Migration for QemuHypervisor {
         self.guest(handle)?.export_disk(disk).await
     }
 
+    /// Starts the transfer of a guest's memory, and returns the connections that QEMU opens for it.
+    /// A background task drives the transfer to its end.
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         let guest = self.guest(handle)?;
         guest.check_as_started()?;
-        guest.run.mark_sending(params.id, true)?;
+
+        // Until QEMU has accepted `migrate`, its status is that of an earlier attempt.
+        guest.run.mark_sending(OutgoingMigration { id: params.id, is_pending: true })?;
+
         let mirrors = guest.mirrors().await?;
         guest.keep_in_sync(&mirrors).await;
         let with_disks = !mirrors.is_empty();
-        let has_bitmaps = guest.remove_inconsistent_bitmaps().await?;
-        let capabilities = [
-            ("return-path", true),
-            ("auto-converge", params.auto_converge),
-            ("pause-before-switchover", with_disks),
-            // Only a shared qcow2 file could hand its bitmaps over by itself.
-            ("dirty-bitmaps", has_bitmaps),
-        ];
-        let bandwidth = params.bandwidth.map_or(BANDWIDTH, |limit| limit.0.min(BANDWIDTH));
-        let limits = json!({
-            "block-bitmap-mapping": guest.bitmap_mapping().await?,
-            "downtime-limit": millis(params.downtime),
-            "max-bandwidth": bandwidth,
-            "max-postcopy-bandwidth": bandwidth,
-        });
-        guest.configure_migration(params.method, &capabilities, limits).await?;
-        // An earlier attempt may have set it.
-        guest.set_switchover_bandwidth(0).await;
-        let streams = guest.migrate(false).await?;
-        guest.run.mark_sending(params.id, false)?;
+
+        guest.configure_outgoing(params, with_disks).await?;
+        let streams = guest.migrate(MigrateMode::Start).await?;
+        guest.run.mark_sending(OutgoingMigration { id: params.id, is_pending: false })?;
+        tracing::debug!(
+            uid = %guest.handle.uid,
+            method = ?params.method,
+            mirrors = mirrors.len(),
+            "started the memory transfer"
+        );
+
         let drive = guest.drive_migration(params.max_downtime, with_disks);
         // The span covers the transfer. The commands that poll it are left out.
         let span = novacron_trace::Span::child("qmp: transfer the guest");
@@ -108,10 +114,12 @@ impl Migration for QemuHypervisor {
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
         let guest = self.guest(handle)?;
         guest.configure_migration(method, &[("late-block-activate", true)], json!({})).await?;
+
         if method.post_copy {
             guest.run.mark(Marker::Partial)?;
             oob_monitor::open(&guest.run)?;
         }
+
         guest.call("migrate-incoming", json!({"uri": guest.run.memory_uri()})).await.map(drop)
     }
 
@@ -119,9 +127,11 @@ impl Migration for QemuHypervisor {
         let guest = self.guest(handle)?;
         let failed = |error| io_failed("connect to QEMU in", guest.run.path(), &error);
         let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
+
         // A symlink here could point to any socket on the host, whose server would trust the data
         // as coming from root.
-        if stream.peer_cred().map_err(failed)?.pid() != i32::try_from(handle.pid).ok() {
+        let peer_pid = stream.peer_cred().map_err(failed)?.pid();
+        if peer_pid != i32::try_from(handle.pid).ok() {
             return Err(Error::conflict(format!(
                 "the migration socket of guest {} belongs to another process",
                 handle.uid
@@ -140,42 +150,86 @@ impl Migration for QemuHypervisor {
 
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         let guest = self.guest(handle)?;
+        // The guest may have run on the target, so this copy of it must never run again.
         if guest.run.is_marked(Marker::PostCopySource) {
             return Err(post_copy_source_cannot_resume(handle));
         }
-        let start_time = Instant::now();
-        loop {
-            let info = guest.call("query-migrate", Value::Null).await?;
-            let run_state = guest.run_state().await?;
-            if !is_active(&info, &run_state) {
-                guest.drop_mirrors().await?;
-                if run_state == "postmigrate" {
-                    guest.call("cont", Value::Null).await?;
-                    if paused {
-                        // Without the `cont` above, the paused guest could not be migrated again.
-                        guest.call("stop", Value::Null).await?;
-                    }
-                }
-                return Ok(());
+
+        let run_state = guest.cancel_migration().await?;
+        guest.drop_mirrors().await?;
+
+        if run_state == "postmigrate" {
+            tracing::debug!(
+                uid = %guest.handle.uid,
+                paused,
+                "taking the guest back after a complete transfer"
+            );
+            guest.call("cont", Value::Null).await?;
+            if paused {
+                // Without the `cont` above, the paused guest could not be migrated again.
+                guest.call("stop", Value::Null).await?;
             }
-            if start_time.elapsed() > CANCEL_TIMEOUT {
-                let message = format!("guest {} is still being migrated", handle.uid);
-                return Err(Error::new(Code::Timeout, message));
-            }
-            guest.call("migrate_cancel", Value::Null).await?;
-            sleep(POLL_INTERVAL).await;
         }
+        Ok(())
     }
 }
 
 impl Guest {
-    /// Starts an outgoing migration or, with `resume`, recovers a post-copy.
-    pub(super) async fn migrate(&self, resume: bool) -> Result<Streams> {
+    /// Sets the capabilities and limits of an outgoing migration.
+    async fn configure_outgoing(&self, params: &MigrationParams, with_disks: bool) -> Result<()> {
+        let has_bitmaps = self.remove_inconsistent_bitmaps().await?;
+        let capabilities = [
+            ("return-path", true),
+            ("auto-converge", params.auto_converge),
+            // The mirrors must complete before the last of the memory is sent.
+            ("pause-before-switchover", with_disks),
+            // Only a shared qcow2 file could hand its bitmaps over by itself.
+            ("dirty-bitmaps", has_bitmaps),
+        ];
+
+        let bandwidth = params.bandwidth.map_or(BANDWIDTH, |limit| limit.0.min(BANDWIDTH));
+        let limits = json!({
+            "block-bitmap-mapping": self.bitmap_mapping().await?,
+            "downtime-limit": millis(params.downtime),
+            "max-bandwidth": bandwidth,
+            "max-postcopy-bandwidth": bandwidth,
+        });
+        self.configure_migration(params.method, &capabilities, limits).await?;
+
+        // An earlier attempt may have set it.
+        self.set_switchover_bandwidth(0).await;
+        Ok(())
+    }
+
+    /// Cancels the transfer, if one is active. Returns the run state once it has ended.
+    async fn cancel_migration(&self) -> Result<String> {
+        let start_time = Instant::now();
+        loop {
+            let info = self.call("query-migrate", Value::Null).await?;
+            let run_state = self.run_state().await?;
+            if !is_active(&info, &run_state) {
+                return Ok(run_state);
+            }
+
+            if start_time.elapsed() > CANCEL_TIMEOUT {
+                let message = format!("guest {} is still being migrated", self.handle.uid);
+                return Err(Error::new(Code::Timeout, message));
+            }
+            self.call("migrate_cancel", Value::Null).await?;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Starts or resumes an outgoing migration, and returns the connections that QEMU opens for it.
+    pub(super) async fn migrate(&self, mode: MigrateMode) -> Result<Streams> {
         let listener = self.run.listen_for_memory()?;
         let listener =
             listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener));
         let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
+
+        let resume = mode == MigrateMode::ResumePostCopy;
         self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
+
         // If `accept` fails, the listener and the stream are closed, and QEMU reports the error.
         Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
             let stream = MemoryStream::Left(listener.accept().await.ok()?.0);
@@ -187,18 +241,23 @@ impl Guest {
     async fn drive_migration(self: Arc<Self>, max_downtime: Duration, with_disks: bool) {
         let Err(error) = self.try_drive_migration(max_downtime).await else { return };
         if !with_disks {
+            tracing::debug!(uid = %self.handle.uid, %error, "the memory transfer is left to QEMU");
             return;
         }
+
         // If the cancel fails, the process has exited or the caller will roll the migration back.
         if self.call("migrate_cancel", Value::Null).await.is_ok() {
             tracing::warn!(uid = %self.handle.uid, %error, "migration cancelled");
         }
     }
 
+    /// Follows a pre-copy until its switchover or its end. Relaxes the downtime limit if it does
+    /// not converge, and completes the disk mirrors at the switchover.
     async fn try_drive_migration(&self, max_downtime: Duration) -> Result<()> {
         let mut events = self.events.subscribe();
         let mut uses_short_downtime = true;
         let mut allows_for_bitmaps = false;
+
         loop {
             let info = self.call("query-migrate", Value::Null).await?;
             let passes = info["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
@@ -211,6 +270,7 @@ impl Guest {
                 }
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
                 Some(status) if status.starts_with("postcopy") => return Ok(()),
+                // Only dirty bitmaps can still hold up the switchover.
                 Some("active") if !allows_for_bitmaps && info["ram"]["remaining"] == 0 => {
                     self.allow_for_bitmaps(&info, max_downtime).await?;
                     allows_for_bitmaps = true;
@@ -220,6 +280,12 @@ impl Guest {
                     let limit = json!({"downtime-limit": millis(max_downtime)});
                     self.call("migrate-set-parameters", limit).await?;
                     uses_short_downtime = false;
+                    tracing::info!(
+                        uid = %self.handle.uid,
+                        passes,
+                        downtime_ms = millis(max_downtime),
+                        "raised the migration's downtime limit"
+                    );
                 }
                 // An event signals the next step; the timeout covers a missed event.
                 Some(_) => drop(timeout(POLL_INTERVAL * 10, events.recv()).await),
@@ -238,12 +304,13 @@ impl Guest {
             let whole = json!({"calc-time": 1, "sample-pages": SAMPLES});
             let _ = self.call("calc-dirty-rate", whole).await;
         }
+
         let start_time = Instant::now();
         sleep(time).await;
         while start_time.elapsed() < SAMPLE_TIMEOUT {
             let info = self.call("query-dirty-rate", Value::Null).await?;
-            if let (Some("measured"), Some(mebibytes)) =
-                (info["status"].as_str(), info["dirty-rate"].as_u64())
+            if info["status"] == "measured"
+                && let Some(mebibytes) = info["dirty-rate"].as_u64()
             {
                 return Ok(Bytes::mib(mebibytes));
             }
@@ -261,15 +328,16 @@ impl Guest {
         Ok(())
     }
 
-    /// Sets every option of the method, because QEMU retains those of an earlier incoming
-    /// migration.
+    /// Sets the migration capabilities and parameters of `method`, and those that the caller adds.
+    ///
+    /// Unused options are turned off, because QEMU retains those of an earlier incoming migration.
     pub(super) async fn configure_migration(
         &self,
         method: MigrationMethod,
-        more: &[(&str, bool)],
+        extra_capabilities: &[(&str, bool)],
         mut parameters: Value,
     ) -> Result<()> {
-        let own = [
+        let method_capabilities = [
             ("events", true),
             ("multifd", method.channels > 0),
             ("postcopy-ram", method.post_copy),
@@ -277,14 +345,17 @@ impl Guest {
             ("postcopy-preempt", method.post_copy),
         ];
         let to_json = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
-        let mut capabilities: Vec<Value> = own.iter().chain(more).map(to_json).collect();
+        let mut capabilities: Vec<Value> =
+            method_capabilities.iter().chain(extra_capabilities).map(to_json).collect();
+
         // QEMU before 7.1 has no preemption. Admission ensures that both sides agree on it.
         let known = self.call("query-migrate-capabilities", Value::Null).await?;
         let is_preempt = |entry: &Value| entry["capability"] == "postcopy-preempt";
-        if !known.as_array().is_some_and(|known| known.iter().any(is_preempt)) {
+        if !items(&known).any(is_preempt) {
             capabilities.retain(|entry| !is_preempt(entry));
         }
         self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
+
         parameters["multifd-channels"] = method.channels.max(1).into();
         parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();
         self.call("migrate-set-parameters", parameters).await.map(drop)
@@ -305,17 +376,15 @@ fn is_active(info: &Value, run_state: &str) -> bool {
     }
 }
 
-/// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
-pub(super) fn transfer(
-    (id, pending): (Uuid, bool),
+/// Derives the state of a transfer from `query-migrate`, the run state and the disk mirror jobs.
+fn transfer_state(
+    migration: OutgoingMigration,
     info: &Value,
     run_state: &str,
     mirrors: &[Job],
-) -> MigrationProgress {
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
-    let sum = |bytes: fn(&Job) -> Bytes| Bytes(mirrors.iter().map(|job| bytes(job).0).sum());
+) -> TransferState {
     let mirror_error = mirrors.iter().find_map(|job| job.error.as_ref());
-    let state = match info["status"].as_str() {
+    match info["status"].as_str() {
         Some(status) if status.starts_with("postcopy") => {
             TransferState::PostCopy { broken: status == "postcopy-paused" }
         }
@@ -324,20 +393,37 @@ pub(super) fn transfer(
         }
         _ if is_active(info, run_state) => TransferState::Active,
         Some("completed") if run_state == "postmigrate" => TransferState::Done,
-        _ if pending => TransferState::Disks { in_sync: mirrors.iter().all(|job| job.ready) },
+        // The status is left over from an earlier attempt.
+        _ if migration.is_pending => {
+            TransferState::Disks { in_sync: mirrors.iter().all(|job| job.ready) }
+        }
         _ => {
             let why = info["error-desc"].as_str().unwrap_or("the transfer was interrupted");
             TransferState::Failed(why.to_owned())
         }
-    };
+    }
+}
+
+/// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
+pub(super) fn transfer(
+    migration: OutgoingMigration,
+    info: &Value,
+    run_state: &str,
+    mirrors: &[Job],
+) -> MigrationProgress {
+    let id = migration.id;
+    let state = transfer_state(migration, info, run_state, mirrors);
+
+    // Until the memory transfer starts, the progress is that of the disks.
     if let TransferState::Disks { .. } = state {
-        let (bytes, total) = (sum(|job| job.done), sum(|job| job.total));
-        let (passage, left) = (
-            MigrationStats { bytes, ..MigrationStats::default() },
-            Bytes(total.0.saturating_sub(bytes.0)),
-        );
+        let done: u64 = mirrors.iter().map(|job| job.done.0).sum();
+        let total: u64 = mirrors.iter().map(|job| job.total.0).sum();
+        let passage = MigrationStats { bytes: Bytes(done), ..MigrationStats::default() };
+        let left = Bytes(total.saturating_sub(done));
         return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
     }
+
+    let number = |value: &Value| value.as_u64().unwrap_or(0);
     let ram = &info["ram"];
     let passage = MigrationStats {
         total_ms: number(&info["total-time"]),
@@ -345,13 +431,8 @@ pub(super) fn transfer(
         bytes: Bytes(number(&ram["transferred"])),
         passes: number(&ram["dirty-sync-count"]),
     };
-    MigrationProgress {
-        id,
-        state,
-        passage,
-        left: Bytes(number(&ram["remaining"])),
-        mirrors: mirrors.len(),
-    }
+    let left = Bytes(number(&ram["remaining"]));
+    MigrationProgress { id, state, passage, left, mirrors: mirrors.len() }
 }
 
 #[cfg(test)]
@@ -359,7 +440,8 @@ mod tests {
     use super::*;
 
     fn state(status: &str, run_state: &str) -> TransferState {
-        transfer((Uuid::nil(), false), &json!({"status": status}), run_state, &[]).state
+        let migration = OutgoingMigration { id: Uuid::nil(), is_pending: false };
+        transfer(migration, &json!({"status": status}), run_state, &[]).state
     }
 
     #[test]
@@ -368,8 +450,9 @@ mod tests {
             Job::of(&json!({"id": "mirror-disk0", "status": status, "error": error}))
         };
         let state = |status: &str, jobs: &[Job]| {
+            let migration = OutgoingMigration { id: Uuid::nil(), is_pending: true };
             // The status is left over from an earlier migration that was rolled back.
-            transfer((Uuid::nil(), true), &json!({"status": status}), "running", jobs).state
+            transfer(migration, &json!({"status": status}), "running", jobs).state
         };
         let [copying, ready] = ["running", "ready"].map(|status| job(status, None));
         let jobs = [ready, copying];

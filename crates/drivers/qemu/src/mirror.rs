@@ -22,7 +22,8 @@ use uuid::Uuid;
 use super::failure::is_nbd_server_gone;
 use super::guest::Guest;
 use super::migration::{CANCEL_TIMEOUT, POLL_INTERVAL};
-use super::run_dir::DISKS;
+use super::qmp::items;
+use super::run_dir::{DISKS, OutgoingMigration};
 use novacron_driver::{Duplex, Mirror};
 
 /// The prefix of job ids and NBD node names; the disk's own node name follows it.
@@ -47,7 +48,8 @@ impl Guest {
     /// same disks in the same order, which memory migration requires anyway.
     pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, disk: &DiskSource) -> Result<Mirror> {
         self.check_as_started()?;
-        self.run.mark_sending(id, true)?;
+        self.run.mark_sending(OutgoingMigration { id, is_pending: true })?;
+
         let node = self.disk_backed_by(disk).await?;
         let (stream, socket) = self.pass_socket_pair("mirror").await?;
         let guest = Arc::clone(self);
@@ -69,16 +71,23 @@ impl Guest {
         let nbd_node =
             json!({"driver": "nbd", "node-name": name, "server": server, "export": export});
         self.call_on_socket(socket, "blockdev-add", nbd_node).await?;
+
         // Copy only the top layer: the target has the same backing image, if there is one.
         let job = json!({
             "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
         });
-        self.call("blockdev-mirror", job).await.map(drop)
+        self.call("blockdev-mirror", job).await?;
+        tracing::debug!(
+            uid = %self.handle.uid,
+            job = %name,
+            "started the mirror job of a migration"
+        );
+        Ok(())
     }
 
     pub(super) async fn mirrors(&self) -> Result<Vec<Job>> {
         let jobs = self.call("query-jobs", Value::Null).await?;
-        Ok(jobs.as_array().into_iter().flatten().filter_map(job).collect())
+        Ok(items(&jobs).filter_map(parse_job).collect())
     }
 
     /// Switches the mirrors to synchronous writes, if this QEMU supports it.
@@ -99,6 +108,8 @@ impl Guest {
             self.call("block-job-cancel", json!({"device": job.id})).await?;
         }
         self.await_mirrors(|job| job.concluded).await?;
+        tracing::debug!(uid = %self.handle.uid, "completed the mirror jobs");
+
         self.drop_mirrors().await
     }
 
@@ -113,6 +124,7 @@ impl Guest {
             if jobs.iter().all(reached) {
                 return Ok(());
             }
+
             if start_time.elapsed() > LAST_TIMEOUT {
                 return Err(Error::new(Code::Timeout, "timed out mirroring the last writes"));
             }
@@ -130,6 +142,7 @@ impl Guest {
                 // The job may have changed state in the meantime.
                 let _ = self.call(verb, json!({"id": job.id})).await;
             }
+
             if jobs.iter().all(|job| job.concluded) {
                 break;
             }
@@ -139,26 +152,37 @@ impl Guest {
             }
             sleep(POLL_INTERVAL).await;
         }
+
+        // A job holds its NBD node, so the nodes go last.
         let nodes = self.block_nodes().await?;
         let names = nodes.iter().filter_map(|node| node["node-name"].as_str());
         for name in names.filter(|name| name.starts_with(MIRROR)) {
             self.call("blockdev-del", json!({"node-name": name})).await?;
+            tracing::debug!(
+                uid = %self.handle.uid,
+                block_node = name,
+                "closed the target of a mirror job"
+            );
         }
         Ok(())
     }
 
+    /// Exports a disk of an incoming guest, and returns the connection for the source's mirror job.
     pub(super) async fn export_disk(&self, disk: &DiskSource) -> Result<Box<dyn Duplex>> {
         let node = self.disk_backed_by(disk).await?;
+
         if !self.run.has(DISKS) {
             let socket = self.run.listen(DISKS)?;
             let name = self.pass_socket("disks", socket.as_fd()).await?;
             let address = json!({"type": "fd", "data": {"str": name}});
             self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
         }
+
         let export = json!({
             "type": "nbd", "id": node, "node-name": node, "name": node, "writable": true,
         });
         self.call("block-export-add", export).await?;
+
         let stream = self.run.connect(DISKS).await.map_err(|error| {
             Error::unavailable(format!("cannot connect to QEMU's disk export: {error}"))
         })?;
@@ -170,6 +194,7 @@ impl Guest {
         if !self.run.has(DISKS) {
             return Ok(());
         }
+
         match self.call("nbd-server-stop", Value::Null).await {
             // An earlier daemon may have died just after stopping the server.
             Err(error) if !is_nbd_server_gone(&error) => Err(error),
@@ -183,9 +208,10 @@ impl Guest {
     }
 }
 
-fn job(info: &Value) -> Option<Job> {
+fn parse_job(info: &Value) -> Option<Job> {
     let id = info["id"].as_str().filter(|id| id.starts_with(MIRROR))?.to_owned();
-    let (status, number) = (info["status"].as_str(), |name: &str| info[name].as_u64().unwrap_or(0));
+    let status = info["status"].as_str();
+    let number = |name: &str| info[name].as_u64().unwrap_or(0);
     Some(Job {
         id,
         ready: status == Some("ready"),
@@ -199,6 +225,6 @@ fn job(info: &Value) -> Option<Job> {
 #[cfg(test)]
 impl Job {
     pub(super) fn of(info: &Value) -> Self {
-        job(info).unwrap()
+        parse_job(info).unwrap()
     }
 }

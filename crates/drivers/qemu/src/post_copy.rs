@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::guest::Guest;
-use super::migration::POLL_INTERVAL;
+use super::migration::{MigrateMode, POLL_INTERVAL};
 use super::run_dir::Marker;
 use super::{QemuHypervisor, oob_monitor};
 use novacron_driver::{Handle, Observed, Phase, PostCopy, Streams};
@@ -27,11 +27,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// system call or the device.
 pub(super) fn is_allowed() -> bool {
     // SAFETY: the call takes only flags.
-    let made = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC) };
-    let made = RawFd::try_from(made).ok().filter(|fd| *fd >= 0);
+    let userfaultfd = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC) };
+    let userfaultfd = RawFd::try_from(userfaultfd).ok().filter(|fd| *fd >= 0);
     // SAFETY: the descriptor is new and has no other owner.
-    let made = made.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
-    made.is_some()
+    let userfaultfd = userfaultfd.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
+    userfaultfd.is_some()
         || std::fs::File::options().read(true).write(true).open("/dev/userfaultfd").is_ok()
 }
 
@@ -41,6 +41,7 @@ impl PostCopy for QemuHypervisor {
         let run = &self.guest(handle)?.run;
         run.remove_socket(run.memory())?;
         oob_monitor::exec_oob(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
+
         let listens = async {
             while !run.has(run.memory()) {
                 sleep(POLL_INTERVAL).await;
@@ -57,32 +58,45 @@ impl Guest {
     /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
     /// target is running.
     pub(super) async fn start_post_copy(&self) -> Result<()> {
-        let ran = self.run_state().await? == "running";
+        let was_running = self.run_state().await? == "running";
         self.call("stop", Value::Null).await?;
+
         // Sync the disks first, while a disk failure can still abort the migration safely.
-        let in_sync = self.await_mirrors(|job| job.done >= job.total).await;
+        let sync_result = self.await_mirrors(|job| job.done >= job.total).await;
+
         let info = self.call("query-migrate", Value::Null).await?;
         if self.run_state().await? != "paused" {
             // QEMU has already reached the final pre-copy pass.
+            tracing::debug!(uid = %self.handle.uid, "the migration ends without post-copy");
             return Ok(());
         }
-        let marked = match info["status"].as_str() {
-            Some("setup" | "active") => {
-                in_sync.and_then(|()| self.run.mark(Marker::PostCopySource)).map(|()| true)
-            }
-            _ => Ok(false),
+
+        // The marker comes before the switch, so that no daemon resumes the guest here once it may
+        // run on the target.
+        let is_transferring = matches!(info["status"].as_str(), Some("setup" | "active"));
+        let result = if is_transferring {
+            sync_result.and_then(|()| self.run.mark(Marker::PostCopySource))
+        } else {
+            Ok(())
         };
-        if marked == Ok(true) {
+
+        if is_transferring && result.is_ok() {
             self.call("migrate-start-postcopy", Value::Null).await?;
-        } else if ran {
+        } else if was_running {
+            tracing::debug!(
+                uid = %self.handle.uid,
+                "resuming the guest, because post-copy cannot start"
+            );
             self.call("cont", Value::Null).await?;
         }
-        marked.map(drop)
+        result
     }
 
     pub(super) async fn resume_post_copy(&self) -> Result<Streams> {
-        let (streams, start_time) = (self.migrate(true).await?, Instant::now());
+        let streams = self.migrate(MigrateMode::ResumePostCopy).await?;
+
         // Before 9.1, QEMU reports the streams as broken until it has opened the first one.
+        let start_time = Instant::now();
         while start_time.elapsed() < RESPONSE_TIMEOUT
             && self.call("query-migrate", Value::Null).await?["status"] == "postcopy-paused"
         {
@@ -91,6 +105,7 @@ impl Guest {
         Ok(streams)
     }
 
+    /// Observes the target of a post-copy, which counts as incoming while it does not respond.
     pub(super) async fn observe_partial(self: &Arc<Self>) -> Result<Observed> {
         let query = async {
             // The run state is `running` even when the source is lost.
@@ -101,11 +116,11 @@ impl Guest {
             }
             Ok(observed)
         };
+
         timeout(RESPONSE_TIMEOUT, query).await.unwrap_or_else(|_| {
-            let (phase, started) = (Phase::Incoming, self.run.started());
             Ok(Observed {
-                phase,
-                started,
+                phase: Phase::Incoming,
+                started: self.run.started(),
                 reason: None,
                 agent: None,
                 transfer: None,

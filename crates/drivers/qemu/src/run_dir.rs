@@ -63,6 +63,14 @@ impl Marker {
     }
 }
 
+/// A guest's latest outgoing migration.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct OutgoingMigration {
+    pub id: Uuid,
+    /// The memory transfer has not started, so QEMU's status is from an earlier attempt.
+    pub is_pending: bool,
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct RunDir {
     path: PathBuf,
@@ -170,17 +178,23 @@ impl RunDir {
     /// Creates QEMU's working directory, owned by `user` or, if `None`, by the daemon's user.
     pub fn create_work_dir(&self, user: Option<u32>) -> Result<PathBuf> {
         let work_dir = self.path.join(WORK_DIR);
-        let made = fs::DirBuilder::new().mode(0o700).create(&work_dir);
-        let given = made.and_then(|()| lchown(&work_dir, user, user));
-        given.map(|()| work_dir).map_err(|error| self.failed("create a directory in", &error))
+        let failed = |error: io::Error| self.failed("create a directory in", &error);
+        fs::DirBuilder::new().mode(0o700).create(&work_dir).map_err(failed)?;
+        lchown(&work_dir, user, user).map_err(failed)?;
+        Ok(work_dir)
+    }
+
+    /// QEMU's working directory. Guests started by an earlier version have no `home/`.
+    fn work_dir(&self) -> PathBuf {
+        if self.has(WORK_DIR) { self.path.join(WORK_DIR) } else { self.path.clone() }
     }
 
     /// Makes a socket available in QEMU's working directory under its own name, in place of any
     /// earlier one. QEMU can then reconnect to it without access to its directory.
     pub fn link_socket(&self, socket: &Path) -> Result<()> {
-        let work_dir =
-            if self.has(WORK_DIR) { self.path.join(WORK_DIR) } else { self.path.clone() };
+        let work_dir = self.work_dir();
         let staged = self.path.join(Uuid::now_v7().to_string());
+
         let link = || {
             fs::hard_link(socket, &staged)?;
             let renamed =
@@ -193,11 +207,11 @@ impl RunDir {
 
     /// Copies a private file into the guest's working directory, readable by the guest's user.
     pub fn copy_for_guest(&self, file: &Path) -> Result<PathBuf> {
-        let work_dir =
-            if self.has(WORK_DIR) { self.path.join(WORK_DIR) } else { self.path.clone() };
         let name = Uuid::now_v7().to_string();
+        let copy = self.work_dir().join(&name);
+
         // The guest's user can change its directory, so the copy is prepared outside of it.
-        let (staged, copy) = (self.path.join(&name), work_dir.join(&name));
+        let staged = self.path.join(&name);
         let copied = fs::copy(file, &staged)
             .and_then(|_| lchown(&staged, self.user(), self.user()))
             .and_then(|()| fs::rename(&staged, &copy));
@@ -219,16 +233,19 @@ impl RunDir {
     /// The migration socket as a QEMU URI.
     pub fn memory_uri(&self) -> String {
         let path = self.path.join(MEMORY);
-        let whole = !self.has(WORK_DIR) && path.as_os_str().len() <= SOCKET_PATH_MAX;
-        format!("unix:{}", if whole { &path } else { Path::new(MEMORY) }.display())
+        let is_absolute = !self.has(WORK_DIR) && path.as_os_str().len() <= SOCKET_PATH_MAX;
+        let socket = if is_absolute { path.as_path() } else { Path::new(MEMORY) };
+        format!("unix:{}", socket.display())
     }
 
     /// Listens on the migration socket. Its owner is changed before it moves to `home/`, where the
     /// guest's user could replace it.
     pub fn listen_for_memory(&self) -> Result<UnixListener> {
-        let (listener, made) = (self.listen(MEMORY)?, self.path.join(MEMORY));
-        lchown(&made, self.user(), self.user())
-            .and_then(|()| fs::rename(&made, self.path.join(self.memory())))
+        let listener = self.listen(MEMORY)?;
+
+        let staged = self.path.join(MEMORY);
+        lchown(&staged, self.user(), self.user())
+            .and_then(|()| fs::rename(&staged, self.path.join(self.memory())))
             .map_err(|error| self.failed("set up the migration socket in", &error))?;
         Ok(listener)
     }
@@ -253,38 +270,40 @@ impl RunDir {
     }
 
     /// Records the migration id before a migration starts, so that no daemon confuses two attempts.
-    /// `pending` means that the memory transfer has not started, so QEMU's status is from an
-    /// earlier attempt.
-    pub fn mark_sending(&self, id: Uuid, pending: bool) -> Result<()> {
-        let mark = format!("{id}{}", if pending { PENDING_SUFFIX } else { "" });
+    pub fn mark_sending(&self, migration: OutgoingMigration) -> Result<()> {
+        let suffix = if migration.is_pending { PENDING_SUFFIX } else { "" };
+        let mark = format!("{}{suffix}", migration.id);
         let written = fs::write(self.sending_file(), mark);
         written.map_err(|error| self.failed("write to", &error))
     }
 
-    /// The id of the latest outgoing migration, and whether its memory transfer has yet to start.
-    pub fn sending(&self) -> Option<(Uuid, bool)> {
+    /// Reads what [`Self::mark_sending`] has recorded.
+    pub fn sending(&self) -> Option<OutgoingMigration> {
         let mark = fs::read_to_string(self.sending_file()).ok()?;
-        let id = mark.strip_suffix(PENDING_SUFFIX);
-        Some((id.unwrap_or(&mark).parse().ok()?, id.is_some()))
+        let pending_id = mark.strip_suffix(PENDING_SUFFIX);
+        let id = pending_id.unwrap_or(&mark).parse().ok()?;
+        Some(OutgoingMigration { id, is_pending: pending_id.is_some() })
     }
 
     /// Removes all markers and temporary files of a guest.
     pub fn unmark(&self) -> Result<()> {
         self.remove_tree(&self.path.join(WORK_DIR))?;
+
         let names = Marker::ALL
             .map(Marker::name)
             .into_iter()
             .chain([DISKS, MEMORY, super::user::OWN_DEVICE])
             .chain(super::oob_monitor::FILES);
-        let mut files = names.map(|name| self.path.join(name)).chain([self.sending_file()]);
-        files
-            .try_for_each(|file| remove_if_exists(&file))
-            .map_err(|error| self.failed("clear", &error))
+        for file in names.map(|name| self.path.join(name)).chain([self.sending_file()]) {
+            remove_if_exists(&file).map_err(|error| self.failed("clear", &error))?;
+        }
+        Ok(())
     }
 
     /// Removes the files that describe a live process; logs are kept.
     pub fn clear(&self) -> Result<()> {
         self.unmark()?;
+
         let clear = || {
             for name in SOCKETS {
                 remove_if_exists(&self.path.join(name))?;
