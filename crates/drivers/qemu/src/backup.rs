@@ -67,8 +67,11 @@ impl Backups for QemuHypervisor {
         if disk.format == DiskFormat::Raw {
             return Ok(Vec::new());
         }
+
         let stored = self.image_tool().bitmaps(disk.source.require_path()?).await?.into_iter();
-        Ok(stored.map(|it| DirtyBitmap { name: it.name, consistent: it.consistent }).collect())
+        let bitmaps =
+            stored.map(|bitmap| DirtyBitmap { name: bitmap.name, consistent: bitmap.consistent });
+        Ok(bitmaps.collect())
     }
 
     async fn remove_bitmap(
@@ -83,23 +86,30 @@ impl Backups for QemuHypervisor {
         self.image_tool().remove_bitmap(disk.source.require_path()?, disk.key.as_ref(), name).await
     }
 
+    /// Starts the new dirty bitmap of each disk, and sets up copy-before-write for the disks that
+    /// the guest has open.
     async fn prepare(&self, capture: &Capture) -> Result<()> {
+        // A disk that no guest has open does not change, so it needs only its bitmap.
         let mut open_disks = Vec::new();
         for disk in &capture.disks {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((_, node)) => open_disks.push((node, disk)),
                 None if can_store_bitmap(&disk.layers) => {
-                    let (path, key) =
-                        (disk.layers.source.require_path()?, disk.layers.key.as_ref());
+                    let path = disk.layers.source.require_path()?;
+                    let key = disk.layers.key.as_ref();
                     self.image_tool().add_bitmap(path, key, &capture.new_bitmap).await?;
                 }
-                None => {}
+                None => {
+                    tracing::debug!(disk = %disk.layers.source, "cannot store a dirty bitmap");
+                }
             }
         }
 
-        let Some(handle) = capture.handle.as_ref().filter(|_| !open_disks.is_empty()) else {
+        let Some(handle) = &capture.handle else { return Ok(()) };
+        if open_disks.is_empty() {
             return Ok(());
-        };
+        }
+
         let guest = self.guest(handle)?;
         guest.check_io_threads().await?;
         self.add_scratch_images(&guest, &open_disks, capture.scratch_limit).await?;
@@ -117,7 +127,7 @@ impl Backups for QemuHypervisor {
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
         let mut exports = Vec::new();
         for disk in &capture.disks {
-            exports.push(match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
+            let export = match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((guest, node)) => {
                     // A disk that is being filled stops an NBD server that has no export yet.
                     let lock = self.shared.guest_lock(capture.vm);
@@ -127,7 +137,8 @@ impl Backups for QemuHypervisor {
                 None => {
                     offline::export(self.qemu_img_binary(), &self.run_dir(capture.vm), disk).await?
                 }
-            });
+            };
+            exports.push(export);
         }
         Ok(exports)
     }
@@ -167,6 +178,7 @@ impl Backups for QemuHypervisor {
         if let Some(server) = self.connect_server(volume, vm).await? {
             return Ok(server);
         }
+
         self.spawn_server(volume, config).await?;
         self.connect_server(volume, vm).await?.ok_or_else(server::exited)
     }
@@ -191,6 +203,7 @@ impl Backups for QemuHypervisor {
             let _guard = lock.lock().await;
             guest.export_for_fill(&node).await?
         };
+
         fill::copy_backing(export, &disk.source, bandwidth).await?;
         guest.finish_fill(&node).await?;
         Ok(Fill::Complete)

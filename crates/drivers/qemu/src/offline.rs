@@ -40,6 +40,7 @@ impl OfflineDisks for QemuHypervisor {
         let option = if writable { "--discard=unmap" } else { "--read-only" };
         let qemu_img = &self.shared.config.qemu_img;
         let (server, stream) = start_server(qemu_img, &run, SOCKET, disk, &[option.into()]).await?;
+
         let client = NbdClient::connect(stream, "", None).await;
         let client = client.map_err(|error| Error::unavailable(error.to_string()))?;
         Ok(Box::new(ServedDisk { client, server, path: disk.source.path().map(Into::into) }))
@@ -94,6 +95,7 @@ impl OpenDisk for ServedDisk {
         let Self { client, mut server, .. } = *self;
         drop(client);
         if tokio::time::timeout(EXIT_TIMEOUT, server.wait()).await.is_err() {
+            tracing::warn!(pid = server.id(), "killing a qemu-nbd that did not exit");
             // If this fails, it has just exited.
             let _ = server.kill().await;
         }

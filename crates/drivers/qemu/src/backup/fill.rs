@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::live::helper;
 use super::offline;
 use crate::guest::Guest;
+use crate::qmp::items;
 use crate::run_dir::RunDir;
 
 /// The part of a disk that is copied, checked and flushed at a time.
@@ -38,6 +39,7 @@ impl Guest {
         if exports.contains(&id) {
             return self.connect_export(id).await;
         }
+
         // A daemon may have died while it started the server.
         if exports.is_empty() {
             self.stop_backup_server().await?;
@@ -75,6 +77,11 @@ impl Guest {
                     // until it is dismissed, QEMU 10.0 would crash in `query-named-block-nodes`.
                     let job = json!({"job-id": id, "device": node, "on-error": "stop"});
                     self.call("block-stream", job).await?;
+                    tracing::debug!(
+                        uid = %self.handle.uid,
+                        job = %id,
+                        "started the stream job that drops the backing image"
+                    );
                 }
                 None => return Ok(()),
             }
@@ -89,7 +96,7 @@ impl Guest {
 
     async fn fill_job(&self, id: &str) -> Result<Option<Value>> {
         let jobs = self.call("query-block-jobs", Value::Null).await?;
-        Ok(jobs.as_array().into_iter().flatten().find(|job| job["device"] == id).cloned())
+        Ok(items(&jobs).find(|job| job["device"] == id).cloned())
     }
 }
 
@@ -133,6 +140,7 @@ fn copy_error(reason: &dyn std::fmt::Display) -> Error {
         .hint("check that the repository is reachable, and run `novacron backup verify`")
 }
 
+/// Makes QEMU copy the data that only the backing image has, and checks and flushes each window.
 async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_backup::Result<()> {
     let client = NbdClient::connect(export.stream, &export.name, None).await?;
     for start in (0..client.size()).step_by(WINDOW_BYTES) {
@@ -142,18 +150,22 @@ async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_bac
             continue;
         }
 
+        // Several ranges may lie in one aligned request, which is sent only once. The throttle
+        // counts only the missing bytes.
         let mut requested_until = 0;
         for range in missing {
             let mut offset = range.start;
             while offset < range.end {
-                let aligned = offset - offset % REQUEST_BYTES;
-                let end = window.end.min(aligned + REQUEST_BYTES);
-                throttle.admit(end.min(range.end) - offset).await;
-                if end > requested_until {
-                    client.cache(aligned..end).await?;
-                    requested_until = end;
+                let request_start = offset - offset % REQUEST_BYTES;
+                let request_end = window.end.min(request_start + REQUEST_BYTES);
+                let missing_bytes = request_end.min(range.end) - offset;
+                throttle.admit(missing_bytes).await;
+
+                if request_end > requested_until {
+                    client.cache(request_start..request_end).await?;
+                    requested_until = request_end;
                 }
-                offset = end;
+                offset = request_end;
             }
         }
 

@@ -30,8 +30,12 @@ pub(super) async fn export(
     run: &RunDir,
     disk: &CaptureDisk,
 ) -> Result<DiskExport> {
-    let bitmap = disk.base_bitmap.iter().map(|name| format!("--bitmap={name}"));
-    let options: Vec<_> = bitmap.chain(["--read-only".to_owned()]).collect();
+    let mut options = Vec::new();
+    if let Some(bitmap) = &disk.base_bitmap {
+        options.push(format!("--bitmap={bitmap}"));
+    }
+    options.push("--read-only".to_owned());
+
     let (mut child, stream) = start_server(qemu_img, run, SOCKET, &disk.layers, &options).await?;
     Ok(DiskExport {
         view: NbdExport { stream: Box::new(stream), name: String::new() },
@@ -52,18 +56,23 @@ pub(crate) async fn start_server(
 ) -> Result<(Child, UnixStream)> {
     run.create()?;
     run.remove_socket(socket)?;
+
     let mut command = Command::new(qemu_img.with_file_name("qemu-nbd"));
     // The directory's own path may be too long for a socket.
     command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{socket}"));
     keys::pass(&mut command, &disk.key)?;
     command.args(options).arg("--image-opts").arg(layers::checked_options(disk)?);
     let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
+
+    // The socket accepts a connection only once the tool has started.
     let deadline = Instant::now() + START_TIMEOUT;
     let stream = loop {
         if let Ok(stream) = run.connect(socket).await {
             break stream;
         }
-        if Instant::now() > deadline || !matches!(child.try_wait(), Ok(None)) {
+
+        let has_exited = !matches!(child.try_wait(), Ok(None));
+        if has_exited || Instant::now() > deadline {
             // It has usually exited already.
             let _ = child.start_kill();
             wait(child, &disk.source).await?;
@@ -71,16 +80,21 @@ pub(crate) async fn start_server(
         }
         sleep(POLL_INTERVAL).await;
     };
+
+    // The only client is connected, so the socket's name is no longer needed.
     run.remove_socket(socket)?;
     Ok((child, stream))
 }
 
+/// Starts `qemu-img convert`, which copies into the disk what the caller serves over NBD on the
+/// returned stream.
 pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
     let no_pair = |error| Error::internal(format!("no socket pair for a restore: {error}"));
     let (local, remote) = UnixStream::pair().map_err(no_pair)?;
     // Best effort: with the default size, the two processes wake each other more often.
     let _ = rustix::net::sockopt::set_socket_send_buffer_size(&local, SOCKET_BUFFER_BYTES);
     let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
+
     let mut command = Command::new(qemu_img);
     // The default cache mode of `convert` never flushes, and the result of its final flush is lost.
     // Only a path can be flushed again, so Ceph must acknowledge each write instead.
@@ -89,10 +103,14 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     // The most requests that it allows at once, which hides the latency of the repository.
     command.args(["-m", "16"]);
     let reads_as_zeros = is_empty && disk.backing.is_none();
-    command.args(reads_as_zeros.then_some("--target-is-zero"));
+    if reads_as_zeros {
+        command.arg("--target-is-zero");
+    }
     keys::pass(&mut command, &disk.key)?;
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
-    let (child, source) = (spawn(command.stdin(remote), "qemu-img")?, disk.source.clone());
+
+    let child = spawn(command.stdin(remote), "qemu-img")?;
+    let source = disk.source.clone();
     let done = async move { finish_writing(child, &source).await };
     Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
 }
@@ -106,21 +124,28 @@ async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
 fn spawn(command: &mut Command, program: &str) -> Result<Child> {
     command.envs(TOOL_ENVIRONMENT).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     die_with_parent(command);
-    command.spawn().map_err(|error| {
+
+    let child = command.spawn().map_err(|error| {
         Error::unavailable(format!("{program} cannot be run: {error}")).hint("install qemu-utils")
-    })
+    })?;
+    tracing::debug!(program, pid = child.id(), "started a disk tool");
+    Ok(child)
 }
 
 pub(super) async fn wait(child: Child, disk: &DiskSource) -> Result<()> {
     let output = child.wait_with_output().await;
     let output = output.map_err(|error| Error::internal(format!("a disk tool failed: {error}")))?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
+
     if output.status.success() {
-        Ok(())
-    } else if let Some(path) = disk.path().filter(|_| io_error::is_no_space(&stderr)) {
-        Err(io_error::full(path))
-    } else {
-        let reason = stderr.lines().next().map_or_else(|| output.status.to_string(), str::to_owned);
-        Err(Error::unavailable(reason))
+        return Ok(());
     }
+
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if let Some(path) = disk.path()
+        && io_error::is_no_space(&stderr)
+    {
+        return Err(io_error::full(path));
+    }
+    let reason = stderr.lines().next().map_or_else(|| output.status.to_string(), str::to_owned);
+    Err(Error::unavailable(reason))
 }

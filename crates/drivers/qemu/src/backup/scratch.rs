@@ -18,12 +18,13 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_storage::{keys, qcow2};
 use serde_json::{Value, json};
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::live::helper;
 use crate::QemuHypervisor;
 use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
+use crate::qmp::items;
 use crate::run_dir::io_failed;
 
 const WINDOW_MIN_MIB: u64 = 4;
@@ -108,43 +109,65 @@ impl QemuHypervisor {
         let mut windows: Vec<_> =
             disks.iter().map(|(node, disk)| Window::new(node, disk.size, limit)).collect();
         let released = self.shared.stop.child_token();
-        let claim = {
-            // The lock orders the claims of backups that start together.
-            let guests = self.shared.guests.lock();
-            let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
-            let claimed = others.filter_map(|other| Some(other.scratch_claim.lock().as_ref()?.mib));
-            let mib = fit_windows(&mut windows, free_mib.saturating_sub(claimed.sum()))?;
-            *guest.scratch_claim.lock() =
-                Some(ScratchClaim { mib, _growth: released.clone().drop_guard() });
-            mib
-        };
+        let claim_mib = self.claim_scratch_space(guest, &mut windows, free_mib, &released)?;
+        tracing::debug!(uid = %guest.handle.uid, claim_mib, free_mib, "claimed scratch space");
 
         let path = path::absolute(directory.join(format!("{}.scratch", guest.handle.uid)))
             .map_err(failed)?;
         for (window, (_, disk)) in windows.iter_mut().zip(disks) {
-            window.max_mib = window.max_mib.min(claim);
+            window.max_mib = window.max_mib.min(claim_mib);
             // The scratch image of an encrypted disk has a key that only QEMU keeps.
-            let key = disk.layers.key.as_ref().map(|_| keys::generate()).transpose()?;
+            let key = if disk.layers.key.is_some() { Some(keys::generate()?) } else { None };
             guest.add_scratch_image(&path, window, key.as_ref()).await?;
         }
 
-        let guest = Arc::clone(guest);
-        tokio::spawn(async move {
-            while total_mib(&windows) < claim
-                && !released.is_cancelled()
-                && !guest.exited.is_cancelled()
-            {
-                if let Err(error) = guest.grow_windows(&mut windows, claim).await {
-                    tracing::debug!(uid = %guest.handle.uid, %error, "cannot grow the scratch space");
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        });
+        tokio::spawn(Arc::clone(guest).keep_growing_windows(windows, claim_mib, released));
         Ok(())
+    }
+
+    /// Claims a part of the free space that other backups have not claimed, and shrinks the windows
+    /// to fit in it. Returns its size in MiB. `released` is cancelled when the claim is dropped.
+    fn claim_scratch_space(
+        &self,
+        guest: &Guest,
+        windows: &mut [Window],
+        free_mib: u64,
+        released: &CancellationToken,
+    ) -> Result<u64> {
+        // The lock orders the claims of backups that start together.
+        let guests = self.shared.guests.lock();
+        let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
+        let claimed_mib: u64 =
+            others.filter_map(|other| Some(other.scratch_claim.lock().as_ref()?.mib)).sum();
+
+        let mib = fit_windows(windows, free_mib.saturating_sub(claimed_mib))?;
+        let claim = ScratchClaim { mib, _growth: released.clone().drop_guard() };
+        *guest.scratch_claim.lock() = Some(claim);
+        Ok(mib)
     }
 }
 
 impl Guest {
+    /// Grows the windows until they use the whole claim, the claim is released or the guest exits.
+    async fn keep_growing_windows(
+        self: Arc<Self>,
+        mut windows: Vec<Window>,
+        claim_mib: u64,
+        released: CancellationToken,
+    ) {
+        while total_mib(&windows) < claim_mib
+            && !released.is_cancelled()
+            && !self.exited.is_cancelled()
+        {
+            if let Err(error) = self.grow_windows(&mut windows, claim_mib).await {
+                tracing::debug!(uid = %self.handle.uid, %error, "cannot grow the scratch space");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Creates an empty qcow2 image of a disk's size at `path`, and opens it as the disk's `file`,
+    /// `window` and `scratch` nodes.
     async fn add_scratch_image(
         &self,
         path: &Path,
@@ -170,11 +193,13 @@ impl Guest {
         // The file is a separate node, so that QEMU does not open it again when the window grows.
         self.remove_fdset(path).await?;
         let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
-        let added = self
-            .add_block(json!({"driver": "raw", "node-name": helper("file", node), "file": file}))
-            .await;
+        let file_node = json!({"driver": "raw", "node-name": helper("file", node), "file": file});
+        let added = self.add_block(file_node).await;
+
+        // Unlinked, the file frees its space when QEMU closes it, and its path for the next disk.
         fs::remove_file(path).map_err(|error| io_failed("remove", path, &error))?;
         added?;
+
         self.call("blockdev-add", window.options()).await?;
 
         // The image ignores trims, for which it would allocate the tables of the whole disk.
@@ -195,16 +220,22 @@ impl Guest {
         let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
         for window in windows {
             let name = helper("window", &window.disk);
-            let node =
-                nodes.as_array().into_iter().flatten().find(|node| node["node-name"] == name);
+            let node = items(&nodes).find(|node| node["node-name"] == name);
             let used = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
 
-            let more = window.mib.min(window.max_mib - window.mib).min(spare);
-            if more > 0 && used >= Some(window.mib * Bytes::MIB / 2) {
+            let is_half_full = used >= Some(window.mib * Bytes::MIB / 2);
+            let extra_mib = window.mib.min(window.max_mib - window.mib).min(spare);
+            if is_half_full && extra_mib > 0 {
                 // Counted first, because a command that times out may still complete.
-                window.mib += more;
-                spare -= more;
+                window.mib += extra_mib;
+                spare -= extra_mib;
                 self.call("blockdev-reopen", json!({"options": [window.options()]})).await?;
+                tracing::debug!(
+                    uid = %self.handle.uid,
+                    block_node = %window.disk,
+                    mib = window.mib,
+                    "grew a scratch window"
+                );
             }
         }
         Ok(())

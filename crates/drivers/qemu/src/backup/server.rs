@@ -20,6 +20,7 @@ use tokio::process::{Child, Command};
 use uuid::Uuid;
 
 use crate::QemuHypervisor;
+use crate::cgroup::Cgroups;
 use crate::run_dir::io_failed;
 
 /// The line that a server prints once it has opened its disk. Any other line is an error message.
@@ -38,6 +39,8 @@ impl QemuHypervisor {
         self.shared.config.data_dir.join("nbd")
     }
 
+    /// Connects to a volume's server, and makes it reachable for the guest of `vm`. Returns `None`
+    /// if no server is running.
     pub(super) async fn connect_server(
         &self,
         volume: Uuid,
@@ -57,9 +60,14 @@ impl QemuHypervisor {
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(io_failed("connect to", &socket, &error)),
         };
-        if let Some(guest) = vm.map(|vm| self.shared.find(vm)).transpose()?.flatten() {
+
+        // The guest's link may still lead to the socket of an earlier server.
+        if let Some(vm) = vm
+            && let Some(guest) = self.shared.find(vm)?
+        {
             guest.run.link_socket(&socket)?;
         }
+
         let exited = async move {
             // The server sends its greeting, and then waits.
             drop(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await);
@@ -67,34 +75,29 @@ impl QemuHypervisor {
         Ok(Some(BackupServer { source: DiskSource::Nbd(socket), exited: exited.boxed() }))
     }
 
-    /// Returns once the server has opened its disk.
+    /// Starts a volume's server, and returns once it has opened its disk.
     pub(super) async fn spawn_server(&self, volume: Uuid, config: &[u8]) -> Result<()> {
         let dir = self.server_dir();
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.map_err(|error| io_failed("create", &dir, &error))?;
         self.remove_server_files(volume)?;
+
         // The running executable, even if an upgrade has replaced the file on disk.
         let mut command = Command::new("/proc/self/exe");
         command.arg("nbd-server").arg(socket_name(volume)).current_dir(&dir);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let failed = |error: io::Error| io_failed("start an NBD server in", &dir, &error);
         let mut child = command.spawn().map_err(failed)?;
-        match configure(&mut child, config).await.map_err(failed)?.trim() {
+
+        let first_line = configure(&mut child, config).await.map_err(failed)?;
+        match first_line.trim() {
             READY => {}
             "" => return Err(exited()),
             reason => return Err(Error::unavailable(reason.to_owned())),
         }
-        let (cgroups, pid) = (self.shared.cgroups.clone(), child.id());
-        tokio::spawn(async move {
-            if let Some(pid) = pid {
-                // The child has not been reaped, so its pid cannot have been reused.
-                let cgroups = cgroups.clone();
-                let add = move || cgroups.add_process(volume, pid, || true);
-                drop(tokio::task::spawn_blocking(add).await);
-            }
-            drop(child.wait().await);
-            cgroups.remove(volume);
-        });
+
+        tracing::info!(%volume, pid = child.id(), "started a backup's NBD server");
+        tokio::spawn(supervise(child, volume, self.shared.cgroups.clone()));
         Ok(())
     }
 
@@ -108,16 +111,34 @@ impl QemuHypervisor {
     }
 }
 
+/// Moves a server into its own cgroup, so that it outlives the daemon, and reaps it.
+async fn supervise(mut server: Child, volume: Uuid, cgroups: Cgroups) {
+    let pid = server.id();
+    if let Some(pid) = pid {
+        // The child has not been reaped, so its pid cannot have been reused.
+        let cgroups = cgroups.clone();
+        let add = move || cgroups.add_process(volume, pid, || true);
+        drop(tokio::task::spawn_blocking(add).await);
+    }
+
+    if let Ok(status) = server.wait().await {
+        tracing::info!(%volume, pid, %status, "a backup's NBD server exited");
+    }
+    cgroups.remove(volume);
+}
+
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
 }
 
 /// Sends the configuration to a new server, and returns its first line.
 async fn configure(child: &mut Child, config: &[u8]) -> io::Result<String> {
-    let (mut stdin, stdout) =
-        child.stdin.take().zip(child.stdout.take()).ok_or(ErrorKind::Other)?;
+    let mut stdin = child.stdin.take().ok_or(ErrorKind::Other)?;
+    let stdout = child.stdout.take().ok_or(ErrorKind::Other)?;
+
     stdin.write_all(config).await?;
     drop(stdin);
+
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).await?;
     Ok(line)

@@ -32,6 +32,7 @@ pub(crate) fn is_installed() -> bool {
     program().is_some() && NBDKIT.iter().any(|path| std::path::Path::new(path).exists())
 }
 
+/// Converts the guest on `disks`, which `virt-v2v` finds through a libvirt domain in `run`.
 pub(super) async fn run(
     run: &RunDir,
     disks: &[DiskLayers],
@@ -42,16 +43,20 @@ pub(super) async fn run(
         Error::unsupported("this node has no virt-v2v")
             .hint("install the packages virt-v2v and nbdkit")
     })?;
+
     run.create()?;
     let path = run.path().join(DOMAIN);
     let written = tokio::fs::write(&path, domain(disks, firmware)?).await;
     written.map_err(|error| io_failed("write", &path, &error))?;
+
     let mut command = Command::new(program);
     command.args(["--root", "first", "-i", "libvirtxml"]).arg(&path);
     command.env("LC_ALL", "C").env("LIBGUESTFS_BACKEND", "direct");
     if accelerator == Accelerator::Tcg {
         command.env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
     }
+
+    tracing::debug!(program, disks = disks.len(), "starting a conversion");
     let limit = Limit::Never("a conversion takes minutes to hours, and can be cancelled");
     let output = tool::run(command, Kill::OnDropOrParentExit, limit).await;
     let output =
@@ -59,11 +64,9 @@ pub(super) async fn run(
     if output.status.success() {
         return Ok(());
     }
-    let reason = failure(&output.stderr);
-    Err(Error::conflict(format!(
-        "virt-v2v failed: {}",
-        reason.unwrap_or_else(|| output.status.to_string())
-    )))
+
+    let reason = failure(&output.stderr).unwrap_or_else(|| output.status.to_string());
+    Err(Error::conflict(format!("virt-v2v failed: {reason}")))
 }
 
 /// The paragraph that reports the error. A guest's files may supply parts of it.
@@ -81,11 +84,14 @@ fn domain(disks: &[DiskLayers], firmware: Firmware) -> Result<String> {
             return Err(Error::unsupported("virt-v2v cannot convert an encrypted volume")
                 .hint("turn off `encrypt_volumes` of the pool and the project for the import"));
         }
+
         let (kind, attribute, path) = match &disk.source {
             DiskSource::File(path) => ("file", "file", path),
             DiskSource::Block(path) => ("block", "dev", path),
             _ => return Err(Error::unsupported("virt-v2v converts only files and block devices")),
         };
+
+        // The disks are named `sdaa`, `sdab` and so on.
         let letters = [number / 26, number % 26].map(|digit| char::from(b'a' + digit));
         let _ = write!(
             devices,
@@ -96,6 +102,7 @@ fn domain(disks: &[DiskLayers], firmware: Firmware) -> Result<String> {
             String::from_iter(letters),
         );
     }
+
     let firmware = if firmware == Firmware::Bios { "bios" } else { "efi" };
     Ok(format!(
         "<domain type='vmware'><name>guest</name><memory>1048576</memory>\
