@@ -23,6 +23,7 @@ impl Guest {
         let Some(key) = key else { return self.add_block(block).await };
         let node = block["node-name"].as_str().unwrap_or_default().to_owned();
         self.set_key(&node, key).await?;
+
         let added = self.add_block(block).await;
         if added.is_err() {
             self.forget_key(&node).await?;

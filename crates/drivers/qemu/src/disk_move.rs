@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use crate::disk_io::DiskIo;
 use crate::guest::Guest;
+use crate::qmp::items;
 use crate::{QemuHypervisor, command};
 
 /// No name of a disk ends like this: serial numbers have no underscore.
@@ -37,7 +38,10 @@ pub(crate) fn initial_name(node: &str) -> &str {
 }
 
 fn next_name(node: &str) -> String {
-    node.strip_suffix(MOVED).map_or_else(|| format!("{node}{MOVED}"), str::to_owned)
+    match node.strip_suffix(MOVED) {
+        Some(initial) => initial.to_owned(),
+        None => format!("{node}{MOVED}"),
+    }
 }
 
 fn job_id(id: Uuid) -> String {
@@ -65,11 +69,14 @@ impl DiskMoves for QemuHypervisor {
 
     async fn mirror_status(&self, handle: &Handle, id: Uuid) -> Result<Option<MirrorStatus>> {
         let Some(job) = self.guest(handle)?.move_job(id).await? else { return Ok(None) };
+        if let Some(error) = job_error(&job) {
+            return Ok(Some(MirrorStatus::Failed(error)));
+        }
+
         let bytes = |name: &str| Bytes(job[name].as_u64().unwrap_or(0));
-        Ok(Some(match (job_error(&job), job["status"].as_str()) {
-            (Some(error), _) => MirrorStatus::Failed(error),
-            (_, Some("ready" | "waiting" | "pending")) => MirrorStatus::Ready,
-            (_, Some("concluded")) => MirrorStatus::Failed(job_ended_error()),
+        Ok(Some(match job["status"].as_str() {
+            Some("ready" | "waiting" | "pending") => MirrorStatus::Ready,
+            Some("concluded") => MirrorStatus::Failed(job_ended_error()),
             _ => MirrorStatus::Copying {
                 done: bytes("current-progress"),
                 total: bytes("total-progress"),
@@ -88,17 +95,25 @@ impl DiskMoves for QemuHypervisor {
 
     async fn hold(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
         let guest = self.guest(handle)?;
-        let (deadline, mut is_requested) = (Instant::now() + STEP_TIMEOUT, false);
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        let mut is_requested = false;
+
         loop {
             let job = guest.move_job(plan.id).await?.ok_or_else(job_ended_error)?;
             match job["status"].as_str() {
+                // QEMU has flushed the target, and queues the disk's requests.
                 Some("pending") => return guest.copy_bitmaps(plan).await,
                 Some("concluded") => return Err(job_error(&job).unwrap_or_else(job_ended_error)),
                 Some("ready") if !is_requested => {
                     guest.call("job-complete", json!({"id": job_id(plan.id)})).await?;
+                    tracing::debug!(
+                        uid = %guest.handle.uid,
+                        job = %job_id(plan.id),
+                        "completing the mirror job"
+                    );
                     is_requested = true;
                 }
-                _ => pause_until(deadline, "write the last changes to the target").await?,
+                _ => wait_for_next_poll(deadline, "write the last changes to the target").await?,
             }
         }
     }
@@ -114,11 +129,15 @@ impl DiskMoves for QemuHypervisor {
     async fn close_unused(&self, handle: &Handle, disk: &DiskSource) -> Result<bool> {
         let guest = self.guest(handle)?;
         let Some(node) = guest.node_at(disk).await? else { return Ok(true) };
+
         let devices = guest.call("query-block", Value::Null).await?;
-        if devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node) {
+        if items(&devices).any(|device| device["inserted"]["node-name"] == node) {
             return Ok(false);
         }
-        guest.delete_block(&node).await.map(|()| true)
+
+        guest.delete_block(&node).await?;
+        tracing::debug!(uid = %guest.handle.uid, %disk, "closed the unused disk of a move");
+        Ok(true)
     }
 
     async fn copy_stopped(
@@ -126,10 +145,14 @@ impl DiskMoves for QemuHypervisor {
         plan: &DiskMove,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
-        let (DiskMove { from, to, size, bandwidth, .. }, tool) = (plan, self.image_tool());
-        let bitmaps = from.format == DiskFormat::Qcow2
-            && to.format == DiskFormat::Qcow2
-            && !tool.bitmaps(from.source.require_path()?).await?.is_empty();
+        let DiskMove { from, to, size, bandwidth, .. } = plan;
+        let tool = self.image_tool();
+
+        // Only qcow2 stores dirty bitmaps.
+        let are_both_qcow2 = from.format == DiskFormat::Qcow2 && to.format == DiskFormat::Qcow2;
+        let bitmaps =
+            are_both_qcow2 && !tool.bitmaps(from.source.require_path()?).await?.is_empty();
+
         let copy = DiskCopy { from, to, size: *size, bandwidth: *bandwidth, bitmaps };
         tool.write_disk(copy, progress).await
     }
@@ -139,7 +162,8 @@ fn job_ended_error() -> Error {
     Error::unavailable("the copy of the disk ended unexpectedly")
 }
 
-async fn pause_until(deadline: Instant, action: &str) -> Result<()> {
+/// Sleeps for one poll interval, or fails if the deadline has passed.
+async fn wait_for_next_poll(deadline: Instant, action: &str) -> Result<()> {
     if Instant::now() > deadline {
         return Err(Error::new(Code::Timeout, format!("QEMU did not {action} in time")));
     }
@@ -149,17 +173,48 @@ async fn pause_until(deadline: Instant, action: &str) -> Result<()> {
 
 impl Guest {
     async fn move_job(&self, id: Uuid) -> Result<Option<Value>> {
-        let (jobs, id) = (self.call("query-jobs", Value::Null).await?, job_id(id));
-        Ok(jobs.as_array().into_iter().flatten().find(|job| job["id"] == id).cloned())
+        let jobs = self.call("query-jobs", Value::Null).await?;
+        let id = job_id(id);
+        Ok(items(&jobs).find(|job| job["id"] == id).cloned())
     }
 
+    /// Opens the target of a move, and starts the job that mirrors the disk into it.
     async fn start_move(&self, plan: &DiskMove) -> Result<()> {
         let missing = || Error::conflict(format!("the guest has no disk {}", plan.from.source));
         let node = self.node_at(&plan.from.source).await?.ok_or_else(missing)?;
+        let target = self.open_move_target(&node, plan).await?;
+
+        // With `full`, QEMU first zeroes the whole target, which fills a thin volume.
+        let is_flattened = plan.from.backing.is_some() && plan.to.backing.is_none();
+        let sync = if is_flattened { "full" } else { "top" };
+
+        // The job must not switch to the target before the caller has committed the move.
+        let job = json!({
+            "job-id": job_id(plan.id), "device": node, "target": target, "sync": sync,
+            "speed": plan.bandwidth.map_or(0, |limit| limit.0),
+            "auto-finalize": false, "auto-dismiss": false,
+        });
+        self.call("blockdev-mirror", job).await?;
+        tracing::debug!(
+            uid = %self.handle.uid,
+            job = %job_id(plan.id),
+            sync,
+            "started the mirror job of a move"
+        );
+        Ok(())
+    }
+
+    /// Opens the disk that will replace block node `node`, and returns the name of its own node.
+    async fn open_move_target(&self, node: &str, plan: &DiskMove) -> Result<String> {
+        // A file keeps the direct I/O that its profile gave it. `shared` selects that mode.
         let nodes = self.block_nodes().await?;
-        let is_direct = |it: &Value| it["node-name"] == node && it["cache"]["direct"] == true;
+        let is_direct =
+            nodes.iter().any(|info| info["node-name"] == node && info["cache"]["direct"] == true);
+        let is_file = matches!(plan.from.source, DiskSource::File(_));
+        let shared = plan.shared || (is_file && is_direct);
+
         let target = Drive {
-            serial: node.clone(),
+            serial: node.to_owned(),
             bus: DiskBus::Virtio,
             boot_index: 0,
             source: plan.to.source.clone(),
@@ -168,35 +223,31 @@ impl Guest {
             key: plan.to.key.clone(),
             read_only: false,
             limits: IoLimits::default(),
-            // A file keeps the direct I/O that its profile gave it.
-            shared: plan.shared
-                || (matches!(plan.from.source, DiskSource::File(_)) && nodes.iter().any(is_direct)),
+            shared,
         };
-        let name = next_name(&node);
+
+        let name = next_name(node);
         let block = DiskIo::for_drive(&target, None).apply(command::disk_block(&name, &target)?);
         self.add_disk_block(block, target.key.as_ref()).await?;
-        // With `full`, QEMU first zeroes the whole target, which fills a thin volume.
-        let is_flattened = plan.from.backing.is_some() && plan.to.backing.is_none();
-        let job = json!({
-            "job-id": job_id(plan.id), "device": node, "target": name,
-            "sync": if is_flattened { "full" } else { "top" },
-            "speed": plan.bandwidth.map_or(0, |limit| limit.0),
-            "auto-finalize": false, "auto-dismiss": false,
-        });
-        self.call("blockdev-mirror", job).await.map(drop)
+        Ok(name)
     }
 
     /// Gives the target the consistent dirty bitmaps of the source. The disk's I/O is held.
     async fn copy_bitmaps(&self, plan: &DiskMove) -> Result<()> {
         let from = self.node_at(&plan.from.source).await?.ok_or_else(job_ended_error)?;
-        let (to, all) = (next_name(&from), self.dirty_bitmaps().await?);
+        let to = next_name(&from);
+        let all = self.dirty_bitmaps().await?;
+
         for (_, bitmap) in all.iter().filter(|(node, bitmap)| *node == from && bitmap.consistent) {
             let name = &bitmap.name;
-            if !all.iter().any(|(node, other)| *node == to && other.name == *name) {
+            // An interrupted attempt may have added it already.
+            let is_added = all.iter().any(|(node, other)| *node == to && other.name == *name);
+            if !is_added {
                 let persistent = plan.to.format == DiskFormat::Qcow2;
                 let add = json!({"node": to, "name": name, "persistent": persistent});
                 self.call("block-dirty-bitmap-add", add).await?;
             }
+
             let merge =
                 json!({"node": to, "target": name, "bitmaps": [{"node": from, "name": name}]});
             self.call("block-dirty-bitmap-merge", merge).await?;
@@ -206,14 +257,24 @@ impl Guest {
 
     /// Ends the job with `verb`, and removes it.
     async fn end_move(&self, id: Uuid, verb: &str) -> Result<()> {
-        let (deadline, arguments) = (Instant::now() + STEP_TIMEOUT, json!({"id": job_id(id)}));
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        let arguments = json!({"id": job_id(id)});
+
         while let Some(job) = self.move_job(id).await? {
             if job["status"] == "concluded" {
+                tracing::debug!(
+                    uid = %self.handle.uid,
+                    job = %job_id(id),
+                    verb,
+                    "the mirror job of a move has ended"
+                );
                 return self.call("job-dismiss", arguments).await.map(drop);
             }
-            if self.call(verb, arguments.clone()).await.is_err() || job["status"] != "pending" {
+
+            let result = self.call(verb, arguments.clone()).await;
+            if result.is_err() || job["status"] != "pending" {
                 // The job has changed its state meanwhile, or ends asynchronously.
-                pause_until(deadline, "end the copy of the disk").await?;
+                wait_for_next_poll(deadline, "end the copy of the disk").await?;
             }
         }
         Ok(())
@@ -224,7 +285,9 @@ impl Guest {
         let all = self.dirty_bitmaps().await?;
         let nodes = all.chunk_by(|(one, _), (other, _)| one == other).map(|bitmaps| {
             let node = &bitmaps[0].0;
-            let aliases = bitmaps.iter().map(|(_, it)| json!({"name": it.name, "alias": it.name}));
+            let aliases = bitmaps
+                .iter()
+                .map(|(_, bitmap)| json!({"name": bitmap.name, "alias": bitmap.name}));
             let aliases: Vec<Value> = aliases.collect();
             json!({"node-name": node, "alias": initial_name(node), "bitmaps": aliases})
         });

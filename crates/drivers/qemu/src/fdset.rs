@@ -23,11 +23,11 @@ pub(super) fn refers_to(path: &Path, name: &Value) -> bool {
 }
 
 fn alias(path: &Path) -> String {
-    format!("/dev/fdset/{}", set(path))
+    format!("/dev/fdset/{}", fdset_id(path))
 }
 
 /// Derives the fdset id of a path. QEMU accepts 31 bits.
-fn set(path: &Path) -> u32 {
+fn fdset_id(path: &Path) -> u32 {
     let hash = Sha256::digest(path.as_os_str().as_bytes());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]) >> 1
 }
@@ -36,52 +36,64 @@ impl Guest {
     /// Adds a block node. The paths of its file and backing image are replaced by passed
     /// descriptors.
     pub(super) async fn add_block(&self, mut block: Value) -> Result<()> {
-        let mut fdset_ids = Vec::new();
         if let Some(config) = block["file"]["conf"].as_str().map(PathBuf::from) {
-            // Ceph's library opens its configuration by name.
-            let copy = self.run.copy_for_guest(&config)?;
-            block["file"]["conf"] = copy.file_name().and_then(|name| name.to_str()).into();
-            let added = self.call("blockdev-add", block).await;
-            std::fs::remove_file(&copy).map_err(|error| io_failed("remove", &copy, &error))?;
-            return added.map(drop);
+            return self.add_rbd_block(block, &config).await;
         }
+
+        let mut fdset_ids = Vec::new();
         let added = async {
             for part in ["/file", "/backing/file"] {
                 let Some(file) = block.pointer_mut(part) else { continue };
                 let Some(path) = file["filename"].as_str().map(PathBuf::from) else { continue };
+
                 let flags = if file["cache"]["direct"] == true { libc::O_DIRECT } else { 0 };
-                self.pass_file(&path, file["read-only"] != true, flags).await?;
-                fdset_ids.push(set(&path));
+                let is_writable = file["read-only"] != true;
+                self.pass_file(&path, is_writable, flags).await?;
+                fdset_ids.push(fdset_id(&path));
                 file["filename"] = alias(&path).into();
             }
             self.call("blockdev-add", block).await.map(drop)
         };
         let added = added.await;
+
         // The node has its own descriptors; these would keep the files open after it is deleted.
-        for set in fdset_ids {
-            self.call("remove-fd", json!({"fdset-id": set})).await?;
+        for id in fdset_ids {
+            self.call("remove-fd", json!({"fdset-id": id})).await?;
         }
         added
     }
 
+    /// Adds the block node of a Ceph image. Ceph's library opens its configuration by name, so the
+    /// guest's user gets a copy for the duration of the command.
+    async fn add_rbd_block(&self, mut block: Value, config: &Path) -> Result<()> {
+        let copy = self.run.copy_for_guest(config)?;
+        block["file"]["conf"] = copy.file_name().and_then(|name| name.to_str()).into();
+
+        let added = self.call("blockdev-add", block).await;
+        std::fs::remove_file(&copy).map_err(|error| io_failed("remove", &copy, &error))?;
+        added.map(drop)
+    }
+
     /// Removes an fdset left behind by a daemon that died during [`Self::add_block`].
     pub(super) async fn remove_fdset(&self, path: &Path) -> Result<()> {
-        match self.call("remove-fd", json!({"fdset-id": set(path)})).await {
+        match self.call("remove-fd", json!({"fdset-id": fdset_id(path)})).await {
             Err(error) if Refusal::NotFound.matches(&error) => Ok(()),
             done => done.map(drop),
         }
     }
 
-    async fn pass_file(&self, path: &Path, writes: bool, flags: i32) -> Result<()> {
+    async fn pass_file(&self, path: &Path, is_writable: bool, flags: i32) -> Result<()> {
         let file = tokio::fs::File::options()
             .read(true)
-            .write(writes)
+            .write(is_writable)
             .custom_flags(flags)
             .open(path)
             .await;
         let file: File = file.map_err(|error| io_failed("open", path, &error))?.into_std().await;
+
         let qmp = self.qmp().await?;
-        let added = qmp.call_with_fd("add-fd", json!({"fdset-id": set(path)}), file.as_fd()).await;
+        let added =
+            qmp.call_with_fd("add-fd", json!({"fdset-id": fdset_id(path)}), file.as_fd()).await;
         added.map(drop).map_err(|error| self.qmp_error(error))
     }
 }

@@ -16,17 +16,19 @@ use novacron_storage::io_error;
 impl OnlineResize for QemuHypervisor {
     async fn grow(&self, handle: &Handle, disk: &DiskSource, size: Bytes) -> Result<Option<Bytes>> {
         let guest = self.guest(handle)?;
-        let Some((node, now)) = guest.disk_at(disk).await? else { return Ok(None) };
-        if now >= size {
-            return Ok(Some(now));
+        let Some((node, current_size)) = guest.disk_at(disk).await? else { return Ok(None) };
+        if current_size >= size {
+            return Ok(Some(current_size));
         }
+
         guest.remove_inconsistent_bitmaps().await?;
         let resized = guest.call("block_resize", json!({"node-name": node, "size": size.0})).await;
         resized.map_err(|error| match disk.path() {
             Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
             _ => error,
         })?;
-        Ok(guest.disk_at(disk).await?.map(|(_, now)| now))
+
+        Ok(guest.disk_at(disk).await?.map(|(_, current_size)| current_size))
     }
 }
 
@@ -35,10 +37,12 @@ impl Guest {
     async fn disk_at(&self, disk: &DiskSource) -> Result<Option<(String, Bytes)>> {
         let nodes = self.block_nodes().await?;
         let Some(node) = disk_source::node_backed_by(&nodes, disk) else { return Ok(None) };
+
         let size = node["image"]["virtual-size"].as_u64().map(Bytes);
         let name = node["node-name"].as_str().map(str::to_owned);
-        name.zip(size).map(Some).ok_or_else(|| {
-            Error::internal(format!("QEMU does not report the size of {disk}: {node}"))
-        })
+        match (name, size) {
+            (Some(name), Some(size)) => Ok(Some((name, size))),
+            _ => Err(Error::internal(format!("QEMU does not report the size of {disk}: {node}"))),
+        }
     }
 }

@@ -16,10 +16,16 @@ use super::QemuHypervisor;
 use super::disk_source::node_backed_by;
 use super::failure::Refusal;
 use super::guest::Guest;
+use super::qmp::items;
 use novacron_driver::{
     Drive, Handle, MemorySnapshots, Snapshots, snapshot_missing, snapshot_of_raw,
 };
 use novacron_storage::{DiskInfo, io_error, keys, layers, qcow2};
+
+// The options of `qemu-img snapshot`.
+const CREATE: &str = "-c";
+const APPLY: &str = "-a";
+const DELETE: &str = "-d";
 
 #[async_trait]
 impl Snapshots for QemuHypervisor {
@@ -41,7 +47,7 @@ impl Snapshots for QemuHypervisor {
             match handle {
                 Some(handle) => self.guest(handle)?.delete_snapshot(drive, tag).await?,
                 None if self.has_snapshot(drive, tag).await? => {
-                    self.snapshot_command("-d", drive, tag).await?;
+                    self.snapshot_command(DELETE, drive, tag).await?;
                 }
                 None => {}
             }
@@ -56,19 +62,22 @@ impl Snapshots for QemuHypervisor {
 
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
+
         // Check first, so that nothing changes if any disk lacks the snapshot.
         for drive in drives {
             if !self.has_snapshot(drive, tag).await? {
                 return Err(snapshot_missing(drive, tag));
             }
         }
+
         // A rollback changes blocks without marking them dirty.
         for drive in drives {
             let path = drive.source.require_path()?;
             self.image_tool().remove_bitmaps(path, drive.key.as_ref(), |_| true).await?;
         }
+
         for (restored, drive) in drives.iter().enumerate() {
-            let done = self.snapshot_command("-a", drive, tag).await;
+            let done = self.snapshot_command(APPLY, drive, tag).await;
             done.map_err(|error| half_restored(error, &drives[..restored], &drives[restored..]))?;
         }
         Ok(())
@@ -77,8 +86,11 @@ impl Snapshots for QemuHypervisor {
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes> {
         let drives = drives.to_vec();
         let allocated = move || {
-            let allocated = |drive| snapshot_size(drive, tag).map(|size| size.0);
-            Ok(Bytes(drives.iter().map(allocated).sum::<Result<_>>()?))
+            let mut total = Bytes(0);
+            for drive in &drives {
+                total.0 += snapshot_size(drive, tag)?.0;
+            }
+            Ok(total)
         };
         let done = tokio::task::spawn_blocking(allocated).await;
         done.unwrap_or_else(|error| Err(Error::internal(error.to_string())))
@@ -90,6 +102,7 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
     if restored.is_empty() {
         return error;
     }
+
     let names = |drives: &[Drive]| {
         let names = drives.iter().map(|drive| format!("\"{}\"", drive.serial));
         names.collect::<Vec<_>>().join(", ")
@@ -100,6 +113,7 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
         names(restored),
         names(others)
     );
+
     let hint = error.hint.map(|hint| format!("{hint}; then ")).unwrap_or_default();
     Error::new(error.code, message)
         .hint(format!("{hint}restore the snapshot again before the VM runs"))
@@ -126,27 +140,31 @@ impl Guest {
     async fn take_snapshot(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let mut actions = Vec::new();
-        let mut done = 0;
-        let mut time = Duration::ZERO;
+        let mut already_taken = 0;
+        let mut extra_time = Duration::ZERO;
         for drive in drives {
             let node = self.node_of(&nodes, drive)?;
             if node_has_snapshot(node, tag) {
-                done += 1;
+                already_taken += 1;
             }
-            time += snapshot_time(node);
+            extra_time += snapshot_time(node);
             actions.push(json!({
                 "type": "blockdev-snapshot-internal-sync",
                 "data": {"device": node["node-name"], "name": tag.to_string()},
             }));
         }
-        if done == drives.len() {
+
+        // An earlier attempt has succeeded.
+        if already_taken == drives.len() {
             return Ok(());
         }
+
         // Snapshots left by a failed earlier attempt are from a different point in time.
         for drive in drives {
             self.delete_snapshot(drive, tag).await?;
         }
-        let taken = self.call_slow("transaction", json!({"actions": actions}), time).await;
+
+        let taken = self.call_slow("transaction", json!({"actions": actions}), extra_time).await;
         taken.map(drop).map_err(|error| {
             match drives.first().and_then(|drive| drive.source.path()) {
                 Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
@@ -161,6 +179,7 @@ impl Guest {
         if !node_has_snapshot(node, tag) {
             return Ok(());
         }
+
         let arguments = json!({"device": node["node-name"], "name": tag.to_string()});
         self.call_slow("blockdev-snapshot-delete-internal-sync", arguments, snapshot_time(node))
             .await
@@ -200,8 +219,7 @@ fn node_has_snapshot(node: &Value, tag: Uuid) -> bool {
 }
 
 fn names(image: &Value) -> impl Iterator<Item = &str> {
-    let list = image["snapshots"].as_array().map_or(&[][..], Vec::as_slice);
-    list.iter().filter_map(|snapshot| snapshot["name"].as_str())
+    items(&image["snapshots"]).filter_map(|snapshot| snapshot["name"].as_str())
 }
 
 impl QemuHypervisor {
@@ -210,10 +228,18 @@ impl QemuHypervisor {
             if self.has_snapshot(drive, tag).await? {
                 continue;
             }
-            if let Err(error) = self.snapshot_command("-c", drive, tag).await {
+
+            if let Err(error) = self.snapshot_command(CREATE, drive, tag).await {
                 for taken in &drives[..index] {
                     // Report the first error.
-                    let _ = self.snapshot_command("-d", taken, tag).await;
+                    if let Err(error) = self.snapshot_command(DELETE, taken, tag).await {
+                        tracing::warn!(
+                            disk = %taken.serial,
+                            %tag,
+                            %error,
+                            "cannot delete a part of a failed snapshot"
+                        );
+                    }
                 }
                 return Err(error);
             }
@@ -221,26 +247,31 @@ impl QemuHypervisor {
         Ok(())
     }
 
+    /// Creates, applies or deletes a snapshot of a disk that no guest has open.
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
+        // A compromised QEMU may have made the header name another file, which `qemu-img` would
+        // open.
         let path = drive.source.require_path()?;
         qcow2::check_names((path, drive.format), drive.backing.is_some())?;
+
         let mut command = Command::new(self.qemu_img_binary());
         let key = drive.key.as_ref();
-        keys::pass(command.args(["snapshot", "--image-opts", verb, &tag.to_string()]), key)?;
+        command.args(["snapshot", "--image-opts", verb, &tag.to_string()]);
+        keys::pass(&mut command, key)?;
         command.arg(image_options(drive)? + &keys::options(key));
-        let output = tool::run(
-            command,
-            Kill::OnDropOrParentExit,
-            Limit::Never("it takes as long as the disk is large, and a kill leaks clusters"),
-        )
-        .await
-        .map_err(|error| {
-            Error::unavailable(format!("qemu-img cannot be run: {error}"))
-                .hint("install qemu-utils")
-        })?;
+
+        tracing::debug!(disk = %drive.serial, %tag, verb, "running qemu-img snapshot");
+        let limit =
+            Limit::Never("it takes as long as the disk is large, and a kill leaks clusters");
+        let output =
+            tool::run(command, Kill::OnDropOrParentExit, limit).await.map_err(|error| {
+                Error::unavailable(format!("qemu-img cannot be run: {error}"))
+                    .hint("install qemu-utils")
+            })?;
         if output.status.success() {
             return Ok(());
         }
+
         if io_error::is_no_space(&output.stderr) {
             return Err(io_error::full(path));
         }
