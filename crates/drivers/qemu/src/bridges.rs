@@ -65,6 +65,7 @@ impl Shared {
     fn links_of(&self, nic: &NicPort) -> Result<Arc<Links>> {
         let host = self.links()?;
         let Some(network) = nic.namespace else { return Ok(Arc::clone(host)) };
+
         let opened = Namespace::open(&namespace::path(&self.config.data_dir, network));
         opened.and_then(Links::in_namespace).map(Arc::new).map_err(|error| {
             Error::unavailable(format!("cannot enter the namespace of its network: {error}"))
@@ -85,6 +86,7 @@ impl Shared {
         let nic = &machine.nics[port.index];
         let links = self.links_of(nic)?;
         let mut tap = links.open_queues(port, tuning::net_queues(machine, nic)).await?;
+
         if tuning::uses_vhost_net(machine, nic) {
             let failed = |error| Error::unavailable(format!("cannot open /dev/vhost-net: {error}"));
             tap.open_vhost().map_err(failed)?;
@@ -106,7 +108,8 @@ impl Shared {
 fn ports(uid: Uuid, nics: &[NicPort]) -> impl Iterator<Item = Port<'_>> {
     let numbered = nics.iter().enumerate();
     numbered.filter_map(move |(index, nic)| {
-        let bridge = nic.namespace.map(|_| namespace::BRIDGE).or(nic.bridge.as_deref())?;
+        let bridge =
+            if nic.namespace.is_some() { namespace::BRIDGE } else { nic.bridge.as_deref()? };
         Some(Port { uid, index, mac: nic.mac, bridge })
     })
 }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::failure::Refusal;
 use super::guest::Guest;
+use super::qmp::items;
 use super::run_dir::Marker;
 use super::{QemuHypervisor, command, disk_source, fdset};
 use novacron_driver::{
@@ -77,6 +78,8 @@ impl Hotplug for QemuHypervisor {
     ) -> Result<()> {
         let guest = self.guest(handle)?;
         let mut machine = self.shared.supported(machine);
+
+        // The process may be of an older QEMU than the installed one, and have no I/O threads.
         if let Some(tuning) = &mut machine.tuning
             && !guest.has_io_threads().await?
         {
@@ -126,6 +129,7 @@ impl Guest {
 
     async fn attach_in_slot(&self, machine: &Machine, drive: &Drive) -> Result<()> {
         check_bus(drive)?;
+
         if self.device_backed_by(&drive.source).await?.is_none() {
             let disk = command::slots::disk_options(machine, drive)?;
             if self.node_at(&drive.source).await?.is_none() {
@@ -135,13 +139,14 @@ impl Guest {
             // If this fails, the caller's `detach` closes the file.
             self.call("device_add", disk.device).await?;
         }
+
         self.limit(&drive.source, drive.limits).await
     }
 
     /// Whether a device with this id exists.
     async fn has_device(&self, id: &str) -> Result<bool> {
         let devices = self.call("qom-list", json!({"path": "/machine/peripheral"})).await?;
-        Ok(devices.as_array().into_iter().flatten().any(|device| device["name"] == id))
+        Ok(items(&devices).any(|device| device["name"] == id))
     }
 
     /// Asks the guest to release a device and waits until `is_gone`. `what` names it for users.
@@ -156,6 +161,7 @@ impl Guest {
             let message = format!("a paused guest cannot release {what}");
             return Err(Error::conflict(message).hint("resume the VM"));
         }
+
         self.request_unplug(device).await?;
         let started = Instant::now();
         while !is_gone().await? {
@@ -171,6 +177,7 @@ impl Guest {
     /// Attaches a drive to a guest without slots, which then cannot migrate before it restarts.
     async fn attach(&self, drive: &Drive) -> Result<()> {
         check_bus(drive)?;
+
         if self.device_backed_by(&drive.source).await?.is_none() {
             self.run.mark(Marker::DisksChanged)?;
             let node = self.open(drive).await?;
@@ -180,6 +187,7 @@ impl Guest {
                 return Err(error);
             }
         }
+
         self.limit(&drive.source, drive.limits).await
     }
 
@@ -188,6 +196,7 @@ impl Guest {
         if let Some(node) = self.node_at(&drive.source).await? {
             return Ok(node);
         }
+
         let node = format!("plug-{}", drive.serial);
         let io = super::disk_io::DiskIo::for_drive(drive, None);
         disk_source::link_sockets(&self.run, drive)?;
@@ -200,6 +209,7 @@ impl Guest {
     async fn plug_in(&self, node: &str, drive: &Drive) -> Result<()> {
         let mut device = command::disk_device(node, drive);
         device["driver"] = json!("virtio-blk-pci");
+
         for port in 0..command::SPARE_PORTS {
             device["bus"] = json!(command::spare_port(port));
             match self.call("device_add", device.clone()).await {
@@ -207,16 +217,21 @@ impl Guest {
                 done => return done.map(drop),
             }
         }
+
         let message = format!("all {} disk hot-plug slots are in use", command::SPARE_PORTS);
         Err(Error::conflict(message).hint("detach another disk, or restart the VM"))
     }
 
+    /// Unplugs a disk and closes its file. Skips the steps that an earlier attempt has done.
     async fn detach(&self, disk: &DiskSource) -> Result<()> {
         let started = Instant::now();
+
         if let Some(device) = self.device_backed_by(disk).await? {
+            // Without hot-plug slots, a migration target cannot reproduce the remaining devices.
             if !self.has_device(command::slots::BRIDGE).await? {
                 self.run.mark(Marker::DisksChanged)?;
             }
+
             self.request_unplug(&device).await?;
             while self.device_backed_by(disk).await?.is_some() {
                 if started.elapsed() > RELEASE_TIMEOUT {
@@ -227,6 +242,7 @@ impl Guest {
                 sleep(POLL_INTERVAL).await;
             }
         }
+
         while let Some(node) = self.node_at(disk).await? {
             match self.delete_block(&node).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
@@ -238,6 +254,7 @@ impl Guest {
                 done => done?,
             }
         }
+
         match disk.path() {
             Some(path) => self.remove_fdset(path).await,
             None => Ok(()),
@@ -271,46 +288,61 @@ impl Guest {
         self.call("block_set_io_throttle", limits).await.map(drop)
     }
 
+    /// Replaces or ejects the medium of a CD-ROM drive, and leaves the tray closed.
     async fn change_medium(&self, cdrom: &CdromDrive) -> Result<()> {
         let id = command::cdrom_id(&cdrom.name);
         let drive = self.drive_of(&id).await?;
         let wanted = cdrom.medium.as_deref();
         let inserted = &drive["inserted"]["file"];
-        let is_wanted = wanted.map_or(inserted.is_null(), |path| fdset::refers_to(path, inserted));
+        let is_wanted = match wanted {
+            Some(path) => fdset::refers_to(path, inserted),
+            None => inserted.is_null(),
+        };
         if is_wanted && drive["tray_open"] != true {
             return Ok(());
         }
+
         // Open the new medium before ejecting the old one, so an unreadable file changes nothing.
         let old = drive["inserted"]["node-name"].as_str();
         let new = match wanted {
             Some(medium) => Some(self.open_medium(&cdrom.name, old, medium).await?),
             None => None,
         };
+
+        if !self.open_tray(&id).await? {
+            if let Some(new) = &new {
+                self.close_medium(new).await?;
+            }
+            let message = format!("the guest has locked the medium in drive \"{}\"", cdrom.name);
+            return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
+        }
+
+        self.call("blockdev-remove-medium", json!({"id": id})).await?;
+        if let Some(new) = &new {
+            self.call("blockdev-insert-medium", json!({"id": id, "node-name": new})).await?;
+        }
+
+        // Close the old medium and any node left by an interrupted attempt.
+        for node in command::medium_nodes(&cdrom.name) {
+            if new.as_ref() != Some(&node) {
+                self.close_medium(&node).await?;
+            }
+        }
+        self.call("blockdev-close-tray", json!({"id": id})).await.map(drop)
+    }
+
+    /// Opens the tray of a CD-ROM drive. Returns `false` if the guest keeps it locked.
+    async fn open_tray(&self, id: &str) -> Result<bool> {
         self.call("blockdev-open-tray", json!({"id": id})).await?;
+
         let started = Instant::now();
-        while self.drive_of(&id).await?["tray_open"] != true {
+        while self.drive_of(id).await?["tray_open"] != true {
             if started.elapsed() > RELEASE_TIMEOUT {
-                if let Some(new) = &new {
-                    self.close_medium(new).await?;
-                }
-                let message =
-                    format!("the guest has locked the medium in drive \"{}\"", cdrom.name);
-                return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
+                return Ok(false);
             }
             sleep(POLL_INTERVAL).await;
         }
-        self.call("blockdev-remove-medium", json!({"id": id})).await?;
-        if let Some(new) = &new {
-            let inserts = json!({"id": id, "node-name": new});
-            self.call("blockdev-insert-medium", inserts).await?;
-        }
-        // Close the old medium and any node left by an interrupted attempt.
-        for node in
-            command::medium_nodes(&cdrom.name).into_iter().filter(|n| Some(n) != new.as_ref())
-        {
-            self.close_medium(&node).await?;
-        }
-        self.call("blockdev-close-tray", json!({"id": id})).await.map(drop)
+        Ok(true)
     }
 
     /// Opens a medium in addition to the inserted one (`inserted`), and returns its block node.
@@ -322,6 +354,7 @@ impl Guest {
     ) -> Result<String> {
         let [one, other] = command::medium_nodes(drive);
         let node = if inserted == Some(one.as_str()) { other } else { one };
+
         // An interrupted attempt may have left this node behind.
         self.close_medium(&node).await?;
         self.add_block(command::medium_block(&node, medium)?).await?;
@@ -336,27 +369,39 @@ impl Guest {
         Ok(())
     }
 
+    /// Removes and adds port forwards of a NIC on a user network.
     async fn change_forwards(
         &self,
         nic: usize,
         to_remove: &[Forward],
         to_add: &[Forward],
     ) -> Result<()> {
-        // Keep existing forwards until the new ones are known to work. A port used by another
-        // forward of this guest can be bound only after that forward is removed.
-        let is_reused = |added: &&Forward| {
+        let reuses_port = |added: &Forward| {
             to_remove
                 .iter()
-                .any(|removed| (removed.host, removed.protocol) == (added.host, added.protocol))
+                .any(|removed| removed.host == added.host && removed.protocol == added.protocol)
         };
-        let privileged =
-            |added: &&Forward| PRIVILEGED_PORTS.contains(&added.host) && self.run.user().is_some();
-        let (privileged, to_add): (Vec<&Forward>, Vec<_>) = to_add.iter().partition(privileged);
-        let (reused, free): (Vec<&Forward>, Vec<_>) = to_add.into_iter().partition(is_reused);
+        let mut privileged = Vec::new();
+        let mut reused = Vec::new();
+        let mut free = Vec::new();
+        for forward in to_add {
+            if PRIVILEGED_PORTS.contains(&forward.host) && self.run.user().is_some() {
+                privileged.push(forward);
+            } else if reuses_port(forward) {
+                reused.push(forward);
+            } else {
+                free.push(forward);
+            }
+        }
+
+        // Keep existing forwards until the new ones are known to work.
         self.add_forwards(nic, &free).await?;
-        // Keep the added forwards: after a migration they are the ones the guest had before.
+
+        // The guest's user cannot bind a privileged port, so its forward must exist already. A
+        // refusal keeps the added forwards: after a migration they are the ones the guest had
+        // before.
         for forward in privileged {
-            if is_reused(&forward) || !self.has_forward(forward).await? {
+            if reuses_port(forward) || !self.has_forward(forward).await? {
                 let message = format!(
                     "port {} is privileged and can be forwarded only when the VM starts",
                     forward.host
@@ -365,15 +410,26 @@ impl Guest {
                     .hint("restart the VM, or forward a port of 1024 or above"));
             }
         }
+
+        // A port that another forward of this guest uses can be bound only after that is removed.
         let Err(error) = self.replace_forwards(nic, to_remove, &reused).await else {
             return Ok(());
         };
+
         // Roll back as far as possible, and report the first error.
         for forward in free {
             let _ = self.remove_forward(nic, forward).await;
         }
         for forward in to_remove {
-            let _ = self.add_forward(nic, forward).await;
+            // This also fails for a forward that was never removed.
+            if let Err(error) = self.add_forward(nic, forward).await {
+                tracing::debug!(
+                    uid = %self.handle.uid,
+                    port = forward.host,
+                    %error,
+                    "cannot restore a port forward"
+                );
+            }
         }
         Err(error)
     }
@@ -396,6 +452,7 @@ impl Guest {
             // An interrupted attempt may have added it already.
             self.remove_forward(nic, forward).await?;
             let Err(error) = self.add_forward(nic, forward).await else { continue };
+
             for added in &forwards[..index] {
                 self.remove_forward(nic, added).await?;
             }
@@ -410,6 +467,7 @@ impl Guest {
         if output.is_empty() {
             return Ok(());
         }
+
         let message =
             format!("port {} on {} cannot be used: {output}", forward.host, forward.address);
         Err(Error::conflict(message).hint("stop the program that uses it, or forward another port"))
@@ -418,7 +476,9 @@ impl Guest {
     async fn has_forward(&self, forward: &Forward) -> Result<bool> {
         let kind = format!("{:?}[HOST_FORWARD]", forward.protocol).to_uppercase();
         let ports = [forward.host, forward.guest].map(|port| port.to_string());
-        Ok(self.hmp("info usernet".to_owned()).await?.lines().any(|line| {
+
+        let connections = self.hmp("info usernet".to_owned()).await?;
+        Ok(connections.lines().any(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let [entry_kind, _, _, host, _, guest, ..] = fields[..] else { return false };
             entry_kind == kind && ports == [host, guest]
@@ -442,8 +502,7 @@ impl Guest {
     async fn device_backed_by(&self, disk: &DiskSource) -> Result<Option<String>> {
         let Some(node) = self.node_at(disk).await? else { return Ok(None) };
         let blocks = self.call("query-block", Value::Null).await?;
-        let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
-        let block = blocks.iter().find(|block| block["inserted"]["node-name"] == *node);
+        let block = items(&blocks).find(|block| block["inserted"]["node-name"] == *node);
         Ok(block.and_then(|block| block["qdev"].as_str()).map(str::to_owned))
     }
 
@@ -457,8 +516,7 @@ impl Guest {
     /// Returns the `query-block` entry of a drive with removable media.
     async fn drive_of(&self, id: &str) -> Result<Value> {
         let blocks = self.call("query-block", Value::Null).await?;
-        let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
-        let drive = blocks.iter().find(|block| block["qdev"] == id);
+        let drive = items(&blocks).find(|block| block["qdev"] == id);
         drive.cloned().ok_or_else(|| no_such_device(self.handle.uid, id))
     }
 }

@@ -20,6 +20,7 @@ use uuid::Uuid;
 use crate::command::host_devices::{ClaimedDevice, ID_PREFIX, device_id};
 use crate::failure::Refusal;
 use crate::guest::Guest;
+use crate::qmp::items;
 use crate::{QemuConfig, QemuHypervisor, Shared};
 
 const INVENTORY_MAX_AGE: Duration = Duration::from_secs(10);
@@ -46,7 +47,9 @@ impl HostDevices {
     ) -> Result<Vec<ClaimedDevice>> {
         let mut claimed = Vec::with_capacity(devices.len());
         for device in devices {
-            let (claims, device) = (Arc::clone(&self.claims), device.clone());
+            tracing::debug!(uid = %vm, device = %device.address, "claiming a host device");
+            let claims = Arc::clone(&self.claims);
+            let device = device.clone();
             let claim =
                 move || claims.claim(vm, &device, user).map(|node| ClaimedDevice { device, node });
             let aborted = |error| Error::internal(format!("claiming a device failed: {error}"));
@@ -61,12 +64,15 @@ impl HostDevices {
         if !self.claims.owners().contains(&vm) {
             return;
         }
-        let (claims, keep) = (Arc::clone(&self.claims), keep.to_vec());
+
+        let claims = Arc::clone(&self.claims);
+        let keep = keep.to_vec();
         let release = spawn_blocking(move || {
             if let Err(error) = claims.release(vm, &keep) {
                 tracing::warn!(%vm, %error, "cannot release a host device");
             }
         });
+
         if timeout(RELEASE_TIMEOUT, release).await.is_err() {
             tracing::warn!(%vm, "a host device is slow to return to its driver");
         }
@@ -79,6 +85,7 @@ impl Shared {
     pub(super) async fn release_stale_devices(self: &Arc<Self>) {
         for vm in self.devices.claims.owners() {
             if matches!(self.find(vm), Ok(None)) {
+                tracing::info!(uid = %vm, "releasing the host devices of a guest that has exited");
                 self.devices.release(vm, &[]).await;
             }
         }
@@ -96,7 +103,7 @@ pub(super) fn allow_locked_memory(pid: Option<Pid>) -> std::io::Result<()> {
 impl Passthrough for QemuHypervisor {
     async fn inventory(&self) -> Vec<HostDevice> {
         let mut cached = self.shared.devices.inventory.lock().await;
-        if cached.as_ref().is_none_or(|(read, _)| read.elapsed() > INVENTORY_MAX_AGE) {
+        if cached.as_ref().is_none_or(|(read_at, _)| read_at.elapsed() > INVENTORY_MAX_AGE) {
             let sysfs = self.shared.devices.claims.sysfs().clone();
             let mut devices = spawn_blocking(move || sysfs.inventory()).await.unwrap_or_default();
             if !rustix::process::geteuid().is_root() {
@@ -106,11 +113,15 @@ impl Passthrough for QemuHypervisor {
             }
             *cached = Some((Instant::now(), devices));
         }
+
         cached.as_ref().map(|(_, devices)| devices.clone()).unwrap_or_default()
     }
 
+    /// Unplugs the guest's other host devices, and plugs those of `devices` that it lacks.
     async fn set_devices(&self, handle: &Handle, devices: &[AssignedDevice]) -> Result<()> {
-        let (guest, host) = (self.guest(handle)?, &self.shared.devices);
+        let guest = self.guest(handle)?;
+        let host = &self.shared.devices;
+
         let wanted: Vec<String> = devices.iter().map(device_id).collect();
         for id in guest.host_device_ids().await?.iter().filter(|id| !wanted.contains(id)) {
             let guest = &guest;
@@ -118,6 +129,7 @@ impl Passthrough for QemuHypervisor {
             let what = format!("host device {}", id[ID_PREFIX.len()..].replace('_', ":"));
             guest.unplug(id, &what, is_gone).await?;
         }
+
         let mut result = Ok(());
         let present = guest.host_device_ids().await?;
         for device in devices.iter().filter(|device| !present.contains(&device_id(device))) {
@@ -126,6 +138,8 @@ impl Passthrough for QemuHypervisor {
                 break;
             }
         }
+
+        // This also follows a failure, because a device may have been claimed but not plugged.
         let present = guest.host_device_ids().await?;
         let mut in_use = devices.to_vec();
         in_use.retain(|device| present.contains(&device_id(device)));
@@ -137,7 +151,7 @@ impl Passthrough for QemuHypervisor {
 impl Guest {
     async fn host_device_ids(&self) -> Result<Vec<String>> {
         let listed = self.call("qom-list", json!({"path": "/machine/peripheral"})).await?;
-        let names = listed.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
+        let names = items(&listed).filter_map(|child| child["name"].as_str());
         Ok(names.filter(|name| name.starts_with(ID_PREFIX)).map(str::to_owned).collect())
     }
 
@@ -151,8 +165,10 @@ impl Guest {
                 Error::conflict(format!("the guest's memory cannot be locked for VFIO: {error}"))
             })?;
         }
+
         let devices = std::slice::from_ref(device);
         let claimed = host.claim(self.handle.uid, devices, self.run.user()).await?.remove(0);
+
         let ports = if is_usb { USB_DEVICES_MAX } else { DEVICES_MAX };
         for port in 0..ports as usize {
             match self.call("device_add", claimed.options(port)).await {

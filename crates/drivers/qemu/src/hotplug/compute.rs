@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::command::slots::{dimm_ids, dimm_options};
 use crate::failure::Refusal;
 use crate::guest::{Guest, allocation_time};
+use crate::qmp::items;
 
 /// A hot-plugged memory module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,31 +19,41 @@ pub(super) struct Dimm {
 }
 
 impl Guest {
+    /// Plugs or unplugs CPUs until the guest has as many as `machine`.
+    ///
     /// Emulation must not remove CPUs: QEMU may abort then, or when the CPU is added again.
     pub(super) async fn set_cpus(&self, machine: &Machine, can_remove: bool) -> Result<()> {
-        let (wanted, slots) = (machine.current_cpus() as usize, self.cpu_slots().await?);
+        let wanted = machine.current_cpus() as usize;
+        let slots = self.cpu_slots().await?;
         if wanted > slots.len() {
             return Err(Error::unsupported(format!("the guest has {} CPU slots", slots.len())));
         }
+
+        // The last CPU goes first, so that a failure leaves no gap.
         for (index, slot) in slots.iter().enumerate().skip(wanted).rev() {
             let Some(path) = slot["qom-path"].as_str() else { continue };
             if !can_remove {
                 return Err(Error::unsupported("CPUs can be removed only under KVM"));
             }
             let is_gone = || async move {
-                Ok(self.cpu_slots().await?.get(index).is_none_or(|it| it["qom-path"].is_null()))
+                let current = self.cpu_slots().await?;
+                Ok(current.get(index).is_none_or(|slot| slot["qom-path"].is_null()))
             };
             self.unplug(path, &format!("CPU {index}"), is_gone).await?;
         }
+
         let mut added = 0;
         for (index, slot) in slots.iter().enumerate().take(wanted) {
             if slot["qom-path"].is_null() {
                 let mut device = slot["props"].clone();
-                (device["driver"], device["id"]) = (slot["type"].clone(), json!(cpu_id(index)));
+                device["driver"] = slot["type"].clone();
+                device["id"] = json!(cpu_id(index));
                 self.call("device_add", device).await?;
                 added += 1;
             }
         }
+
+        // Each new CPU has a new thread, which is not pinned to its own host CPUs yet.
         if let Some(affinity) = &machine.affinity {
             self.set_affinity(affinity).await?;
         }
@@ -60,15 +71,18 @@ impl Guest {
         Ok(slots)
     }
 
+    /// Keeps the first memory modules that match `machine`, and replaces the others.
     pub(super) async fn set_memory(&self, machine: &Machine) -> Result<()> {
         let wanted = machine.slots.as_ref().map_or(&[][..], |slots| &slots.layout.dimms);
         let present = self.dimms().await?;
         let kept =
             present.iter().zip(wanted).take_while(|(dimm, size)| dimm.size == size.0).count();
+
         // One slot more: an interrupted change may have left a backend without its module.
         for slot in (kept..=present.len()).rev() {
             self.remove_dimm(slot).await?;
         }
+
         for (slot, size) in wanted.iter().enumerate().skip(kept) {
             let dimm = dimm_options(machine, slot, *size);
             let allocation = allocation_time(*size);
@@ -78,6 +92,7 @@ impl Guest {
                 return Err(error);
             }
         }
+
         if !self.online_added_memory(kept).await {
             self.online_memory().await;
         }
@@ -91,6 +106,7 @@ impl Guest {
             let is_gone = || async move { Ok(!self.has_device(device).await?) };
             self.unplug(device, "the memory", is_gone).await?;
         }
+
         match self.call("object-del", json!({"id": memory})).await {
             Err(error) if !Refusal::NotFound.matches(&error) => Err(error),
             _ => Ok(()),
@@ -104,8 +120,7 @@ impl Guest {
             let data = &device["data"];
             Some(Dimm { address: data["addr"].as_u64()?, size: data["size"].as_u64()? })
         };
-        let mut dimms: Vec<Dimm> =
-            devices.as_array().into_iter().flatten().filter_map(dimm).collect();
+        let mut dimms: Vec<Dimm> = items(&devices).filter_map(dimm).collect();
         dimms.sort_by_key(|dimm| dimm.address);
         Ok(dimms)
     }

@@ -24,6 +24,7 @@ impl Guest {
         for index in (keep..=keep + 1).rev() {
             self.remove_nic(index).await?;
         }
+
         for index in 0..machine.nics.len() {
             if !self.has_device(&nic_id(index)).await? {
                 // The guest may have released the NIC late, which leaves its backend.
@@ -37,11 +38,13 @@ impl Guest {
     async fn add_nic(&self, host: &Shared, machine: &Machine, index: usize) -> Result<()> {
         let tap = host.tap(machine, index).await?;
         let nic = nic_options(machine, index, tap.as_ref())?;
+
         if let Some(tap) = tap {
             self.add_tap(index, &tap).await?;
         } else {
             self.call("netdev_add", nic.backend).await?;
         }
+
         if let Err(error) = self.call("device_add", nic.device).await {
             self.remove_nic(index).await?;
             return Err(error);
@@ -55,6 +58,7 @@ impl Guest {
         for fd in descriptors {
             names.push(self.pass_socket("tap", fd.as_fd()).await?);
         }
+
         let (queues, vhost) = names.split_at(names.len() - tap.vhost.len());
         let added =
             self.call("netdev_add", tap_backend(&format!("net{index}"), queues, vhost)).await;
@@ -74,6 +78,7 @@ impl Guest {
             let is_gone = || async move { Ok(!self.has_device(device).await?) };
             self.unplug(device, &format!("NIC {index}"), is_gone).await?;
         }
+
         match self.call("netdev_del", json!({"id": format!("net{index}")})).await {
             Err(error) if !Refusal::NotFound.matches(&error) => Err(error),
             _ => Ok(()),

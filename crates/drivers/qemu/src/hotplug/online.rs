@@ -33,11 +33,15 @@ impl Guest {
         if !self.agent_present() {
             return;
         }
+
         let guest = Arc::clone(self);
         tokio::spawn(async move {
             guest.online_memory().await;
+
+            // Only a hot-plugged CPU has an id in its path.
             let slots = guest.cpu_slots().await.unwrap_or_default();
-            let paths: Vec<&str> = slots.iter().filter_map(|it| it["qom-path"].as_str()).collect();
+            let paths: Vec<&str> =
+                slots.iter().filter_map(|slot| slot["qom-path"].as_str()).collect();
             let numbered = paths.iter().enumerate();
             let added = numbered.filter(|(index, path)| path.ends_with(&cpu_id(*index))).count();
             if added > 0 {
@@ -51,6 +55,7 @@ impl Guest {
         let online = async {
             let mut cpus = self.list_when("guest-get-vcpus", |cpus| cpus.len() >= total).await?;
             cpus.sort_by_key(|cpu| cpu["logical-id"].as_u64());
+
             let new = cpus.iter().skip(total.saturating_sub(added));
             // A call may set only some of the CPUs in its list, so each gets its own.
             for cpu in new.filter(|cpu| cpu["online"] == false) {
@@ -59,6 +64,7 @@ impl Guest {
             }
             Ok::<(), QgaError>(())
         };
+
         if let Err(error) = online.await {
             tracing::debug!(uid = %self.handle.uid, %error, "new CPUs are left to the guest");
         }
@@ -76,13 +82,17 @@ impl Guest {
     /// which takes its agent longest. Returns whether all their blocks have become movable.
     pub(super) async fn online_added_memory(&self, kept: usize) -> bool {
         let dimms = self.dimms().await.unwrap_or_default();
-        let (Some(added), Some(last)) = (dimms.get(kept), dimms.last()) else { return false };
+        let Some(added) = dimms.get(kept) else { return false };
+        let Some(last) = dimms.last() else { return false };
         let start = added.address;
         let end = last.address + last.size;
+
         let movable_end = dimms[0].address + self.movable_bytes(&dimms).await;
         if end > movable_end || !self.run_state().await.is_ok_and(|state| state == "running") {
             return false;
         }
+
+        // A block's file appears only when the guest's kernel has noticed the module.
         let Ok(block_size) = self.memory_block_size().await else { return false };
         let deadline = Instant::now() + QUICK_NOTICE_TIMEOUT;
         for block in start / block_size..end / block_size {
@@ -109,20 +119,27 @@ impl Guest {
         movable_bytes(dimms, sizes["base-memory"].as_u64().unwrap_or(0))
     }
 
+    /// Brings the modules' offline blocks online, as movable memory within [`MOVABLE_RATIO`].
     async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
         let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
         let block_size = self.memory_block_size().await?;
-        let (start, end) = (first.address / block_size, (last.address + last.size) / block_size);
-        let has_last =
-            |blocks: &[Value]| blocks.iter().any(|it| it["phys-index"] == end.saturating_sub(1));
+        let start = first.address / block_size;
+        let end = (last.address + last.size) / block_size;
+
+        let has_last = |blocks: &[Value]| {
+            blocks.iter().any(|block| block["phys-index"] == end.saturating_sub(1))
+        };
         let blocks = self.list_when("guest-get-memory-blocks", has_last).await?;
+
         let offline = blocks.iter().filter(|block| block["online"] == false);
-        let mut offline: Vec<u64> = offline.filter_map(|it| it["phys-index"].as_u64()).collect();
+        let mut offline: Vec<u64> =
+            offline.filter_map(|block| block["phys-index"].as_u64()).collect();
         offline.retain(|index| (start..end).contains(index));
         offline.sort_unstable();
-        let movable = self.movable_bytes(dimms).await / block_size;
+
+        let movable_end = start + self.movable_bytes(dimms).await / block_size;
         for index in offline {
-            if index < start + movable && self.online_movable(index).await.is_ok() {
+            if index < movable_end && self.online_movable(index).await.is_ok() {
                 continue;
             }
             let blocks = json!([{"phys-index": index, "online": true}]);
@@ -135,6 +152,7 @@ impl Guest {
     async fn online_movable(&self, block: u64) -> Result<(), QgaError> {
         let path = format!("/sys/devices/system/memory/memory{block}/state");
         let file = self.agent("guest-file-open", json!({"path": path, "mode": "w"})).await?;
+
         let write = json!({"handle": file, "buf-b64": BASE64.encode("online_movable")});
         let written = self.agent("guest-file-write", write).await;
         let closed = self.agent("guest-file-close", json!({"handle": file})).await;
@@ -151,6 +169,7 @@ impl Guest {
         if !self.run_state().await.is_ok_and(|state| state == "running") {
             return Err(QgaError::NoResponse);
         }
+
         let started = Instant::now();
         loop {
             let is_late = started.elapsed() > NOTICE_TIMEOUT;
@@ -167,11 +186,14 @@ impl Guest {
 
 /// The size of the first modules that together stay within [`MOVABLE_RATIO`].
 fn movable_bytes(dimms: &[Dimm], boot_memory: u64) -> u64 {
-    let totals = dimms.iter().scan(0, |total, dimm| {
-        *total += dimm.size;
-        Some(*total)
-    });
-    totals.take_while(|total| *total <= boot_memory * MOVABLE_RATIO).last().unwrap_or(0)
+    let mut total = 0;
+    for dimm in dimms {
+        if total + dimm.size > boot_memory * MOVABLE_RATIO {
+            break;
+        }
+        total += dimm.size;
+    }
+    total
 }
 
 #[cfg(test)]
