@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::QemuHypervisor;
 use super::guest::Guest;
 use super::qga::{Qga, QgaError, error_text};
+use super::qmp::items;
 use super::run_dir::AGENT;
 use novacron_driver::{
     Agent, Exec, ExecOutput, Handle, StreamingExec, agent_unresponsive, no_such_file,
@@ -39,6 +40,7 @@ impl Agent for QemuHypervisor {
         if exec.env.is_empty() {
             return guest.run_program(exec).await;
         }
+
         let env = guest.environment_with(&exec.env).await?;
         guest.run_program(&Exec { env, ..exec.clone() }).await
     }
@@ -55,11 +57,13 @@ impl Agent for QemuHypervisor {
     ) -> Result<u64> {
         let guest = self.guest(handle)?;
         let file = guest.open_file(path, "w").await?;
-        let pushed = guest.write_file(file, from).await;
-        let closed = guest.agent("guest-file-close", json!({"handle": file})).await;
-        let pushed = pushed?;
-        closed.map_err(|error| agent_failed(&error))?;
-        Ok(pushed)
+
+        // The file is also closed after a failed write, whose error is the one to report.
+        let write_result = guest.write_file(file, from).await;
+        let close_result = guest.agent_call("guest-file-close", json!({"handle": file})).await;
+        let size = write_result?;
+        close_result?;
+        Ok(size)
     }
 
     async fn pull(
@@ -71,6 +75,7 @@ impl Agent for QemuHypervisor {
         let guest = self.guest(handle)?;
         let file = guest.open_file(path, "r").await?;
         let pulled = guest.read_file(file, to).await;
+
         // If this fails, the file is closed when the agent exits.
         let _ = guest.agent("guest-file-close", json!({"handle": file})).await;
         pulled
@@ -79,18 +84,19 @@ impl Agent for QemuHypervisor {
 
 impl Guest {
     pub async fn agent_info(&self) -> Result<GuestAgent> {
-        let info = self.agent("guest-info", Value::Null).await;
-        let info = info.map_err(|error| agent_failed(&error))?;
+        let info = self.agent_call("guest-info", Value::Null).await?;
+
         // An agent may have these commands disabled; the missing fields stay empty.
         let host = self.agent("guest-get-host-name", Value::Null).await.unwrap_or_default();
         let os = self.agent("guest-get-osinfo", Value::Null).await.unwrap_or_default();
-        let nets = self.agent("guest-network-get-interfaces", Value::Null).await;
+        let interfaces = self.agent("guest-network-get-interfaces", Value::Null).await;
+
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         Ok(GuestAgent {
             version: text(&info["version"]),
             hostname: text(&host["host-name"]),
             os: text(&os["pretty-name"]),
-            addresses: addresses(&nets.unwrap_or_default()),
+            addresses: addresses(&interfaces.unwrap_or_default()),
         })
     }
 
@@ -123,6 +129,7 @@ impl Guest {
         let Some((program, args)) = exec.argv.split_first() else {
             return Err(Error::invalid("argv", "there is no program to run"));
         };
+
         let mut arguments = json!({"path": program, "arg": args, "capture-output": true});
         if !exec.env.is_empty() {
             arguments["env"] = json!(exec.env);
@@ -130,6 +137,7 @@ impl Guest {
         if !exec.stdin.is_empty() {
             arguments["input-data"] = json!(BASE64.encode(&exec.stdin));
         }
+
         match self.agent("guest-exec", arguments).await {
             Ok(started) => started["pid"].as_u64().ok_or_else(agent_unresponsive),
             Err(QgaError::Refused(text)) => {
@@ -142,11 +150,11 @@ impl Guest {
     async fn await_program(&self, pid: u64) -> Result<ExecOutput> {
         let mut pause = POLL_FIRST;
         loop {
-            let status = self.agent("guest-exec-status", json!({"pid": pid})).await;
-            let status = status.map_err(|error| agent_failed(&error))?;
+            let status = self.agent_call("guest-exec-status", json!({"pid": pid})).await?;
             if status["exited"] == true {
                 return Ok(output(&status));
             }
+
             tokio::time::sleep(pause).await;
             pause = (pause * 3 / 2).min(POLL_MAX);
         }
@@ -156,6 +164,7 @@ impl Guest {
         let Some(text) = path.to_str().filter(|text| is_guest_path(text)) else {
             return Err(Error::invalid("path", format!("\"{}\" is not absolute", path.display())));
         };
+
         match self.agent("guest-file-open", json!({"path": text, "mode": mode})).await {
             Ok(file) => file.as_u64().ok_or_else(agent_unresponsive),
             Err(QgaError::Refused(text)) if mode == "r" && error_text::is_not_found(&text) => {
@@ -169,6 +178,7 @@ impl Guest {
         }
     }
 
+    /// Copies `from` into a file that the agent has open, and returns the number of bytes.
     pub(super) async fn write_file(
         &self,
         file: u64,
@@ -184,32 +194,44 @@ impl Guest {
             if read == 0 {
                 return Ok(total);
             }
-            let mut todo = &chunk[..];
-            while !todo.is_empty() {
-                let arguments = json!({"handle": file, "buf-b64": BASE64.encode(todo)});
-                let done = self.agent("guest-file-write", arguments).await;
-                let done = done.map_err(|error| agent_failed(&error))?;
-                let count = done["count"].as_u64().and_then(|count| usize::try_from(count).ok());
-                let count = count.filter(|count| (1..=todo.len()).contains(count));
-                todo = &todo[count.ok_or_else(agent_unresponsive)?..];
-            }
+
+            self.write_chunk(file, &chunk).await?;
             total += read as u64;
         }
     }
 
+    /// Writes all of the bytes, of which the agent may take only a part at a time.
+    async fn write_chunk(&self, file: u64, mut remaining: &[u8]) -> Result<()> {
+        while !remaining.is_empty() {
+            let arguments = json!({"handle": file, "buf-b64": BASE64.encode(remaining)});
+            let response = self.agent_call("guest-file-write", arguments).await?;
+
+            // The guest is untrusted: a count of 0 would loop forever, and too much would panic.
+            let count = response["count"].as_u64().unwrap_or(0);
+            let count = usize::try_from(count).unwrap_or(0);
+            if count == 0 || count > remaining.len() {
+                return Err(agent_unresponsive());
+            }
+            remaining = &remaining[count..];
+        }
+        Ok(())
+    }
+
     async fn read_file(&self, file: u64, to: &mut (dyn AsyncWrite + Send + Unpin)) -> Result<u64> {
-        let broken =
+        let download_failed =
             |error: std::io::Error| Error::unavailable(format!("the download failed: {error}"));
+
         let mut total = 0;
         loop {
             let arguments = json!({"handle": file, "count": CHUNK});
-            let read = self.agent("guest-file-read", arguments).await;
-            let read = read.map_err(|error| agent_failed(&error))?;
+            let read = self.agent_call("guest-file-read", arguments).await?;
             let bytes = decoded(&read["buf-b64"]);
-            to.write_all(&bytes).await.map_err(broken)?;
+
+            to.write_all(&bytes).await.map_err(download_failed)?;
             total += bytes.len() as u64;
+
             if read["eof"] == true || bytes.is_empty() {
-                to.flush().await.map_err(broken)?;
+                to.flush().await.map_err(download_failed)?;
                 return Ok(total);
             }
         }
@@ -227,6 +249,8 @@ impl Guest {
             Some(qga) => qga.call(command, arguments).await,
             None => self.synced(&mut slot).await?.call(command, arguments).await,
         };
+
+        // Drop the connection, so that a late response is not matched to the next command.
         if matches!(result, Err(QgaError::NoResponse)) {
             *slot = None;
         }
@@ -243,6 +267,7 @@ impl Guest {
             *slot = None;
             return Err(QgaError::NoResponse);
         }
+
         let reused = match slot.as_mut() {
             Some(qga) => qga.sync().await.is_ok(),
             None => false,
@@ -266,6 +291,7 @@ fn refusal(field: &str, message: String) -> Error {
     if !is_denied {
         return error;
     }
+
     error.hint(
         "on Fedora and the RHEL family, SELinux confines the agent: run `sudo semanage permissive \
          -a virt_qemu_ga_t` in the guest, or create the VM with `--guest-agent unrestricted`",
@@ -312,10 +338,8 @@ pub(super) fn decoded(base64: &Value) -> Vec<u8> {
 /// Parses the response to `guest-network-get-interfaces`, skipping loopback and link-local
 /// addresses.
 fn addresses(interfaces: &Value) -> Vec<String> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    list(interfaces)
-        .iter()
-        .flat_map(|interface| list(&interface["ip-addresses"]))
+    items(interfaces)
+        .flat_map(|interface| items(&interface["ip-addresses"]))
         .filter_map(|address| address["ip-address"].as_str()?.parse().ok())
         .filter(|address: &std::net::IpAddr| match address {
             std::net::IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),

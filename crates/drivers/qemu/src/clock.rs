@@ -26,8 +26,12 @@ impl Guest {
                     Err(QgaError::NoResponse) => tokio::time::sleep(RETRY_PAUSE).await,
                     // The agent also fails after setting the clock, if the guest has no `hwclock`.
                     Err(error) => {
-                        let uid = guest.handle.uid;
-                        return tracing::debug!(%uid, %error, "setting the guest's clock failed");
+                        tracing::debug!(
+                            uid = %guest.handle.uid,
+                            %error,
+                            "setting the guest's clock failed"
+                        );
+                        return;
                     }
                 }
             }
@@ -37,10 +41,13 @@ impl Guest {
     async fn set_time(&self) -> Result<(), QgaError> {
         let mut slot = self.qga.lock().await;
         let qga = self.synced(&mut slot).await?;
+
         let guest_time = qga.call("guest-get-time", Value::Null).await?.as_u64();
         if guest_time.is_some_and(|time| time.abs_diff(now_nanos()) < TOLERANCE_NANOS) {
             return Ok(());
         }
+
+        tracing::debug!(uid = %self.handle.uid, "setting the guest's clock");
         qga.call("guest-set-time", json!({"time": now_nanos()})).await.map(drop)
     }
 }

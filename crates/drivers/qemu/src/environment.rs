@@ -14,20 +14,21 @@ impl Guest {
         if let Some(bytes) = self.output_of(&["cat", "/proc/self/environ"]).await? {
             return Ok(merge(String::from_utf8_lossy(&bytes).split('\0'), added, str::eq));
         }
-        // `/u` selects UTF-16 output.
+
+        // On Windows, names are not case-sensitive. `/u` selects UTF-16 output.
         let bytes = self.output_of(&["cmd.exe", "/u", "/c", "set"]).await?.unwrap_or_default();
         let units: Vec<_> =
             bytes.as_chunks::<2>().0.iter().copied().map(u16::from_le_bytes).collect();
         Ok(merge(String::from_utf16_lossy(&units).lines(), added, str::eq_ignore_ascii_case))
     }
 
+    /// The output of a program; `None` if the guest cannot run it or it fails.
     async fn output_of(&self, argv: &[&str]) -> Result<Option<Vec<u8>>> {
         let argv = argv.iter().copied().map(str::to_owned).collect();
         let timeout = Duration::from_secs(30);
-        match self
-            .run_program(&Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout })
-            .await
-        {
+        let exec = Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout };
+
+        match self.run_program(&exec).await {
             Ok(output) => Ok((output.exit_code == 0).then_some(output.stdout)),
             Err(error) if error.code == Code::Invalid => Ok(None),
             Err(error) => Err(error),
@@ -41,9 +42,13 @@ fn merge<'a>(
     is_same_name: fn(&str, &str) -> bool,
 ) -> Vec<String> {
     let is_added = |name: &str| {
-        added.iter().filter_map(|it| it.split_once('=')).any(|(new, _)| is_same_name(new, name))
+        added
+            .iter()
+            .filter_map(|variable| variable.split_once('='))
+            .any(|(new, _)| is_same_name(new, name))
     };
-    let kept = inherited.filter(|it| it.split_once('=').is_some_and(|(name, _)| !is_added(name)));
+    let kept = inherited
+        .filter(|variable| variable.split_once('=').is_some_and(|(name, _)| !is_added(name)));
     kept.map(str::to_owned).chain(added.iter().cloned()).collect()
 }
 

@@ -51,6 +51,7 @@ impl StreamingExec for QemuHypervisor {
         let guest = self.guest(handle)?;
         let directory = prepare(&guest, &program).await?;
         let spool = Spool::start(guest, directory).await?;
+
         let (items, receiver) = mpsc::channel(4);
         let session = Session { spool, program, stdin, signals, items };
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(session.run()));
@@ -68,9 +69,10 @@ fn script(text: &str, arguments: &[&str]) -> Exec {
 /// Creates the spool directory and returns its path.
 async fn prepare(guest: &Arc<Guest>, program: &ExecStart) -> Result<String> {
     let name = format!("novacron-exec-{}", Uuid::now_v7().simple());
-    let search = program.env.iter().rev().find_map(|pair| pair.strip_prefix("PATH="));
-    let arguments = [name.as_str(), program.argv[0].as_str(), search.unwrap_or_default()];
+    let search_path = program.env.iter().rev().find_map(|pair| pair.strip_prefix("PATH="));
+    let arguments = [name.as_str(), program.argv[0].as_str(), search_path.unwrap_or_default()];
     let exec = Exec { stdin: command(program).into_bytes(), ..script(PREPARE, &arguments) };
+
     let cannot_stream = || Error::unsupported("the guest has no shell or no writable directory");
     match guest.run_program(&exec).await {
         Ok(output) if output.exit_code == 0 => {
@@ -89,13 +91,21 @@ async fn prepare(guest: &Arc<Guest>, program: &ExecStart) -> Result<String> {
 /// The script that reports its process id and becomes the program. It is stored in a file, which
 /// keeps the variables out of the guest's process list.
 fn command(program: &ExecStart) -> String {
-    let env = (!program.env.is_empty()).then_some("/usr/bin/env");
-    // `env` would read a program with `=` in its path as another variable.
-    let is_ambiguous = env.is_some() && program.argv[0].contains('=');
-    let shell = ["/bin/sh", "-c", r#"exec "$@""#, "sh"].into_iter().filter(|_| is_ambiguous);
-    let words = env.into_iter().chain(program.env.iter().map(String::as_str)).chain(shell);
-    let words = words.chain(program.argv.iter().map(String::as_str));
-    let words: Vec<_> = words.map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+    let mut words = Vec::new();
+    if !program.env.is_empty() {
+        words.push("/usr/bin/env");
+        words.extend(program.env.iter().map(String::as_str));
+        // `env` would read a program with `=` in its path as another variable.
+        if program.argv[0].contains('=') {
+            words.extend(["/bin/sh", "-c", r#"exec "$@""#, "sh"]);
+        }
+    }
+    words.extend(program.argv.iter().map(String::as_str));
+
+    let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
+    let words: Vec<_> = words.into_iter().map(quote).collect();
+
+    // `run.sh` has the events on descriptor 3, and takes stdout and stderr on 8 and 9.
     format!("echo \"pid $$\" >&3\nexec {} >&8 2>&9 3>&- 8>&- 9>&-\n", words.join(" "))
 }
 
@@ -108,21 +118,16 @@ struct Session {
 }
 
 impl Session {
+    /// Relays the program's streams within its time limit, reports how it ended, and cleans up.
     async fn run(mut self) {
-        let limit = self.program.timeout.map_or(Duration::MAX, |it| Duration::from_secs(it.0));
+        let limit =
+            self.program.timeout.map_or(Duration::MAX, |limit| Duration::from_secs(limit.0));
         let result = if let Ok(result) = timeout(limit, self.relay()).await {
             result
         } else {
-            // The timeout is the error to report, even if the guest no longer responds.
-            let outcome = match self.terminate().await {
-                Ok(()) => "was terminated",
-                Err(_) => "may still be running",
-            };
-            let (name, seconds) = (&self.program.argv[0], limit.as_secs());
-            let message =
-                format!("program \"{name}\" did not exit within {seconds} s and {outcome}");
-            Err(Error::new(Code::Timeout, message).hint("use a longer timeout"))
+            Err(self.terminate_on_timeout(limit).await)
         };
+
         let event = match result {
             Ok(code) => ExecEvent::Exit { code },
             Err(error) => ExecEvent::Error { error },
@@ -131,37 +136,69 @@ impl Session {
             // No caller is left to receive an error.
             let _ = self.spool.signal(SIGHUP).await;
         }
+
+        // Closing the spool waits for the guest's processes, which must not keep the client
+        // waiting.
         drop(self.items);
         self.spool.close().await;
     }
 
+    /// Terminates a program that has exceeded its time limit, and returns the error for the client.
+    async fn terminate_on_timeout(&mut self, limit: Duration) -> Error {
+        // The timeout is the error to report, even if the guest no longer responds.
+        let outcome = match self.terminate().await {
+            Ok(()) => "was terminated",
+            Err(_) => "may still be running",
+        };
+
+        let name = &self.program.argv[0];
+        let seconds = limit.as_secs();
+        let message = format!("program \"{name}\" did not exit within {seconds} s and {outcome}");
+        Error::new(Code::Timeout, message).hint("use a longer timeout")
+    }
+
     /// Moves data in both directions until the program has exited, and returns its exit code.
     async fn relay(&mut self) -> Result<i32> {
-        let (mut pause, mut active_at) = (POLL_FIRST, Instant::now());
-        let (mut event_at, mut empty_polls) = (Instant::now(), 0_u64);
+        let mut pause = POLL_FIRST;
+        let mut active_at = Instant::now();
+        let mut event_at = Instant::now();
+        let mut empty_polls = 0_u64;
+
         loop {
             let mut is_active = self.spool.read_events().await?;
             if is_active {
-                (event_at, empty_polls) = (Instant::now(), 0);
+                event_at = Instant::now();
+                empty_polls = 0;
             }
             for item in self.spool.read_output().await? {
                 is_active = true;
                 self.send(item).await?;
             }
-            empty_polls += u64::from(!is_active);
+            if !is_active {
+                empty_polls += 1;
+            }
+
+            // A background process may hold the output open, so silence also counts as its end.
             let is_quiet = !is_active && event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
+            let has_output_ended = self.spool.is_drained() || (is_quiet && self.spool.is_idle());
             if let Some(code) = self.spool.exit_code
-                && (self.spool.is_drained() || (is_quiet && self.spool.is_idle()))
+                && has_output_ended
             {
                 return Ok(code);
             }
+
             if !is_active {
                 self.check_idle(active_at.elapsed())?;
             }
-            is_active |= self.wait(if is_active { Duration::ZERO } else { pause }).await?;
-            pause = (pause * 3 / 2).min(POLL_MAX);
-            if is_active {
-                (pause, active_at) = (POLL_FIRST, Instant::now());
+
+            // Poll again at once while data flows, and ever less often while none does.
+            let max_wait = if is_active { Duration::ZERO } else { pause };
+            let had_input = self.forward_input(max_wait).await?;
+            if is_active || had_input {
+                pause = POLL_FIRST;
+                active_at = Instant::now();
+            } else {
+                pause = (pause * 3 / 2).min(POLL_MAX);
             }
         }
     }
@@ -181,7 +218,7 @@ impl Session {
     }
 
     /// Waits for at most `pause`, and returns whether input or a signal was passed on.
-    async fn wait(&mut self, pause: Duration) -> Result<bool> {
+    async fn forward_input(&mut self, pause: Duration) -> Result<bool> {
         let input = tokio::select! {
             // A client disconnect must not be mistaken for the end of the input.
             biased;
@@ -192,7 +229,12 @@ impl Session {
             input = self.stdin.recv(), if self.spool.takes_input() => input,
             () = sleep(pause) => return Ok(false),
         };
-        let Some(mut bytes) = input else { return self.spool.close_input().await.map(|()| true) };
+        let Some(mut bytes) = input else {
+            self.spool.close_input().await?;
+            return Ok(true);
+        };
+
+        // Each write takes several commands of the agent, so the frames that wait are joined.
         let mut frames = 1;
         while bytes.len() < INPUT_BATCH
             && frames < INPUT_WINDOW
@@ -201,15 +243,18 @@ impl Session {
             bytes.extend(more);
             frames += 1;
         }
+
         self.send(ExecItem::Event(ExecEvent::Ack { frames })).await?;
-        self.spool.write_input(&bytes).await.map(|()| true)
+        self.spool.write_input(&bytes).await?;
+        Ok(true)
     }
 
     fn check_idle(&self, idle: Duration) -> Result<()> {
-        let Some(limit) = self.program.idle_timeout.filter(|limit| idle.as_secs() >= limit.0)
-        else {
+        let Some(limit) = self.program.idle_timeout else { return Ok(()) };
+        if idle.as_secs() < limit.0 {
             return Ok(());
-        };
+        }
+
         let message = format!(
             "program \"{}\" had no input or output for {} s; it is still running as process {} in \
              the guest",
@@ -220,11 +265,13 @@ impl Session {
 
     async fn terminate(&mut self) -> Result<()> {
         self.spool.signal(SIGTERM).await?;
+
         let started = Instant::now();
         while self.spool.exit_code.is_none() && started.elapsed() < GRACE {
             sleep(POLL_FIRST * 10).await;
             self.spool.read_events().await?;
         }
+
         self.spool.signal(SIGKILL).await
     }
 }

@@ -41,10 +41,12 @@ impl Freeze for QemuHypervisor {
     async fn freeze(&self, handle: &Handle, time_limit: Duration) -> Result<Box<dyn Frozen>> {
         let guest = self.guest(handle)?;
         guest.check_agent().await?;
+
         let (reply_tx, reply_rx) = oneshot::channel();
         let (release, released) = oneshot::channel();
         let task = hold_frozen(guest, time_limit, reply_tx, released);
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(task));
+
         reply_rx
             .await
             .unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))?;
@@ -70,19 +72,20 @@ impl Frozen for Hold {
     }
 }
 
-/// Keeps the guest frozen until the caller releases it or is dropped.
+/// Freezes the guest, reports the result on `reply_tx`, and thaws it when the caller releases it,
+/// is dropped, or exceeds [`HOLD_MAX`].
 async fn hold_frozen(
     guest: Arc<Guest>,
     time_limit: Duration,
     reply_tx: oneshot::Sender<Result<()>>,
     released: oneshot::Receiver<Release>,
 ) {
-    let prepared = async {
+    let prepare = async {
         let mut slot = guest.qga.lock().await;
-        guest.prepare(&mut slot).await.map(|()| slot)
+        guest.prepare_freeze(&mut slot).await.map(|()| slot)
     };
-    let mut slot = match timeout(AGENT_TIMEOUT, prepared).await.unwrap_or_else(|_| Err(no_agent()))
-    {
+    let prepare_result = timeout(AGENT_TIMEOUT, prepare).await.unwrap_or_else(|_| Err(no_agent()));
+    let mut slot = match prepare_result {
         Ok(slot) => slot,
         Err(error) => {
             // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
@@ -90,20 +93,25 @@ async fn hold_frozen(
             return;
         }
     };
-    let frozen = guest.request_freeze(&mut slot, time_limit).await;
-    let held = frozen.is_ok();
-    let delivered = reply_tx.send(frozen).is_ok();
-    let release = if held && delivered { timeout(HOLD_MAX, released).await.ok() } else { None };
-    let thawed = guest.thaw_once(&mut slot, time_limit).await;
+
+    let freeze_result = guest.request_freeze(&mut slot, time_limit).await;
+    let is_frozen = freeze_result.is_ok();
+    let has_caller = reply_tx.send(freeze_result).is_ok();
+    let release = if is_frozen && has_caller { guest.await_release(released).await } else { None };
+
+    // A freeze that failed or timed out may have taken effect, so the guest is always thawed.
+    let thawed_count = guest.thaw_once(&mut slot, time_limit).await;
     drop(slot);
-    if let Some(Ok(release)) = release {
-        let _ = release.send(match thawed {
+    if let Some(release) = release {
+        let _ = release.send(match thawed_count {
             Ok(0) => Err(thawed_early()),
             Ok(_) => Ok(()),
             Err(_) => Err(agent_stopped_responding()),
         });
     }
-    match thawed {
+
+    // Until a thaw is confirmed, the marker tells the next daemon to try again.
+    match thawed_count {
         Ok(_) => guest.run.remove_mark(Marker::Frozen),
         Err(_) => guest.thaw().await,
     }
@@ -115,6 +123,7 @@ impl Guest {
         if self.run_state().await? != "running" {
             return Err(paused());
         }
+
         if !self.agent_present() {
             let qmp = self.qmp().await?;
             self.detect_agent(&qmp).await;
@@ -123,7 +132,7 @@ impl Guest {
     }
 
     /// Checks that the agent responds, and writes the marker that outlives this process.
-    async fn prepare(&self, slot: &mut Slot<'_>) -> Result<()> {
+    async fn prepare_freeze(&self, slot: &mut Slot<'_>) -> Result<()> {
         self.synced(slot).await.map_err(|_| no_agent())?;
         self.run.mark(Marker::Frozen)
     }
@@ -147,6 +156,18 @@ impl Guest {
                 Err(Error::unavailable(format!("the guest agent did not freeze: {text}")))
             }
         }
+    }
+
+    /// Waits for the caller to end the freeze. Returns `None` if it is dropped or takes too long.
+    async fn await_release(&self, released: oneshot::Receiver<Release>) -> Option<Release> {
+        let Ok(release) = timeout(HOLD_MAX, released).await else {
+            tracing::warn!(
+                uid = %self.handle.uid,
+                "the guest has been frozen for too long; thawing it"
+            );
+            return None;
+        };
+        release.ok()
     }
 
     /// Tries to thaw once, and returns the number of thawed file systems.
@@ -173,9 +194,14 @@ impl Guest {
                 () = self.exited.cancelled() => return,
                 () = sleep(backoff.next_delay()) => {}
             }
+
             let mut slot = self.qga.lock().await;
             match self.thaw_once(&mut slot, AGENT_TIMEOUT).await {
-                Ok(_) => return self.run.remove_mark(Marker::Frozen),
+                Ok(_) => {
+                    tracing::info!(uid = %self.handle.uid, "thawed the guest");
+                    self.run.remove_mark(Marker::Frozen);
+                    return;
+                }
                 Err(error) => {
                     tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");
                 }

@@ -40,6 +40,7 @@ impl Serial for QemuHypervisor {
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
         let connection = guest.serial_connection().await?;
+
         let (local, remote) = tokio::io::duplex(BUFFER);
         let output = connection.output.subscribe();
         tokio::spawn(serve(connection, output, remote));
@@ -67,15 +68,18 @@ impl Guest {
         if let Some(connection) = shared.upgrade().filter(|open| !open.input.is_closed()) {
             return Ok(connection);
         }
+
         let stream = self.run.connect(SERIAL).await.map_err(|error| {
             Error::unavailable(format!(
                 "the serial console of guest {} cannot be opened: {error}",
                 self.handle.uid
             ))
         })?;
+
         let (output, _) = broadcast::channel(256);
-        let (input, typed) = mpsc::channel(16);
-        tokio::spawn(relay(stream, output.clone(), typed));
+        let (input, input_rx) = mpsc::channel(16);
+        tokio::spawn(relay(stream, output.clone(), input_rx));
+
         let connection = Arc::new(Connection { output, input });
         *shared = Arc::downgrade(&connection);
         Ok(connection)
@@ -86,10 +90,11 @@ impl Guest {
 async fn relay(
     stream: UnixStream,
     output: broadcast::Sender<Bytes>,
-    mut typed: mpsc::Receiver<Bytes>,
+    mut input_rx: mpsc::Receiver<Bytes>,
 ) {
     let (mut from_guest, mut to_guest) = stream.into_split();
-    let print = async {
+
+    let copy_output = async {
         let mut buffer = BytesMut::with_capacity(BUFFER);
         while let Ok(1..) = from_guest.read_buf(&mut buffer).await {
             // The last client may have left just now.
@@ -97,16 +102,18 @@ async fn relay(
             buffer.reserve(4096);
         }
     };
-    let type_in = async {
-        while let Some(bytes) = typed.recv().await {
+
+    let copy_input = async {
+        while let Some(bytes) = input_rx.recv().await {
             if to_guest.write_all(&bytes).await.is_err() {
                 return;
             }
         }
     };
+
     tokio::select! {
-        () = print => {}
-        () = type_in => {}
+        () = copy_output => {}
+        () = copy_input => {}
     }
 }
 
@@ -118,20 +125,24 @@ async fn serve(
     client: DuplexStream,
 ) {
     let (mut from_client, mut to_client) = tokio::io::split(client);
-    let print = async {
+
+    let copy_output = async {
         loop {
             match output.recv().await {
                 Ok(bytes) => {
                     if to_client.write_all(&bytes).await.is_err() {
+                        // The client has closed, but its last input must still be copied.
                         return std::future::pending().await;
                     }
                 }
+                // A slow client loses output, so that it never blocks the guest.
                 Err(broadcast::error::RecvError::Lagged(_)) => {}
                 Err(broadcast::error::RecvError::Closed) => return,
             }
         }
     };
-    let type_in = async {
+
+    let copy_input = async {
         let mut buffer = BytesMut::with_capacity(4096);
         while let Ok(1..) = from_client.read_buf(&mut buffer).await {
             if connection.input.send(buffer.split().freeze()).await.is_err() {
@@ -139,10 +150,13 @@ async fn serve(
             }
         }
     };
+
     tokio::select! {
-        () = print => {}
-        () = type_in => {}
+        () = copy_output => {}
+        () = copy_input => {}
         () = connection.input.closed() => {}
     }
+
+    // Keep the connection open for a while: QEMU may drop unread input on disconnect.
     tokio::time::sleep(LINGER).await;
 }

@@ -91,6 +91,7 @@ impl Spool {
             pid: 0,
             exit_code: None,
         };
+
         let Err(error) = spool.launch().await else { return Ok(spool) };
         tokio::spawn(async move {
             // The first error is the one to report.
@@ -100,6 +101,7 @@ impl Spool {
         Err(error)
     }
 
+    /// Opens the spool's files, starts `run.sh`, and waits for the program's process id.
     async fn launch(&mut self) -> Result<()> {
         self.events = self.open("events", "r").await?;
         for (index, name) in ["out", "err"].into_iter().enumerate() {
@@ -108,8 +110,10 @@ impl Spool {
         }
         self.input_ready = Some(self.open("in.ready", "r+").await?);
         self.open("finished", "r+").await?;
+
         let arguments = json!({"path": "/bin/sh", "arg": ["-c", RUN, "sh", self.directory]});
         self.runner = self.guest.agent_call("guest-exec", arguments).await?["pid"].as_u64();
+
         let started = Instant::now();
         while self.pid == 0 {
             if self.exit_code.is_some() || started.elapsed() > START_TIMEOUT {
@@ -150,6 +154,7 @@ impl Spool {
                 "the shell that relays the program's output was killed",
             ));
         }
+
         let bytes = self.read(self.events).await?;
         for byte in &bytes {
             if *byte == b'\n' {
@@ -191,18 +196,23 @@ impl Spool {
             if matches!(state, OutputState::Acknowledged | OutputState::Drained) {
                 continue;
             }
+
             if needs_rewind {
                 let arguments = json!({"handle": file, "offset": 0, "whence": 0});
                 self.guest.agent_call("guest-file-seek", arguments).await?;
                 self.outputs[index].needs_rewind = false;
             }
             let bytes = self.read(file).await?;
-            if bytes.len() < CHUNK && state == OutputState::Full {
+
+            // The state is from before the read, so a full or closed file cannot have grown since.
+            let is_at_end = bytes.len() < CHUNK;
+            if is_at_end && state == OutputState::Full {
                 self.notify(ack).await?;
                 self.outputs[index].state = OutputState::Acknowledged;
-            } else if bytes.len() < CHUNK && state == OutputState::Closed {
+            } else if is_at_end && state == OutputState::Closed {
                 self.outputs[index].state = OutputState::Drained;
             }
+
             if !bytes.is_empty() {
                 items.push(ExecItem::Output(stream, bytes));
             }
@@ -229,6 +239,7 @@ impl Spool {
         let file = self.open("in", "w").await?;
         self.guest.write_file(file, &mut bytes).await?;
         self.close_handle(file).await?;
+
         self.is_input_pending = true;
         self.notify(ready).await
     }
@@ -242,10 +253,13 @@ impl Spool {
 
     /// Sends a signal to the program's process group, unless the program has exited.
     pub async fn signal(&self, number: u8) -> Result<()> {
+        // To `kill`, group 0 is its own and group 1 means every process.
         if self.exit_code.is_some() || self.pid <= 1 {
             return Ok(());
         }
-        let (number, pid) = (number.to_string(), self.pid.to_string());
+
+        let number = number.to_string();
+        let pid = self.pid.to_string();
         self.guest.run_program(&script(KILL, &[&number, &pid])).await.map(drop)
     }
 
@@ -266,6 +280,7 @@ impl Spool {
             // If this fails, the file is closed when the agent exits.
             let _ = self.close_handle(handle).await;
         }
+
         let mut backoff = Backoff::new(POLL_MAX, CHECK_INTERVAL * 30);
         while matches!(self.has_runner_exited().await, Ok(false)) {
             sleep(backoff.next_delay()).await;
