@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::QemuHypervisor;
 use super::guest::Guest;
+use super::qmp::items;
 use novacron_driver::{Affinity, CpuAffinity, Handle};
 
 #[async_trait]
@@ -33,6 +34,7 @@ impl Affinity for QemuHypervisor {
 impl Guest {
     pub(super) async fn set_affinity(&self, affinity: &CpuAffinity) -> Result<()> {
         let vcpu_threads = self.cpu_threads().await?;
+
         // Threads that the main thread creates from now on inherit its affinity.
         pin_thread(self.process.pid, &affinity.emulator)?;
         for thread in threads(self.process.pid) {
@@ -47,9 +49,10 @@ impl Guest {
         let response = self.call("query-cpus-fast", Value::Null).await?;
         let thread = |cpu: &Value| {
             let thread = u32::try_from(cpu["thread-id"].as_u64()?).ok()?;
-            Some((thread, usize::try_from(cpu["cpu-index"].as_u64()?).ok()?))
+            let index = usize::try_from(cpu["cpu-index"].as_u64()?).ok()?;
+            Some((thread, index))
         };
-        Ok(response.as_array().into_iter().flatten().filter_map(thread).collect())
+        Ok(items(&response).filter_map(thread).collect())
     }
 }
 
@@ -62,13 +65,15 @@ fn mask(cpus: &CpuSet) -> Mask {
     let mut mask = Mask::new();
     // The system call accepts higher CPU numbers, but its wrapper does not.
     let numbers = cpus.iter().map(|cpu| cpu as usize);
-    numbers.filter(|cpu| *cpu < Mask::MAX_CPU).for_each(|cpu| mask.set(cpu));
+    for cpu in numbers.filter(|cpu| *cpu < Mask::MAX_CPU) {
+        mask.set(cpu);
+    }
     mask
 }
 
 fn threads(pid: u32) -> Vec<u32> {
-    let listed = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else { return Vec::new() };
+    entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 fn pin_thread(thread: u32, cpus: &CpuSet) -> Result<()> {
@@ -90,6 +95,7 @@ fn affinity_of(thread: u32) -> Result<CpuSet> {
             std::io::Error::from(error)
         ))
     })?;
+
     let all = 0..u32::try_from(Mask::MAX_CPU).unwrap_or(0);
     Ok(all.filter(|cpu| mask.is_set(*cpu as usize)).collect())
 }

@@ -42,6 +42,7 @@ impl Cgroups {
         let trees = trees(&mounts);
         let service = own_service(&memberships)
             .filter(|service| trees.iter().any(|tree| is_delegated(&tree.mount.join(service))));
+
         let mut seen = BTreeSet::new();
         let mut cgroups = Self::default();
         for Tree { device, mount } in trees {
@@ -50,11 +51,16 @@ impl Cgroups {
             if !seen.contains(&device) && usable(&parent) {
                 seen.insert(device);
                 cgroups.parents.push(parent);
-                cgroups.undelegated.extend(service.map(|_| mount.join(UNDELEGATED)));
+                if service.is_some() {
+                    cgroups.undelegated.push(mount.join(UNDELEGATED));
+                }
             }
         }
+
         cgroups.cpu = CpuController::probe(&cgroups.parents, &mounts, &memberships);
-        cgroups.parents.iter().for_each(|parent| make_control_group(parent));
+        for parent in &cgroups.parents {
+            make_control_group(parent);
+        }
         cgroups
     }
 
@@ -70,7 +76,12 @@ impl Cgroups {
         tuning: &ProfileSpec,
         is_alive: impl Fn() -> bool,
     ) {
-        let Some(cpu) = self.cpu.as_ref().filter(|_| is_alive()) else { return };
+        let Some(cpu) = &self.cpu else { return };
+        // The pid of a process that has exited may have been reused.
+        if !is_alive() {
+            return;
+        }
+
         let Err(error) = cpu.apply(uid, pid, tuning) else { return };
         if is_alive() {
             tracing::warn!(%uid, %error, "cannot set the guest's CPU weight and limit");
@@ -84,7 +95,8 @@ impl Cgroups {
     fn make_group(&self, parent: &Path, group: &Path) -> io::Result<()> {
         make(group)?;
         let has_controller = matches!(&self.cpu, Some(CpuController::V2(cpu)) if cpu == parent);
-        if has_controller && !self.undelegated.is_empty() {
+        let is_delegated = !self.undelegated.is_empty();
+        if has_controller && is_delegated {
             fs::write(group.join("cgroup.type"), "threaded")?;
             make_control_group(parent);
         }
@@ -105,6 +117,7 @@ impl Cgroups {
             if !is_alive() || has_process(&group, pid) {
                 continue;
             }
+
             let moved = self
                 .make_group(parent, &group)
                 .and_then(|()| fs::write(group.join("cgroup.procs"), format!("{pid}\n")));
@@ -118,6 +131,7 @@ impl Cgroups {
             // A fencing watchdog may have frozen the cgroup for the VM's previous guest.
             let freezer = group.join("cgroup.freeze");
             if fs::read_to_string(&freezer).is_ok_and(|state| state.trim() == "1") {
+                tracing::debug!(%uid, pid, "thawing the cgroup of the VM's previous guest");
                 let _ = fs::write(freezer, "0");
             }
         }
@@ -160,6 +174,7 @@ fn make_control_group(parent: &Path) {
     if kind.trim() != "domain threaded" {
         return;
     }
+
     let group = parent.join(CONTROL);
     let made = make(&group).and_then(|()| fs::write(group.join("cgroup.type"), "threaded"));
     if let Err(error) = made {
@@ -200,7 +215,9 @@ fn trees(mountinfo: &str) -> Vec<Tree> {
     let tree = |line: &str| {
         let (mount, kind) = line.split_once(" - ")?;
         let mount: Vec<&str> = mount.split(' ').collect();
-        let (device, point) = (*mount.get(2)?, *mount.get(4)?);
+        let device = *mount.get(2)?;
+        let point = *mount.get(4)?;
+
         let mut kind = kind.split(' ');
         let wanted = match kind.next()? {
             "cgroup2" => true,

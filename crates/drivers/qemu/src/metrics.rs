@@ -34,8 +34,11 @@ impl Metrics for QemuHypervisor {
     async fn totals(&self, handle: &Handle) -> Result<Option<Counters>> {
         let Some(guest) = self.shared.live(handle)? else { return Ok(None) };
         let disk = guest.disk_totals().await;
+
         let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", handle.pid));
-        let (stat, statm) = (read("stat").unwrap_or_default(), read("statm").unwrap_or_default());
+        let stat = read("stat").unwrap_or_default();
+        let statm = read("statm").unwrap_or_default();
+
         // The pid may have been reused by now.
         if guest.exited.is_cancelled() {
             return Ok(None);
@@ -48,9 +51,11 @@ impl Metrics for QemuHypervisor {
         if handles.is_empty() {
             return Vec::new();
         }
+
         let data_dir = self.shared.config.data_dir.clone();
         let taps = tokio::task::spawn_blocking(move || details::Taps::read(&data_dir)).await;
         let taps = &taps.unwrap_or_default();
+
         let mut measurements = Vec::new();
         for handle in handles {
             if let Ok(Some(guest)) = self.shared.live(handle) {
@@ -58,6 +63,7 @@ impl Metrics for QemuHypervisor {
                 measurements.push(async move { Some((uid, guest.details(taps).await?)) });
             }
         }
+
         let measured = futures::stream::iter(measurements).buffer_unordered(CONCURRENCY);
         measured.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
@@ -68,6 +74,7 @@ impl Guest {
     async fn disk_totals(self: &Arc<Self>) -> Option<DiskCounters> {
         let guard = Arc::clone(&self.stats_query).try_lock_owned().ok()?;
         let guest = Arc::clone(self);
+
         // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
         let query = tokio::spawn(async move {
             let _guard = guard;
@@ -76,6 +83,7 @@ impl Guest {
                 response = guest.call("query-blockstats", Value::Null) => response.ok(),
             }
         });
+
         let response = tokio::time::timeout(QUERY_TIMEOUT, query).await.ok()?.ok()??;
         disks(&response)
     }
@@ -99,15 +107,14 @@ fn memory(statm: &str) -> Option<Bytes> {
 
 /// Sums the statistics of all devices in a `query-blockstats` response.
 fn disks(response: &Value) -> Option<DiskCounters> {
-    let sum = response.as_array()?.iter().fold(DiskCounters::default(), |sum, device| {
+    let mut sum = DiskCounters::default();
+    for device in response.as_array()? {
         let disk = disk_counters(device);
-        DiskCounters {
-            read: sum.read + disk.read,
-            written: sum.written + disk.written,
-            reads: sum.reads + disk.reads,
-            writes: sum.writes + disk.writes,
-        }
-    });
+        sum.read += disk.read;
+        sum.written += disk.written;
+        sum.reads += disk.reads;
+        sum.writes += disk.writes;
+    }
     Some(sum)
 }
 

@@ -53,8 +53,9 @@ impl Shared {
             io_threads: if self.no_io_threads.is_some() { 0 } else { wanted.io_threads },
             ..wanted
         });
+
         let huge_pages =
-            tuning.is_some_and(|it| it.huge_pages) && why_no_huge_pages(machine).is_none();
+            tuning.is_some_and(|tuning| tuning.huge_pages) && why_no_huge_pages(machine).is_none();
         Machine { tuning, huge_pages, ..machine.clone() }
     }
 
@@ -62,54 +63,63 @@ impl Shared {
     pub(super) fn tuning_record(&self, machine: &Machine) -> TuningRecord {
         let Some(wanted) = machine.tuning else { return TuningRecord::default() };
         let mut states = self.disk_states(machine, &wanted);
-        let mut add = |asked: bool, setting: &str, text: &str, reason: Option<&str>| {
-            states.extend(asked.then(|| TuningState::new(setting, text, reason)));
+
+        if wanted.net_queues > 1 {
+            states.push(net_queues_state(machine));
+        }
+        if wanted.vhost_net {
+            states.push(TuningState::new("vhost_net", "vhost-net", self.why_no_vhost_net(machine)));
+        }
+
+        if wanted.huge_pages {
+            states.push(TuningState::new("huge_pages", "huge pages", why_no_huge_pages(machine)));
+        }
+        if wanted.ksm {
+            states.push(TuningState::new("ksm", "KSM", features::why_no_ksm()));
+        }
+
+        let no_cgroup = if self.cgroups.has_cpu_controller() {
+            None
+        } else {
+            Some("the daemon may not use the cgroup CPU controller")
         };
-        let queues = machine.nics.iter().map(|nic| net_queues(machine, nic)).max().unwrap_or(1);
-        let (text, reason) = match queues {
-            2.. => (format!("{queues} NIC queues"), None),
-            _ if machine.nics.iter().any(is_bridged_virtio) => {
-                ("multiqueue NICs".to_owned(), Some("the guest booted with one CPU"))
-            }
-            _ => ("multiqueue NICs".to_owned(), Some(NO_BRIDGED_NIC)),
-        };
-        add(wanted.net_queues > 1, "net_queues", &text, reason);
-        add(wanted.vhost_net, "vhost_net", "vhost-net", self.why_no_vhost_net(machine));
-        add(wanted.huge_pages, "huge_pages", "huge pages", why_no_huge_pages(machine));
-        add(wanted.ksm, "ksm", "KSM", features::why_no_ksm());
-        let no_cgroup = (!self.cgroups.has_cpu_controller())
-            .then_some("the daemon may not use the cgroup CPU controller");
-        add(true, "cpu_weight", &format!("CPU weight {}", wanted.cpu_weight), no_cgroup);
-        let limit = format!("CPU limit {} %", wanted.cpu_limit);
-        add(wanted.cpu_limit > 0, "cpu_limit", &limit, no_cgroup);
+        let weight = format!("CPU weight {}", wanted.cpu_weight);
+        states.push(TuningState::new("cpu_weight", weight, no_cgroup));
+        if wanted.cpu_limit > 0 {
+            let limit = format!("CPU limit {} %", wanted.cpu_limit);
+            states.push(TuningState::new("cpu_limit", limit, no_cgroup));
+        }
+
         TuningRecord { options: Some(wanted), states }
     }
 
+    /// The state of each disk option that is `wanted`, with the reason if it has no effect.
     fn disk_states(&self, machine: &Machine, wanted: &ProfileSpec) -> Vec<TuningState> {
         let mut states = Vec::new();
         let no_disk = machine.drives.is_empty().then_some("the VM has no disk");
+
         if wanted.io_threads > 0 {
             let plural = if wanted.io_threads == 1 { "" } else { "s" };
             let text = format!("{} I/O thread{plural}", wanted.io_threads);
-            let virtio = machine.drives.iter().any(|drive| drive.bus == DiskBus::Virtio);
-            let reason = (!virtio).then_some("the VM has no virtio disk").or(self.no_io_threads);
+            let has_virtio = machine.drives.iter().any(|drive| drive.bus == DiskBus::Virtio);
+            let reason =
+                if has_virtio { self.no_io_threads } else { Some("the VM has no virtio disk") };
             states.push(TuningState::new("io_threads", text, reason));
         }
+
         if wanted.io_uring {
             let reason = no_disk.or_else(|| self.why_no_io_uring());
             states.push(TuningState::new("io_uring", "io_uring", reason));
         }
+
         if wanted.direct_io {
             let mut drives = machine.drives.iter();
             let cached = drives.find(|drive| !DiskIo::for_drive(drive, Some(wanted)).direct);
             let refusal = cached.map(|drive| {
                 format!("the file system of disk \"{}\" does not support it safely", drive.serial)
             });
-            states.push(TuningState::new(
-                "direct_io",
-                "direct I/O",
-                no_disk.or(refusal.as_deref()),
-            ));
+            let reason = no_disk.or(refusal.as_deref());
+            states.push(TuningState::new("direct_io", "direct I/O", reason));
         }
         states
     }
@@ -129,10 +139,26 @@ impl Shared {
     }
 }
 
+/// The state of the `net_queues` option of a machine that asks for several queues.
+fn net_queues_state(machine: &Machine) -> TuningState {
+    let queues = machine.nics.iter().map(|nic| net_queues(machine, nic)).max().unwrap_or(1);
+    if queues > 1 {
+        return TuningState::new("net_queues", format!("{queues} NIC queues"), None);
+    }
+
+    let reason = if machine.nics.iter().any(is_bridged_virtio) {
+        "the guest booted with one CPU"
+    } else {
+        NO_BRIDGED_NIC
+    };
+    TuningState::new("net_queues", "multiqueue NICs", Some(reason))
+}
+
 fn why_no_huge_pages(machine: &Machine) -> Option<&'static str> {
     if !machine.huge_pages {
         return Some("too few were free on the node when the VM was placed or last stopped");
     }
+
     let mut sizes = machine.cells.iter().map(|cell| cell.memory).chain([machine.memory]);
     let uneven = sizes.any(|size| !size.0.is_multiple_of(HUGE_PAGE.0));
     uneven.then_some("the memory size is not a multiple of 2 MiB per NUMA cell")
@@ -144,8 +170,10 @@ fn is_bridged_virtio(nic: &NicPort) -> bool {
 
 /// The number of queues of a NIC. The guest sees it, so it does not depend on the host.
 pub(super) fn net_queues(machine: &Machine, nic: &NicPort) -> u32 {
-    let tuning = machine.tuning.filter(|_| is_bridged_virtio(nic));
-    tuning.map_or(1, |tuning| tuning.net_queues.min(machine.cpus).max(1))
+    match machine.tuning {
+        Some(tuning) if is_bridged_virtio(nic) => tuning.net_queues.min(machine.cpus).max(1),
+        _ => 1,
+    }
 }
 
 pub(super) fn uses_vhost_net(machine: &Machine, nic: &NicPort) -> bool {

@@ -30,6 +30,7 @@ impl CpuController {
         if let Some(parent) = parents.iter().find(has_controller) {
             return Some(Self::V2(parent.clone()));
         }
+
         let parent = own_v1_cgroup(mountinfo, memberships)?.join(UNDELEGATED);
         usable(&parent).then_some(Self::V1(parent))
     }
@@ -67,8 +68,10 @@ fn own_v1_cgroup(mountinfo: &str, memberships: &str) -> Option<PathBuf> {
     let has_cpu = |list: &str| list.split(',').any(|name| name == "cpu");
     let mount = mountinfo.lines().find_map(|line| {
         let (mount, kind) = line.split_once(" - cgroup ")?;
-        mount.split(' ').nth(4).filter(|_| kind.split(' ').nth(1).is_some_and(has_cpu))
+        let options = kind.split(' ').nth(1)?;
+        if has_cpu(options) { mount.split(' ').nth(4) } else { None }
     })?;
+
     let own = memberships.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
         has_cpu(controllers).then_some(path)

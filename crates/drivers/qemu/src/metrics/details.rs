@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::{QUERY_TIMEOUT, cpu, disk_counters, disks, memory};
 use crate::guest::Guest;
+use crate::qmp::items;
 
 /// A tap's name has one hexadecimal digit for the index of its NIC.
 const NICS_MAX: usize = 16;
@@ -37,18 +38,21 @@ impl Taps {
             let network = Uuid::parse_str(entry.file_name().to_str()?).ok()?;
             Namespace::open(&namespace::path(data_dir, network)).ok()
         });
+
         let read = || fs::read_to_string("/proc/thread-self/net/dev");
-        let tables = namespaces.chain([Namespace::HOST]).flat_map(|it| it.enter(read));
+        let tables =
+            namespaces.chain([Namespace::HOST]).flat_map(|namespace| namespace.enter(read));
         Self::parse(&tables.collect::<String>())
     }
 
-    /// What a tap receives, its guest has sent.
+    /// Parses `/proc/net/dev`. What a tap receives, its guest has sent.
     fn parse(devices: &str) -> Self {
         let nic = |line: &str| {
             let (name, counters) = line.trim_start().split_once(':')?;
             let counters: Vec<u64> =
                 counters.split_whitespace().flat_map(str::parse::<u64>).collect();
             let counters = counters.first_chunk::<12>()?;
+
             let nic = NicDetails {
                 index: 0,
                 bytes: NetworkCounters { sent: counters[0], received: counters[8] },
@@ -60,7 +64,7 @@ impl Taps {
         Self(devices.lines().filter_map(nic).collect())
     }
 
-    fn of(&self, uid: Uuid) -> Vec<NicDetails> {
+    fn nics_of(&self, uid: Uuid) -> Vec<NicDetails> {
         let nic = |index| Some(NicDetails { index, ..*self.0.get(&tap_name(uid, index))? });
         (0..NICS_MAX).filter_map(nic).collect()
     }
@@ -70,17 +74,21 @@ impl Guest {
     /// `None` once the process has exited.
     pub(super) async fn details(self: Arc<Self>, taps: &Taps) -> Option<GuestDetails> {
         let mut details = self.clone().query_in_time().await.unwrap_or_default();
+
         let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", self.handle.pid));
         let stat = read("stat").unwrap_or_default();
         details.major_faults = major_faults(&stat);
-        details.nics = taps.of(self.handle.uid);
+
+        details.nics = taps.nics_of(self.handle.uid);
         let traffic = details.nics.iter().map(|nic| nic.bytes);
         let network = traffic.reduce(|sum, nic| NetworkCounters {
             received: sum.received + nic.received,
             sent: sum.sent + nic.sent,
         });
+
         let resident = memory(&read("statm").unwrap_or_default());
         details.totals = Counters { cpu: cpu(&stat), memory: resident, network, ..details.totals };
+
         // The pid may have been reused by now.
         (!self.exited.is_cancelled()).then_some(details)
     }
@@ -88,6 +96,7 @@ impl Guest {
     async fn query_in_time(self: Arc<Self>) -> Option<GuestDetails> {
         let lock = Arc::clone(&self.stats_query).lock_owned();
         let guard = tokio::time::timeout(QUERY_TIMEOUT / 4, lock).await.ok()?;
+
         // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
         let query = tokio::spawn(async move {
             let _guard = guard;
@@ -100,21 +109,25 @@ impl Guest {
         let mut details = GuestDetails::default();
         let statistics = self.call("query-blockstats", Value::Null).await.unwrap_or_default();
         details.totals.disk = disks(&statistics);
-        for device in statistics.as_array().into_iter().flatten() {
+        for device in items(&statistics) {
             let serial = json!({ "path": device["qdev"], "property": "serial" });
             // Firmware and CD-ROM drives have no serial number.
             if let Ok(Value::String(serial)) = self.call("qom-get", serial).await {
                 details.disks.push(disk_details(serial, device));
             }
         }
+
         let vcpus = self.call("query-cpus-fast", Value::Null).await.unwrap_or_default();
         let wait = |vcpu: &Value| {
-            let (pid, thread) = (self.handle.pid, vcpu["thread-id"].as_u64()?);
+            let pid = self.handle.pid;
+            let thread = vcpu["thread-id"].as_u64()?;
             let stat = fs::read_to_string(format!("/proc/{pid}/task/{thread}/schedstat")).ok()?;
+            let wait_nanos: u64 = stat.split(' ').nth(1)?.parse().ok()?;
             // Microseconds compress much better than nanoseconds.
-            Some(Duration::from_micros(stat.split(' ').nth(1)?.parse::<u64>().ok()? / 1000))
+            Some(Duration::from_micros(wait_nanos / 1000))
         };
-        details.cpu_waits = vcpus.as_array().into_iter().flatten().filter_map(wait).collect();
+        details.cpu_waits = items(&vcpus).filter_map(wait).collect();
+
         details.memory = self.balloon_statistics().await;
         details
     }
@@ -122,6 +135,7 @@ impl Guest {
     async fn balloon_statistics(&self) -> Option<GuestMemory> {
         let request = json!({ "path": BALLOON, "property": "guest-stats" });
         let report = self.call("qom-get", request).await.ok()?;
+
         let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
         if now.abs_diff(report["last-update"].as_u64()?) > BALLOON_AGE_MAX {
             let property = "guest-stats-polling-interval";
@@ -130,9 +144,11 @@ impl Guest {
             self.call("qom-set", request).await.ok()?;
             return None;
         }
+
         // A value that the guest does not report is -1, signed or not.
-        let bytes =
-            |name: &str| report["stats"][name].as_u64().filter(|it| *it != u64::MAX).map(Bytes);
+        let bytes = |name: &str| {
+            report["stats"][name].as_u64().filter(|value| *value != u64::MAX).map(Bytes)
+        };
         Some(GuestMemory {
             total: bytes("stat-total-memory"),
             available: bytes("stat-available-memory"),
@@ -175,7 +191,7 @@ mod tests {
             packets: NetworkCounters { sent: 2, received: 3 },
             dropped_packets: 5,
         };
-        assert_eq!(taps.of(Uuid::from_u128(0xab)), [nic]);
-        assert_eq!(taps.of(Uuid::from_u128(0xac)), []);
+        assert_eq!(taps.nics_of(Uuid::from_u128(0xab)), [nic]);
+        assert_eq!(taps.nics_of(Uuid::from_u128(0xac)), []);
     }
 }
