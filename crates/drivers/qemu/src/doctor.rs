@@ -19,6 +19,7 @@ use tokio::process::Command;
 use crate::vm_state::uefi;
 use novacron_host::hardware::{self, Hardware};
 use novacron_network as network;
+use test_vm::Tpm;
 
 /// The programs, directory and addresses to check.
 #[derive(Debug, Clone)]
@@ -62,26 +63,30 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 pub async fn examine(config: &Config) -> Vec<Finding> {
     let binary = crate::probe::find_binary(&config.qemu);
     let (qemu, qemu_img) = tokio::join!(version(&binary), version(&config.qemu_img));
-    let test_vm = if qemu.is_some() { Some(test_vm::boot(config, false).await) } else { None };
+    let test_vm =
+        if qemu.is_some() { Some(test_vm::boot(config, Tpm::Absent).await) } else { None };
+    let guests_start = matches!(test_vm, Some(Ok(_)));
     let root = rustix::process::geteuid().is_root();
+
     let mut findings = vec![
         checks::qemu(qemu.as_deref(), qemu_img.as_deref()),
         checks::qemu_img(qemu_img.as_deref()),
         checks::firmware(uefi()),
-        tpm(config, matches!(test_vm, Some(Ok(_)))).await,
+        tpm(config, guests_start).await,
         checks::acceleration(hardware::accelerator(), &hardware::check_kvm_access(), root),
         checks::memory(Hardware::probe().memory),
     ];
     findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
     findings.push(data_dir(&config.data_dir));
+
     findings.push(checks::privileges(root));
     findings.push(checks::bridges(network::privileges::missing_privilege()));
     findings.push(checks::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
-    findings.push(checks::cgroups(
-        Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
-        Path::new("/sys/fs/cgroup/memory").exists(),
-        root,
-    ));
+
+    let has_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    let has_memory_cgroup_v1 = Path::new("/sys/fs/cgroup/memory").exists();
+    findings.push(checks::cgroups(has_cgroup_v2, has_memory_cgroup_v1, root));
+
     findings.push(checks::kernel(&rustix::system::uname().release().to_string_lossy()));
     findings.extend(test_vm.map(checks::test_vm));
     findings
@@ -92,7 +97,7 @@ async fn tpm(config: &Config, guests_start: bool) -> Finding {
     let installed = version(Path::new("swtpm")).await.is_some();
     if installed
         && guests_start
-        && let Err(error) = test_vm::boot(config, true).await
+        && let Err(error) = test_vm::boot(config, Tpm::Present).await
     {
         return checks::broken_tpm(&error, crate::tpm::apparmor_advice(&config.data_dir));
     }

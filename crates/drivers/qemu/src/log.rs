@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use novacron_base::file::AtomicFile;
 
 /// The capacity of the live part, as a multiple of `keep`.
-const MAX_BYTES: u64 = 4;
+const LIVE_CAPACITY_FACTOR: u64 = 4;
 
 #[derive(Debug, Clone)]
 pub(super) struct Log {
@@ -38,7 +38,8 @@ pub(super) struct Log {
 impl Log {
     /// `limit` is the file system's maximum file size, from [`largest_file`].
     pub fn new(dir: &Path, name: &str, keep: u64, limit: Option<u64>) -> Self {
-        let base = limit.and_then(|limit| limit.checked_sub(MAX_BYTES * keep)).unwrap_or(0);
+        let base =
+            limit.and_then(|limit| limit.checked_sub(LIVE_CAPACITY_FACTOR * keep)).unwrap_or(0);
         Self {
             kept: dir.join(format!("{name}.log")),
             live: dir.join(format!("{name}.live")),
@@ -56,9 +57,10 @@ impl Log {
         self.trim()?;
         let file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.live)?;
+
         let length = file.metadata()?.len();
         // The file is new, or was moved here from another file system.
-        if length < self.base || length > self.base + MAX_BYTES * self.keep {
+        if length < self.base || length > self.base + LIVE_CAPACITY_FACTOR * self.keep {
             file.set_len(self.base)?;
         }
         Ok(file)
@@ -70,6 +72,7 @@ impl Log {
         if metadata.len().saturating_sub(self.base) < self.keep {
             return Ok(());
         }
+
         let live = OpenOptions::new().read(true).write(true).open(&self.live)?;
         AtomicFile::new(&self.kept).volatile().write(self.live_tail(&live, self.keep)?)?;
         live.set_len(self.base)
@@ -82,6 +85,7 @@ impl Log {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
+
         let left = limit.saturating_sub(recent.len() as u64);
         let mut tail = match fs::read(&self.kept) {
             Ok(kept) => kept[start_of_tail(kept.len(), left)..].to_vec(),
@@ -98,6 +102,7 @@ impl Log {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             kept => kept.unwrap_or_default(),
         };
+
         let all = [before, &kept].concat();
         AtomicFile::new(&self.kept).volatile().write(&all[start_of_tail(all.len(), self.keep)..])
     }
@@ -109,13 +114,14 @@ impl Log {
 
     fn live_tail(&self, live: &File, limit: u64) -> io::Result<Vec<u8>> {
         let end = live.metadata()?.len().max(self.base);
-        let start = end.saturating_sub(limit.min(MAX_BYTES * self.keep)).max(self.base);
+        let start = end.saturating_sub(limit.min(LIVE_CAPACITY_FACTOR * self.keep)).max(self.base);
+
         let mut tail = vec![0; usize::try_from(end - start).unwrap_or(0)];
         let mut filled = 0;
         while filled < tail.len() {
             match live.read_at(&mut tail[filled..], start + filled as u64)? {
                 0 => break,
-                n => filled += n,
+                count => filled += count,
             }
         }
         tail.truncate(filled);
@@ -132,7 +138,10 @@ pub(super) fn largest_file(dir: &Path) -> Option<u64> {
     let path = dir.join(".largest-file");
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path).ok()?;
     fs::remove_file(&path).ok()?;
-    let (mut fits, mut fails) = (0_u64, 1_u64 << 63);
+
+    // A binary search for the largest length that the file system accepts.
+    let mut fits = 0_u64;
+    let mut fails = 1_u64 << 63;
     while fails - fits > 1 {
         let middle = fits + (fails - fits) / 2;
         match file.set_len(middle) {
@@ -140,15 +149,21 @@ pub(super) fn largest_file(dir: &Path) -> Option<u64> {
             Err(_) => fails = middle,
         }
     }
+
     bounds_appends(&file, fits).then_some(fits)
 }
 
 /// Whether a file of the largest size really refuses to grow.
 fn bounds_appends(mut file: &File, largest: u64) -> bool {
     use io::Write;
-    let spare_bytes = 1;
-    let shortened = largest.checked_sub(spare_bytes).is_some_and(|size| file.set_len(size).is_ok());
-    shortened && matches!(file.write(b"x"), Ok(1)) && !matches!(file.write(b"x"), Ok(1..))
+
+    let Some(almost_full) = largest.checked_sub(1) else { return false };
+    if file.set_len(almost_full).is_err() {
+        return false;
+    }
+
+    let takes_last_byte = matches!(file.write(b"x"), Ok(1));
+    takes_last_byte && !matches!(file.write(b"x"), Ok(1..))
 }
 
 #[cfg(test)]
@@ -172,11 +187,11 @@ mod tests {
         let mut written = 0;
         while let Ok(n @ 1..) = file.write(&[b'x'; 1000]) {
             written += n as u64;
-            assert!(written <= MAX_BYTES * KEEP, "the log exceeds its limit");
+            assert!(written <= LIVE_CAPACITY_FACTOR * KEEP, "the log exceeds its limit");
         }
-        assert_eq!(written, MAX_BYTES * KEEP);
+        assert_eq!(written, LIVE_CAPACITY_FACTOR * KEEP);
         let blocks = std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap());
-        assert!(blocks * 512 <= 2 * MAX_BYTES * KEEP, "{blocks} blocks");
+        assert!(blocks * 512 <= 2 * LIVE_CAPACITY_FACTOR * KEEP, "{blocks} blocks");
     }
 
     #[test]
@@ -194,7 +209,7 @@ mod tests {
         assert_eq!(tail, "0001998\n0001999\n");
         let all = log.tail(u64::MAX).unwrap();
         assert!(
-            all.len() as u64 >= KEEP && all.len() as u64 <= (MAX_BYTES + 1) * KEEP,
+            all.len() as u64 >= KEEP && all.len() as u64 <= (LIVE_CAPACITY_FACTOR + 1) * KEEP,
             "{}",
             all.len()
         );

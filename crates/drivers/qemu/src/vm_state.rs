@@ -78,6 +78,7 @@ impl VmStateDir {
             return Err(Error::unsupported("this node has no UEFI firmware")
                 .hint("install it there (sudo apt install ovmf), or use firmware bios"));
         };
+
         let variables = self.path.join(name);
         if !exists(&variables)? {
             self.create()?;
@@ -100,7 +101,10 @@ impl VmStateDir {
         let failed = |error| io_failed("enroll certificates in", &path, &error);
         let old = fs::read(&path).map_err(failed)?;
         match secure_boot::enroll_2023(&old) {
-            Some(new) if new != old => AtomicFile::new(&path).write(new).map_err(failed)?,
+            Some(new) if new != old => {
+                AtomicFile::new(&path).write(new).map_err(failed)?;
+                tracing::info!(vm = machine.name, "enrolled the Secure Boot certificates of 2023");
+            }
             Some(_) => {}
             None => tracing::warn!(vm = machine.name, "cannot enroll the Secure Boot certificates"),
         }
@@ -112,7 +116,8 @@ impl VmStateDir {
     /// copied.
     pub fn inherit(&self, from: &Self) -> Result<()> {
         for name in [VARIABLES, VARIABLES_SECURE] {
-            let (source, target) = (from.path.join(name), self.path.join(name));
+            let source = from.path.join(name);
+            let target = self.path.join(name);
             if exists(&source)? && !exists(&target)? {
                 self.create()?;
                 copy(&source, &target)

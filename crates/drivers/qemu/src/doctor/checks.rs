@@ -31,6 +31,7 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         };
         return fail(check, "QEMU is not installed: guests cannot run", todo);
     };
+
     match parse_version(line) {
         Some(found) if found >= QEMU_MIN => ok(check, line),
         _ => warn(check, format!("{line} is older than 7.2, which is not tested"), "update QEMU"),
@@ -114,6 +115,7 @@ pub fn memory(total: Bytes) -> Finding {
     warn(check, format!("{total}: too little for the host and a guest"), "add memory")
 }
 
+/// Explains the result of binding an address that the daemon will listen on.
 pub fn port(address: SocketAddr, bound: Result<(), ErrorKind>) -> Finding {
     let check = "port";
     let port = address.port();
@@ -147,6 +149,7 @@ pub fn data_dir(path: &Path, writable: bool, free: Bytes) -> Finding {
         let todo = format!("choose another --data-dir, or: chown \"$USER\" {shown}");
         return fail(check, format!("this user may not write {shown}"), todo);
     }
+
     let sentence = format!("{free} free for {shown}");
     if free < SPACE_MIN {
         return fail(check, sentence, "free some space, or choose another --data-dir");

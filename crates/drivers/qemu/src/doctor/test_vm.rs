@@ -26,8 +26,15 @@ const GREETING: &str = "test VM is up";
 const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Whether the test guest has a TPM.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tpm {
+    Absent,
+    Present,
+}
+
 /// Boots the guest and removes it again. Returns a description of its machine.
-pub(super) async fn boot(config: &Config, tpm: bool) -> Result<String> {
+pub(super) async fn boot(config: &Config, tpm: Tpm) -> Result<String> {
     // Security modules and mount options apply by path, so the data directory is preferred.
     let name = format!("doctor-{}", Uuid::now_v7());
     let create = |parent: &Path| -> std::io::Result<_> {
@@ -37,23 +44,33 @@ pub(super) async fn boot(config: &Config, tpm: bool) -> Result<String> {
     let temp = std::env::temp_dir();
     let dir = create(&config.data_dir).or_else(|_| create(&temp));
     let dir = dir.map_err(|error| io_failed("create a directory in", &temp, &error))?;
+
     let booted = boot_in(config, &dir, tpm).await;
     let removed = fs::remove_dir_all(&dir).map_err(|error| io_failed("remove", &dir, &error));
-    booted.and_then(|machine| removed.map(|()| machine))
+    let description = booted?;
+    removed?;
+    Ok(description)
 }
 
-async fn boot_in(config: &Config, dir: &Path, tpm: bool) -> Result<String> {
-    let (binary, own_users) = (config.qemu.clone(), config.own_users);
-    let driver = QemuHypervisor::new(QemuConfig { binary, own_users, ..QemuConfig::new(dir) });
-    let driver = driver.await?;
+async fn boot_in(config: &Config, dir: &Path, tpm: Tpm) -> Result<String> {
+    let driver_config = QemuConfig {
+        binary: config.qemu.clone(),
+        own_users: config.own_users,
+        ..QemuConfig::new(dir)
+    };
+    let driver = QemuHypervisor::new(driver_config).await?;
+
     let disk = dir.join("disk");
     fs::write(&disk, boot_disk()).map_err(|error| io_failed("write", &disk, &error))?;
     let machine = machine(&driver, &disk, tpm);
+
+    // The guest is removed even if it does not boot.
     let handle = driver.ensure(&machine).await?;
     let greeted = wait_for_greeting(&driver, machine.uid).await;
     driver.destroy(&handle).await?;
     driver.forget(machine.uid).await?;
     greeted?;
+
     let kind = machine.platform.map_or_else(|| "q35".to_owned(), |platform| platform.machine_type);
     Ok(format!("machine type {kind} on {}", driver.capabilities.accelerator))
 }
@@ -72,7 +89,8 @@ async fn wait_for_greeting(driver: &QemuHypervisor, uid: Uuid) -> Result<()> {
     Ok(())
 }
 
-fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
+/// Describes a minimal guest with one NIC that boots from `disk`.
+fn machine(driver: &QemuHypervisor, disk: &Path, tpm: Tpm) -> Machine {
     let capabilities = &driver.capabilities;
     let pvpanic_pci = !capabilities.lacks.contains(&PVPANIC_PCI);
     let drive = Drive {
@@ -87,7 +105,16 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         shared: false,
         key: None,
     };
-    let mac = [0x52, 0, 0, 0, 0, 1];
+
+    let nic = NicPort {
+        mac: [0x52, 0, 0, 0, 0, 1],
+        model: NicModel::Virtio,
+        bridge: None,
+        namespace: None,
+        forwards: Vec::new(),
+        pci_slot: None,
+    };
+
     Machine {
         uid: Uuid::now_v7(),
         name: "doctor".to_owned(),
@@ -106,17 +133,10 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         cdroms: Vec::new(),
         cidata: None,
         container: None,
-        nics: vec![NicPort {
-            mac,
-            model: NicModel::Virtio,
-            bridge: None,
-            namespace: None,
-            forwards: Vec::new(),
-            pci_slot: None,
-        }],
+        nics: vec![nic],
         preset: Preset::Linux,
         firmware: Firmware::Bios,
-        tpm,
+        tpm: tpm == Tpm::Present,
         paused: false,
         incoming: false,
         smbios_uuid: None,
@@ -139,6 +159,8 @@ fn boot_disk() -> Vec<u8> {
     }
     // hlt; jmp back to hlt
     disk.extend([0xf4, 0xeb, 0xfd]);
+
+    // The BIOS boots only a sector that ends with this signature.
     disk.resize(510, 0);
     disk.extend([0x55, 0xaa]);
     disk.resize(1 << 20, 0);

@@ -38,6 +38,7 @@ impl FirmwareState for QemuHypervisor {
         if self.shared.find(uid)?.is_some() {
             return Err(still_running(uid));
         }
+
         let dir = VmStateDir::new(&self.shared.config.data_dir, uid);
         tpm::stop(&dir.tpm_path()).await?;
         dir.unpack(archive)
@@ -62,6 +63,7 @@ impl VmStateDir {
         if files.is_empty() {
             return Ok(None);
         }
+
         let json = serde_json::json!(files).to_string();
         let packed = zstd::bulk::compress(json.as_bytes(), COMPRESSION_LEVEL);
         packed.map(Some).map_err(|error| io_failed("pack", &self.path, &error))
@@ -72,6 +74,7 @@ impl VmStateDir {
         let mut files = decode(archive).ok_or_else(|| {
             Error::new(Code::Invalid, "the saved UEFI variables and TPM state are damaged")
         })?;
+
         self.tpm()?;
         for name in FILES {
             let path = self.path.join(name);

@@ -22,9 +22,11 @@ fn load_option(loader: &str) -> Option<Vec<u8>> {
     const ACTIVE: u32 = 1;
     const FILE_PATH_NODE: [u8; 2] = [4, 4];
     const END_NODE: [u8; 4] = [0x7f, 0xff, 4, 0];
+
     let file = utf16(loader);
     let node_length = u16::try_from(4 + file.len()).ok()?.to_le_bytes();
     let path = [&FILE_PATH_NODE[..], &node_length, &file, &END_NODE].concat();
+
     let path_length = u16::try_from(path.len()).ok()?.to_le_bytes();
     Some([&ACTIVE.to_le_bytes()[..], &path_length, &file, &path].concat())
 }

@@ -65,6 +65,7 @@ fn describe(variable: &str, der: &[u8]) -> Option<SecureBootCertificate> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
     let printable = name.unwrap_or_default().chars().filter(|letter| !letter.is_control());
+
     Some(SecureBootCertificate {
         variable: variable.to_owned(),
         common_name: printable.take(NAME_CHARS_MAX).collect(),
@@ -77,8 +78,11 @@ fn describe(variable: &str, der: &[u8]) -> Option<SecureBootCertificate> {
 fn certificates_in(mut lists: &[u8]) -> Option<Vec<&[u8]>> {
     let mut certificates = Vec::new();
     while !lists.is_empty() {
-        let list = lists.split_off(..number(lists, 16, 4)?)?;
-        let entries = list.get(LIST_HEADER + number(list, 20, 4)?..)?;
+        let list_size = number(lists, 16, 4)?;
+        let list = lists.split_off(..list_size)?;
+
+        let extra_header_size = number(list, 20, 4)?;
+        let entries = list.get(LIST_HEADER + extra_header_size..)?;
         let entry_size = number(list, 24, 4).filter(|size| *size >= OWNER_SIZE)?;
         if list.starts_with(&X509.to_bytes_le()) {
             certificates.extend(entries.chunks_exact(entry_size).map(|entry| &entry[OWNER_SIZE..]));

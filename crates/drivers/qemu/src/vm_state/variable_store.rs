@@ -42,11 +42,15 @@ struct Variable {
 }
 
 impl<'a> VariableStore<'a> {
-    /// `None` if the file has another format, or is damaged.
+    /// Reads the variables that are not deleted. `None` if the file has another format, or is
+    /// damaged.
     pub fn parse(file: &'a [u8]) -> Option<Self> {
         let start = number(file, VOLUME_HEADER_LENGTH, 2)?;
-        file.get(start..)?.starts_with(&AUTHENTICATED_STORE.to_bytes_le()).then_some(())?;
-        let area = start + STORE_HEADER..start + number(file, start + 16, 4)?;
+        if !file.get(start..)?.starts_with(&AUTHENTICATED_STORE.to_bytes_le()) {
+            return None;
+        }
+        let store_size = number(file, start + 16, 4)?;
+        let area = start + STORE_HEADER..start + store_size;
 
         let mut variables = Vec::new();
         let mut replaced = Vec::new();
@@ -61,6 +65,7 @@ impl<'a> VariableStore<'a> {
             }
         }
 
+        // A variable whose replacement was interrupted keeps its old value.
         let complete: HashSet<_> =
             variables.iter().map(|new| (new.vendor, new.name.clone())).collect();
         replaced.retain(|old| !complete.contains(&(old.vendor, old.name.clone())));
@@ -115,7 +120,8 @@ impl Variable {
     /// Takes the name, the data and their padding from `rest`.
     fn parse(header: &[u8], rest: &mut &[u8]) -> Option<Self> {
         let name_length = number(header, 36, 4)?;
-        let length = name_length + number(header, 40, 4)?;
+        let data_length = number(header, 40, 4)?;
+        let length = name_length + data_length;
         let body = rest.split_off(..length.next_multiple_of(4))?;
         Some(Self {
             properties: *header[4..].first_chunk()?,
