@@ -102,7 +102,7 @@ impl Guest {
 
     pub async fn agent_shutdown(&self) -> Result<()> {
         let mut slot = self.qga.lock().await;
-        let qga = self.synced(&mut slot).await.map_err(|error| agent_failed(&error))?;
+        let qga = self.synced_agent(&mut slot).await.map_err(|error| agent_failed(&error))?;
         let sent = qga.send("guest-shutdown", json!({"mode": "powerdown"})).await;
         sent.map_err(|error| agent_failed(&error))
     }
@@ -247,7 +247,7 @@ impl Guest {
         let mut slot = self.qga.lock().await;
         let result = match slot.as_mut().filter(|qga| qga.is_in_series()) {
             Some(qga) => qga.call(command, arguments).await,
-            None => self.synced(&mut slot).await?.call(command, arguments).await,
+            None => self.synced_agent(&mut slot).await?.call(command, arguments).await,
         };
 
         // Drop the connection, so that a late response is not matched to the next command.
@@ -259,7 +259,7 @@ impl Guest {
 
     /// Returns a synchronized connection to the agent, reconnecting if the old one does not
     /// respond.
-    pub(super) async fn synced<'a>(
+    pub(super) async fn synced_agent<'a>(
         &self,
         slot: &'a mut Option<Qga>,
     ) -> Result<&'a mut Qga, QgaError> {

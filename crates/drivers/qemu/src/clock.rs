@@ -40,7 +40,7 @@ impl Guest {
 
     async fn set_time(&self) -> Result<(), QgaError> {
         let mut slot = self.qga.lock().await;
-        let qga = self.synced(&mut slot).await?;
+        let qga = self.synced_agent(&mut slot).await?;
 
         let guest_time = qga.call("guest-get-time", Value::Null).await?.as_u64();
         if guest_time.is_some_and(|time| time.abs_diff(now_nanos()) < TOLERANCE_NANOS) {

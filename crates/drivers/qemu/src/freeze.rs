@@ -133,7 +133,7 @@ impl Guest {
 
     /// Checks that the agent responds, and writes the marker that outlives this process.
     async fn prepare_freeze(&self, slot: &mut Slot<'_>) -> Result<()> {
-        self.synced(slot).await.map_err(|_| no_agent())?;
+        self.synced_agent(slot).await.map_err(|_| no_agent())?;
         self.run.mark(Marker::Frozen)
     }
 
@@ -172,7 +172,7 @@ impl Guest {
 
     /// Tries to thaw once, and returns the number of thawed file systems.
     async fn thaw_once(&self, slot: &mut Slot<'_>, time_limit: Duration) -> Result<u64, QgaError> {
-        let qga = self.synced(slot).await?;
+        let qga = self.synced_agent(slot).await?;
         match qga.call_within("guest-fsfreeze-thaw", Value::Null, time_limit).await {
             Ok(count) => Ok(count.as_u64().unwrap_or(0)),
             // An agent that does not know the command has frozen nothing.

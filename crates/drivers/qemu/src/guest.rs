@@ -277,7 +277,8 @@ impl Guest {
                 let mirrors = self.mirrors().await?;
                 let migration_info = self.call("query-migrate", Value::Null).await?;
                 let run_state = self.run_state().await?;
-                let transfer = migration::transfer(sending, &migration_info, &run_state, &mirrors);
+                let transfer =
+                    migration::transfer_progress(sending, &migration_info, &run_state, &mirrors);
                 (run_state, Some(transfer))
             }
             None => (self.run_state().await?, None),

@@ -77,7 +77,7 @@ impl Hotplug for QemuHypervisor {
         drive: &Drive,
     ) -> Result<()> {
         let guest = self.guest(handle)?;
-        let mut machine = self.shared.supported(machine);
+        let mut machine = self.shared.supported_machine(machine);
 
         // The process may be of an older QEMU than the installed one, and have no I/O threads.
         if let Some(tuning) = &mut machine.tuning
@@ -94,12 +94,12 @@ impl Hotplug for QemuHypervisor {
     }
 
     async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
-        self.guest(handle)?.set_memory(&self.shared.supported(machine)).await
+        self.guest(handle)?.set_memory(&self.shared.supported_machine(machine)).await
     }
 
     async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
         let guest = self.guest(handle)?;
-        guest.set_nics(&self.shared, &self.shared.supported(machine), keep).await
+        guest.set_nics(&self.shared, &self.shared.supported_machine(machine), keep).await
     }
 
     async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()> {

@@ -405,7 +405,7 @@ fn transfer_state(
 }
 
 /// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
-pub(super) fn transfer(
+pub(super) fn transfer_progress(
     migration: OutgoingMigration,
     info: &Value,
     run_state: &str,
@@ -441,7 +441,7 @@ mod tests {
 
     fn state(status: &str, run_state: &str) -> TransferState {
         let migration = OutgoingMigration { id: Uuid::nil(), is_pending: false };
-        transfer(migration, &json!({"status": status}), run_state, &[]).state
+        transfer_progress(migration, &json!({"status": status}), run_state, &[]).state
     }
 
     #[test]
@@ -452,7 +452,7 @@ mod tests {
         let state = |status: &str, jobs: &[Job]| {
             let migration = OutgoingMigration { id: Uuid::nil(), is_pending: true };
             // The status is left over from an earlier migration that was rolled back.
-            transfer(migration, &json!({"status": status}), "running", jobs).state
+            transfer_progress(migration, &json!({"status": status}), "running", jobs).state
         };
         let [copying, ready] = ["running", "ready"].map(|status| job(status, None));
         let jobs = [ready, copying];

@@ -63,7 +63,7 @@ impl Shared {
         // The record explains the options that this host lacks, so it is made before they are
         // dropped.
         self.tuning_record(machine).write(&run)?;
-        let mut machine = self.supported(machine);
+        let mut machine = self.supported_machine(machine);
         super::overlays::create(&mut machine, &run)?;
         let machine = &machine;
 

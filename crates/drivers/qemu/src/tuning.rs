@@ -46,7 +46,7 @@ impl TuningRecord {
 impl Shared {
     /// The machine without the options that this host lacks. The guest cannot see the difference,
     /// so it can migrate between hosts with and without them.
-    pub(super) fn supported(&self, machine: &Machine) -> Machine {
+    pub(super) fn supported_machine(&self, machine: &Machine) -> Machine {
         let tuning = machine.tuning.map(|wanted| ProfileSpec {
             io_uring: wanted.io_uring && self.why_no_io_uring().is_none(),
             vhost_net: wanted.vhost_net && self.why_no_vhost_net(machine).is_none(),
