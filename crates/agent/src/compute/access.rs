@@ -29,7 +29,7 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 const EXEC_TIMEOUT: Duration = Duration::from_mins(1);
-const PIPE: usize = 64 << 10;
+const PIPE_BYTES: usize = 64 << 10;
 /// How often, and how far back, a driver's log is polled for new output.
 const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_WINDOW: u64 = 64 << 10;
@@ -38,8 +38,9 @@ impl AgentHandle {
     /// Opens the serial console, after replaying up to `replay` bytes of earlier output.
     pub async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>> {
         vm.spec.driver.require(Capability::Console)?;
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         let serial = self.serial_capability(vm)?;
+
         let stream = serial.open(&handle).await?;
         let before = serial.tail(vm.meta.uid, replay).await?;
         let (read, write) = tokio::io::split(stream);
@@ -49,7 +50,7 @@ impl AgentHandle {
     /// An RFB connection.
     pub async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>> {
         vm.spec.driver.require(Capability::Screen)?;
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         let screen = self.node.driver(vm).screen().ok_or_else(|| unsupported("screens"))?;
         Ok(Box::new(screen.open(&handle).await?))
     }
@@ -57,7 +58,7 @@ impl AgentHandle {
     /// Presses key combinations on the guest's keyboard, each given as QEMU's key codes.
     pub async fn send_keys(&self, vm: &Object<Vm>, combinations: &[Vec<String>]) -> Result<()> {
         vm.spec.driver.require(Capability::Screen)?;
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         let screen = self.node.driver(vm).screen().ok_or_else(|| unsupported("screens"))?;
         for keys in combinations {
             screen.press_keys(&handle, keys).await?;
@@ -80,6 +81,7 @@ impl AgentHandle {
         }
     }
 
+    /// Streams the hypervisor's own log. The driver only returns its tail, so following it polls.
     async fn driver_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
         let uid = vm.meta.uid;
         let hypervisor = self.node.driver(vm).clone();
@@ -88,6 +90,7 @@ impl AgentHandle {
         if !follow {
             return Ok(first.boxed());
         }
+
         let seen = hypervisor.log(uid, LOG_WINDOW).await?;
         let after =
             futures::stream::unfold((hypervisor, seen), move |(hypervisor, seen)| async move {
@@ -97,6 +100,7 @@ impl AgentHandle {
                         Ok(current) => current,
                         Err(error) => return Some((Err(error), (hypervisor, seen))),
                     };
+
                     let new_bytes = new_bytes(&seen, &current);
                     if !new_bytes.is_empty() {
                         let new_bytes = bytes::Bytes::copy_from_slice(new_bytes);
@@ -111,7 +115,8 @@ impl AgentHandle {
         let serial = self.serial_capability(vm)?;
         let before = serial.tail(vm.meta.uid, tail).await?;
         let before = futures::stream::iter([Ok(bytes::Bytes::from(before))]);
-        match running(vm) {
+
+        match live_handle(vm) {
             Ok(handle) if follow => {
                 let stream = serial.open(&handle).await?;
                 let (read, write) = tokio::io::split(stream);
@@ -127,12 +132,13 @@ impl AgentHandle {
     }
 
     pub async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult> {
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         let stdin = exec.stdin.unwrap_or_default();
         let stdin =
             STANDARD.decode(stdin).map_err(|_| Error::invalid("stdin", "stdin is not base64"))?;
         let timeout = exec.timeout.map_or(EXEC_TIMEOUT, |seconds| Duration::from_secs(seconds.0));
         check_exec_user(vm, exec.user.as_deref())?;
+
         let exec = Exec { argv: exec.argv, env: exec.env, user: exec.user, stdin, timeout };
         let output = self.guest_agent_capability(vm)?.exec(&handle, &exec).await?;
         Ok(ExecResult {
@@ -151,7 +157,7 @@ impl AgentHandle {
         stdin: Receiver<Vec<u8>>,
         signals: Receiver<u8>,
     ) -> Result<Receiver<ExecItem>> {
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         check_exec_user(vm, program.user.as_deref())?;
         let streaming = self.guest_agent_capability(vm)?.streaming();
         let streaming = streaming.ok_or_else(|| unsupported("streamed exec"))?;
@@ -165,12 +171,13 @@ impl AgentHandle {
         path: &str,
         with_entries: bool,
     ) -> Result<GuestListing> {
-        directories::list(self.guest_agent_capability(vm)?, &running(vm)?, path, with_entries).await
+        directories::list(self.guest_agent_capability(vm)?, &live_handle(vm)?, path, with_entries)
+            .await
     }
 
     /// Creates a directory in the guest, unless it exists.
     pub async fn make_directory(&self, vm: &Object<Vm>, path: &str, mode: FileMode) -> Result<()> {
-        directories::create(self.guest_agent_capability(vm)?, &running(vm)?, path, mode).await
+        directories::create(self.guest_agent_capability(vm)?, &live_handle(vm)?, path, mode).await
     }
 
     /// Writes a file in the guest, and returns its resulting mode if the guest can report it.
@@ -181,9 +188,12 @@ impl AgentHandle {
         mode: Option<FileMode>,
         content: ByteStream,
     ) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.guest_agent_capability(vm)?);
+        let handle = &live_handle(vm)?;
+        let agent = self.guest_agent_capability(vm)?;
         let file = GuestFile { agent, handle, path };
         let mut from = StreamReader::new(content.map(|chunk| chunk.map_err(std::io::Error::other)));
+
+        // The guest agent would create the file with mode 666, for every user of the guest to read.
         file.restrict(mode).await?;
         agent.push(handle, Path::new(path), &mut from).await?;
         file.apply(mode).await
@@ -191,15 +201,17 @@ impl AgentHandle {
 
     /// The mode of a file in the guest, if the guest can report it.
     pub async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.guest_agent_capability(vm)?);
+        let handle = &live_handle(vm)?;
+        let agent = self.guest_agent_capability(vm)?;
         GuestFile { agent, handle, path }.apply(None).await
     }
 
     /// Streams a file of the guest. A failure before the first byte is returned as an error.
     pub async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {
-        let handle = running(vm)?;
+        let handle = live_handle(vm)?;
         self.guest_agent_capability(vm)?;
-        let (mut to, from) = tokio::io::duplex(PIPE);
+
+        let (mut to, from) = tokio::io::duplex(PIPE_BYTES);
         let hypervisor = self.node.driver(vm).clone();
         let path = PathBuf::from(path);
         let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -209,17 +221,20 @@ impl AgentHandle {
             // The reader may have gone.
             let _ = sender.send(result);
         });
+
+        // The pipe closes on success and on failure alike, so the result is the stream's last item.
+        let result = async move {
+            let aborted = |_| Err(Error::unavailable("the agent ended"));
+            receiver.await.unwrap_or_else(aborted).map(|()| bytes::Bytes::new())
+        };
+
         let mut chunks = read_stream(from);
-        let first = chunks.next().await;
-        let end = futures::stream::once(async move {
-            let aborted = || Err(Error::unavailable("the agent ended"));
-            receiver.await.unwrap_or_else(|_| aborted()).map(|()| bytes::Bytes::new())
-        });
-        if let Some(first) = first {
-            return Ok(futures::stream::iter([first]).chain(chunks).chain(end).boxed());
-        }
-        let outcome = Box::pin(end).next().await.unwrap_or_else(|| Ok(bytes::Bytes::new()))?;
-        Ok(futures::stream::iter([Ok(outcome)]).boxed())
+        let Some(first) = chunks.next().await else {
+            let empty = result.await?;
+            return Ok(futures::stream::iter([Ok(empty)]).boxed());
+        };
+        let end = futures::stream::once(result);
+        Ok(futures::stream::iter([first]).chain(chunks).chain(end).boxed())
     }
 
     fn serial_capability(&self, vm: &Object<Vm>) -> Result<&dyn Serial> {
@@ -234,7 +249,7 @@ impl AgentHandle {
 }
 
 /// The process of a VM that has one.
-fn running(vm: &Object<Vm>) -> Result<Handle> {
+fn live_handle(vm: &Object<Vm>) -> Result<Handle> {
     let handle = vm.status.runtime.as_ref().and_then(handle_of);
     handle.ok_or_else(|| {
         let name = vm.name();

@@ -25,16 +25,20 @@ use crate::node::Node;
 /// Minimum delay between two passes over all guests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Follows the placements of this node's VMs.
+/// Updates the guests' CPU affinity whenever a VM of this node changes.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(affinity) = node.config.hypervisor.affinity() else { return };
     if all_cpus(&node.config.host.cells).is_empty() {
         return;
     }
-    let (mut watch, mut wake) = (AssignedWatch::new(&node), Wake::Relist);
+
+    let mut watch = AssignedWatch::new(&node);
+    let mut wake = Wake::Relist;
+    let mut relist_at = Instant::now();
     // Decoding all VMs for every change would dominate the daemon's CPU time on a busy node.
     let mut vms: BTreeMap<Key, Box<Object<Vm>>> = BTreeMap::new();
-    let (mut known, mut relist_at) = (HashMap::new(), Instant::now());
+    let mut applied = HashMap::new();
+
     loop {
         let state = node.store.snapshot();
         if wake == Wake::Relist {
@@ -48,7 +52,9 @@ pub(crate) async fn run(node: Arc<Node>) {
             };
         }
         drop(state);
-        apply_affinities(&node, &vms, affinity, &mut known).await;
+
+        apply_affinities(&node, &vms, affinity, &mut applied).await;
+
         let Some(next) = watch.wait(&node, relist_at).await else { return };
         wake = next;
         sleep(PAUSE).await;
@@ -62,17 +68,20 @@ fn uses_cpus(vm: &Object<Vm>) -> bool {
         || !shares(vm).is_empty()
 }
 
+/// Sets each affinity that differs from the one in `known`. A guest for which that fails is dropped
+/// from `known`, so that the next pass tries again.
 async fn apply_affinities(
     node: &Node,
     vms: &BTreeMap<Key, Box<Object<Vm>>>,
     affinity: &dyn Affinity,
     known: &mut HashMap<Uuid, (Handle, CpuAffinity)>,
 ) {
-    let pinned_cpus = pinned(node, vms.values().map(Box::as_ref));
+    let pinned_cpus = pinned_host_cpus(node, vms.values().map(Box::as_ref));
     let mut applied = HashMap::new();
     for vm in vms.values().filter(|vm| vm.spec.driver.is_qemu() && is_placed_on(node, vm)) {
         let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
         let Some(handle) = runtime.and_then(observe::handle) else { continue };
+
         let desired = (handle, cpu_affinity(&node.config.host.cells, vm, &pinned_cpus));
         if known.get(&vm.meta.uid) != Some(&desired)
             && let Err(error) = affinity.set_affinity(&desired.0, &desired.1).await
@@ -91,10 +100,12 @@ pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> O
     let keys = assigned::<Vm>(node, state).into_iter().filter(|vm| may_pin_cpus(state, vm));
     let vms: Vec<Object<Vm>> =
         keys.filter_map(|vm| object::by_key(state, vm.as_str()).ok()?).collect();
-    let (host_cpus, affinity) = (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &vms)));
-    let anywhere =
+    let affinity = cpu_affinity(cells, vm, &pinned_host_cpus(node, &vms));
+
+    let host_cpus = all_cpus(cells);
+    let is_unrestricted =
         affinity.emulator == host_cpus && affinity.vcpus.iter().all(|cpus| *cpus == host_cpus);
-    (!anywhere).then_some(affinity)
+    if is_unrestricted { None } else { Some(affinity) }
 }
 
 /// Reads only the VM's placement, because each start asks this for all VMs of the node.
@@ -105,15 +116,19 @@ fn may_pin_cpus(state: &Snapshot, vm: &Key) -> bool {
 }
 
 /// The host CPUs that are pinned to a VM, including VMs that are migrating here.
-fn pinned<'a>(node: &Node, vms: impl IntoIterator<Item = &'a Object<Vm>>) -> CpuSet {
-    let incoming = |vm: &Object<Vm>| {
-        let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
-        migration.map(|migration| migration.cells.clone())
-    };
-    let own =
-        |vm: &Object<Vm>| if is_placed_on(node, vm) { shares(vm).to_vec() } else { Vec::new() };
-    let shares = vms.into_iter().flat_map(|vm| incoming(vm).unwrap_or_else(|| own(vm)));
-    shares.fold(CpuSet::new(), |all, share| all.or(&share.pinned))
+fn pinned_host_cpus<'a>(node: &Node, vms: impl IntoIterator<Item = &'a Object<Vm>>) -> CpuSet {
+    let mut cpus = CpuSet::new();
+    for vm in vms {
+        let local_shares = match &vm.status.migration {
+            Some(migration) if migration.to == node.config.node => migration.cells.as_slice(),
+            _ if is_placed_on(node, vm) => shares(vm),
+            _ => continue,
+        };
+        for share in local_shares {
+            cpus = cpus.or(&share.pinned);
+        }
+    }
+    cpus
 }
 
 /// Whether the VM is placed on this node.
@@ -130,37 +145,48 @@ fn all_cpus(cells: &[Cell]) -> CpuSet {
     cells.iter().fold(CpuSet::new(), |all, cell| all.or(&cell.cpus))
 }
 
+/// The host CPUs for each thread of a guest. A pinned vCPU has its own, and all other threads share
+/// the unpinned CPUs of their cells.
 fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, pinned_cpus: &CpuSet) -> CpuAffinity {
-    let (host_cpus, own_shares) = (all_cpus(cells), shares(vm));
-    let common = or_else(host_cpus.without(pinned_cpus), &host_cpus);
-    let cell_cpus = |cell: u32| {
-        let cell = cells.iter().find(|it| it.cell == cell);
-        or_else(cell.map(|cell| cell.cpus.and(&common)).unwrap_or_default(), &common)
+    let host_cpus = all_cpus(cells);
+    let unpinned = non_empty_or(host_cpus.without(pinned_cpus), &host_cpus);
+    let cell_cpus = |number: u32| {
+        let cell = cells.iter().find(|cell| cell.cell == number);
+        non_empty_or(cell.map(|cell| cell.cpus.and(&unpinned)).unwrap_or_default(), &unpinned)
     };
-    let mut cpus = Vec::new();
-    for (share, (count, _)) in own_shares.iter().zip(parts(&vm.spec, own_shares)) {
-        let mut own = share.pinned.iter();
-        let cpu_set = |_| own.next().map_or_else(|| cell_cpus(share.cell), CpuSet::one);
-        cpus.extend((0..count).map(cpu_set));
+
+    let own_shares = shares(vm);
+    let mut vcpus = Vec::new();
+    for (share, (count, _)) in own_shares.iter().zip(usage_per_share(&vm.spec, own_shares)) {
+        let mut dedicated = share.pinned.iter();
+        for _ in 0..count {
+            vcpus.push(match dedicated.next() {
+                Some(cpu) => CpuSet::one(cpu),
+                None => cell_cpus(share.cell),
+            });
+        }
     }
-    cpus.resize(vm.spec.cpus as usize, common.clone());
-    let rest = own_shares.iter().fold(CpuSet::new(), |rest, share| rest.or(&cell_cpus(share.cell)));
-    CpuAffinity { vcpus: cpus, emulator: or_else(rest, &common) }
+    vcpus.resize(vm.spec.cpus as usize, unpinned.clone());
+
+    let emulator =
+        own_shares.iter().fold(CpuSet::new(), |all, share| all.or(&cell_cpus(share.cell)));
+    CpuAffinity { vcpus, emulator: non_empty_or(emulator, &unpinned) }
 }
 
-fn or_else(cpus: CpuSet, others: &CpuSet) -> CpuSet {
-    if cpus.is_empty() { others.clone() } else { cpus }
+fn non_empty_or(cpus: CpuSet, fallback: &CpuSet) -> CpuSet {
+    if cpus.is_empty() { fallback.clone() } else { cpus }
 }
 
 /// The vCPUs and memory that a guest uses in each cell share. Shares may briefly be larger: when a
 /// VM shrinks, the excess is released only after its old guest exits.
-fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
+fn usage_per_share(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
     let resources = |share: &CellShare| (share.cpus, share.memory);
     let cpus: u32 = shares.iter().map(|share| share.cpus).sum();
     let memory: u64 = shares.iter().map(|share| share.memory.0).sum();
-    if (cpus, memory) == (spec.cpus, spec.memory.0) {
+    if cpus == spec.cpus && memory == spec.memory.0 {
         return shares.iter().map(resources).collect();
     }
+
     let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
     let even = |all: u64, n: u64| all / count + u64::from(n < all % count);
     let part = |n| {
@@ -172,15 +198,17 @@ fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
 
 /// The guest's NUMA nodes, each with the host cells that provide its memory.
 pub(crate) fn cells(host: &[Cell], vm: &Object<Vm>) -> Vec<GuestCell> {
-    let (shares, policy) = (shares(vm), vm.spec.numa);
+    let shares = shares(vm);
+    let policy = vm.spec.numa;
     let from: Vec<u32> = shares.iter().map(|share| share.cell).collect();
     let whole = GuestCell { cpus: vm.spec.cpus, memory: vm.spec.memory, from, policy };
+
     match (policy, shares.len()) {
         _ if host.len() < 2 || shares.is_empty() => Vec::new(),
         // The kernel allocates from the cell of the CPU that first touches the memory.
         (NumaPolicy::Preferred, 2..) => Vec::new(),
         (NumaPolicy::Strict, 2..) => {
-            let parts = parts(&vm.spec, shares).into_iter().zip(&whole.from);
+            let parts = usage_per_share(&vm.spec, shares).into_iter().zip(&whole.from);
             let cell = |((cpus, memory), from): ((u32, Bytes), &u32)| GuestCell {
                 cpus,
                 memory,

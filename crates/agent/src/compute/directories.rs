@@ -7,6 +7,8 @@ use novacron_model::compute::guest_access::{GuestEntry, GuestFileKind, GuestList
 use novacron_model::{Code, Error, FileMode, Result};
 
 const TIMEOUT: Duration = Duration::from_mins(2);
+/// The shell's exit code for a missing program.
+const COMMAND_NOT_FOUND: i32 = 127;
 
 /// Prints fields that end with NUL: the kind of `$1`; for a directory, also its mode, its real
 /// path and, unless `$2` is empty, the kind and name of each entry.
@@ -29,7 +31,7 @@ pub(crate) async fn list(
     path: &str,
     with_entries: bool,
 ) -> Result<GuestListing> {
-    let output = run(agent, handle, LIST, path, if with_entries { "1" } else { "" }).await?;
+    let output = run_script(agent, handle, LIST, path, if with_entries { "1" } else { "" }).await?;
     parse(&output).ok_or_else(unsupported)
 }
 
@@ -40,10 +42,11 @@ pub(crate) async fn create(
     path: &str,
     mode: FileMode,
 ) -> Result<()> {
-    run(agent, handle, CREATE, path, &mode.to_string()).await.map(drop)
+    run_script(agent, handle, CREATE, path, &mode.to_string()).await.map(drop)
 }
 
-async fn run(
+/// Runs a script in the guest, with `path` as `$1` and `option` as `$2`, and returns its output.
+async fn run_script(
     agent: &dyn Agent,
     handle: &Handle,
     script: &str,
@@ -56,12 +59,13 @@ async fn run(
         Err(error) if error.code == Code::Invalid => return Err(unsupported()),
         output => output?,
     };
+
     match output.exit_code {
         0 if output.truncated => {
             Err(Error::new(Code::TooLarge, format!("directory \"{path}\" has too many entries")))
         }
         0 => Ok(output.stdout),
-        127 => Err(unsupported()),
+        COMMAND_NOT_FOUND => Err(unsupported()),
         _ => {
             let reason: String =
                 String::from_utf8_lossy(&output.stderr).chars().take(500).collect();
@@ -76,13 +80,16 @@ fn unsupported() -> Error {
         .hint("copy single files, or an archive")
 }
 
+/// Parses the output of [`LIST`].
 fn parse(output: &[u8]) -> Option<GuestListing> {
     let mut fields = output.strip_suffix(b"\0")?.split(|byte| *byte == 0);
     let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
+
     let kind = kind_of(fields.next()?)?;
-    let (mode, real_path) = (fields.next().map(text), fields.next().map(text));
-    let mode = mode.and_then(|mode| u32::from_str_radix(&mode, 8).ok());
+    let mode = fields.next().and_then(|field| u32::from_str_radix(&text(field), 8).ok());
     let mode = mode.map(|bits| FileMode::from_bits(bits).to_string());
+    let real_path = fields.next().map(text);
+
     let mut entries = Vec::new();
     while let Some(field) = fields.next() {
         let name = fields.next()?;

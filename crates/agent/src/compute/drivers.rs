@@ -17,7 +17,9 @@ impl Drivers {
     pub fn new(config: &AgentConfig) -> Self {
         Self(Driver::ALL.map(|driver| -> Arc<dyn Hypervisor> {
             let mut given = config.other_drivers.iter().chain([&config.hypervisor]);
-            match given.find(|it| Driver::of_name(it.capabilities().driver) == Some(driver)) {
+            match given
+                .find(|candidate| Driver::of_name(candidate.capabilities().driver) == Some(driver))
+            {
                 Some(found) => found.clone(),
                 None => Arc::new(MissingDriver::new(driver)),
             }

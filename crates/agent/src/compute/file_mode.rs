@@ -52,6 +52,7 @@ impl GuestFile<'_> {
         if is_windows_path {
             return Ok(None);
         }
+
         let argv = ["/bin/sh", "-c", script, "sh", self.path, umask, mode].map(str::to_owned);
         let exec = Exec {
             argv: argv.into(),
@@ -60,6 +61,7 @@ impl GuestFile<'_> {
             stdin: Vec::new(),
             timeout: TIMEOUT,
         };
+
         match self.agent.exec(self.handle, &exec).await {
             Ok(output) if output.exit_code == 0 => Ok(String::from_utf8(output.stdout).ok()),
             Err(error) if !matches!(error.code, Code::Unsupported | Code::Invalid) => Err(error),
@@ -72,7 +74,10 @@ impl GuestFile<'_> {
 fn removal(mode: FileMode) -> String {
     let missing = |shift: u32| -> String {
         let letters = [(4, 'r'), (2, 'w'), (1, 'x')].into_iter();
-        letters.filter(|(bit, _)| (mode.bits() >> shift) & bit == 0).map(|(_, it)| it).collect()
+        letters
+            .filter(|(bit, _)| (mode.bits() >> shift) & bit == 0)
+            .map(|(_, letter)| letter)
+            .collect()
     };
     format!("g-{},o-{}", missing(3), missing(0))
 }

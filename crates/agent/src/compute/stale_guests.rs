@@ -9,15 +9,19 @@ use crate::node::Node;
 
 pub(crate) async fn kill_stale_guests(node: &Node) {
     let state = node.store.snapshot();
-    match unassigned_guests(node, &state).await {
-        Err(error) => tracing::warn!(%error, "cannot check for guests of other nodes' VMs"),
-        Ok(guests) => {
-            for guest in guests {
-                tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "killing a stale guest");
-                if let Err(error) = node.drivers.of_handle(&guest).destroy(&guest).await {
-                    tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
-                }
-            }
+    let guests = match unassigned_guests(node, &state).await {
+        Ok(guests) => guests,
+        Err(error) => {
+            tracing::warn!(%error, "cannot check for guests of other nodes' VMs");
+            return;
+        }
+    };
+
+    for guest in guests {
+        let reason = "its VM was placed on another node";
+        tracing::warn!(uid = %guest.uid, epoch = guest.epoch, reason, "killing a stale guest");
+        if let Err(error) = node.drivers.of_handle(&guest).destroy(&guest).await {
+            tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
         }
     }
 }
@@ -34,17 +38,20 @@ async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>>
     if guests.is_empty() {
         return Ok(guests);
     }
-    let own = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
-    guests.retain(|guest| own.iter().all(|vm| vm.meta.uid != guest.uid));
+
+    let local_vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
+    guests.retain(|guest| local_vms.iter().all(|vm| vm.meta.uid != guest.uid));
     if guests.is_empty() {
         return Ok(guests);
     }
-    let all = object::list::<Vm>(state, None);
-    let moved = |guest: &Handle| {
-        let vm = all.iter().find(|vm| vm.meta.uid == guest.uid);
+
+    // Only a later epoch proves that the VM has moved, so the guest of an unknown VM is spared.
+    let all_vms = object::list::<Vm>(state, None);
+    let has_moved = |guest: &Handle| {
+        let vm = all_vms.iter().find(|vm| vm.meta.uid == guest.uid);
         let placement = vm.and_then(|vm| vm.status.placement.as_ref());
         placement.is_some_and(|placement| placement.epoch > guest.epoch)
     };
-    guests.retain(moved);
+    guests.retain(has_moved);
     Ok(guests)
 }

@@ -35,8 +35,8 @@ struct Log {
 impl Log {
     /// The retained lines from number `from` on.
     fn since(&self, from: u64) -> impl Iterator<Item = &String> {
-        let kept = self.written - self.lines.len() as u64;
-        let skipped = usize::try_from(from.saturating_sub(kept)).unwrap_or(usize::MAX);
+        let first_retained = self.written - self.lines.len() as u64;
+        let skipped = usize::try_from(from.saturating_sub(first_retained)).unwrap_or(usize::MAX);
         self.lines.iter().skip(skipped)
     }
 }
@@ -49,6 +49,7 @@ impl VmLogs {
     pub fn write(&self, vm: Uuid, text: &str) {
         // Keep one line per entry: a message from a guest or a program may have several.
         let line = format!("{} {}\n", self.clock.now(), text.replace('\n', " "));
+
         let mut logs = self.lock();
         let log = logs.entry(vm).or_default();
         if log.lines.len() == LINES {
@@ -57,6 +58,7 @@ impl VmLogs {
         log.lines.push_back(line);
         log.written += 1;
         drop(logs);
+
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -73,6 +75,7 @@ impl VmLogs {
         if !follow {
             return first.boxed();
         }
+
         let changes = self.changes.subscribe();
         let after = futures::stream::unfold(
             (self.clone(), changes, next),
@@ -94,6 +97,7 @@ impl VmLogs {
     fn newest(&self, vm: Uuid, tail: u64) -> (Bytes, u64) {
         let logs = self.lock();
         let Some(log) = logs.get(&vm) else { return (Bytes::new(), 0) };
+
         let mut remaining = tail;
         let fits = |line: &&String| {
             let left = remaining.checked_sub(line.len() as u64);
