@@ -61,6 +61,7 @@ impl<'a> DiskWriter<'a> {
         if self.content == Content::Zeros || range.is_empty() {
             return Ok(());
         }
+
         // A block device reports all of itself, and writing zeros to it may allocate.
         for allocated in self.disk.allocated(range).await? {
             for part in split(allocated, CHUNK) {
@@ -71,20 +72,23 @@ impl<'a> DiskWriter<'a> {
         Ok(())
     }
 
+    /// Writes the blocks of `data` that the volume is not known to hold already.
     async fn write_over(&self, offset: u64, data: Chunk, content: Content) -> Result<()> {
         let range = offset..offset + data.len() as u64;
         let old = match content {
             Content::Same => Some(self.disk.read(range.clone()).await?),
             Content::Zeros | Content::Unknown => None,
         };
-        let inside =
+        let in_chunk =
             |block: &Range<u64>| to_index(block.start - offset)..to_index(block.end - offset);
+
+        // Adjacent blocks with the same action become one request.
         let mut runs: Vec<(Action, Range<u64>)> = Vec::new();
         for block in split(range, BLOCK as u64) {
-            let new = &data[inside(&block)];
+            let new = &data[in_chunk(&block)];
             let is_zero = *new == ZEROS[..new.len()];
             let action = match &old {
-                Some(old) if old[inside(&block)] == *new => Action::Keep,
+                Some(old) if old[in_chunk(&block)] == *new => Action::Keep,
                 None if is_zero && content == Content::Zeros => Action::Keep,
                 _ if is_zero => Action::Zero,
                 _ => Action::Write,
@@ -94,10 +98,11 @@ impl<'a> DiskWriter<'a> {
                 _ => runs.push((action, block)),
             }
         }
+
         for (action, run) in runs {
             match action {
                 Action::Keep => continue,
-                Action::Write => self.disk.write(run.start, data.slice(inside(&run))).await?,
+                Action::Write => self.disk.write(run.start, data.slice(in_chunk(&run))).await?,
                 Action::Zero => self.disk.write_zeros(run.clone()).await?,
             }
             if old.is_some() {

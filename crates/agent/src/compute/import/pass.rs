@@ -17,14 +17,15 @@ use novacron_model::compute::hypervisor::source::{DiskAccess, SourceDisk, Source
 use novacron_model::task::step;
 use novacron_model::text::count;
 use novacron_model::{BulkImport, Bytes, Error, Object, Result, Volume};
-use novacron_store::object;
+use novacron_store::{Snapshot, object};
 use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::disk_writer::{Content, DiskWriter};
 use super::job::{Connection, Findings, Job};
 use super::transfer::{
-    Delta, Meter, copy_extents, copy_ranges, discard_checkpoints, set_checkpoint,
+    Delta, Meter, copy_extents, copy_ranges, discard_checkpoints, reset_checkpoint, set_checkpoint,
 };
 use crate::backup::disks::layers_of;
 use crate::compute::vm::machine;
@@ -46,11 +47,13 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
     source.access = export.check_access(&source).await;
     let cutover = job.entry.step == ImportStep::Prepare;
-    let errors = source.access_errors(!job.entry.cold, job.entry.export_snapshot, cutover);
+    let warm = !job.entry.cold;
+    let errors = source.access_errors(warm, job.entry.export_snapshot, cutover);
     if let Some(error) = errors.into_iter().next() {
         return Err(error);
     }
 
+    // The controller has to grow the volumes first.
     let grown = grown_disks(job, &source);
     if !grown.is_empty() {
         return Ok(Findings { grown, ..Findings::default() });
@@ -62,7 +65,7 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
         // A cold copy must not depend on the tracking that earlier warm passes used.
         job.report.tracking_trusted = false;
         for stored in job.report.disks.clone() {
-            set_checkpoint(job, &stored.name, None, 0);
+            reset_checkpoint(job, &stored.name);
         }
         job.report.cutover_bytes = Some(source.full_copy_bytes());
         return Ok(Findings::default());
@@ -71,16 +74,7 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
         snapshot_export::check_space(job, export, &source).await?;
     }
 
-    job.report.has_snapshot = true;
-    job.save().await?;
-    if !source.tracks_changes {
-        export.enable_tracking(&source.id).await?;
-        job.report.tracking_trusted = true;
-        job.save().await?;
-    }
-    let snapshot = snapshot_name(job.report.vm_uid);
-    export.take_snapshot(&source.id, &snapshot).await?;
-    job.snapshots_taken += 1;
+    let snapshot = take_snapshot(job, export, &source).await?;
     let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
 
     if job.entry.export_snapshot {
@@ -88,8 +82,33 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     } else {
         copy_unless_locked(job, connection, &mut pass).await?;
     }
+
     clean_up(job, connection).await?;
     Ok(Findings::default())
+}
+
+/// Takes a snapshot of the source, with changed-block tracking on, and returns its name.
+async fn take_snapshot(
+    job: &mut Job,
+    export: &dyn RemoteExport,
+    source: &SourceVm,
+) -> Result<String> {
+    // Stored first, so that a later job removes the snapshot if this one is dropped.
+    job.report.has_snapshot = true;
+    job.save().await?;
+
+    if !source.tracks_changes {
+        info!(vm = %job.entry.name, "enabling changed-block tracking on the source");
+        export.enable_tracking(&source.id).await?;
+        job.report.tracking_trusted = true;
+        job.save().await?;
+    }
+
+    let snapshot = snapshot_name(job.report.vm_uid);
+    info!(vm = %job.entry.name, %snapshot, "taking a snapshot of the source");
+    export.take_snapshot(&source.id, &snapshot).await?;
+    job.snapshots_taken += 1;
+    Ok(snapshot)
 }
 
 /// Copies ranges of the flat files under a snapshot, if their datastores allow it.
@@ -103,9 +122,9 @@ async fn copy_unless_locked(
         job.report.cutover_bytes = Some(pass.source.full_copy_bytes());
         // A retry would take another snapshot. The controller asks again for one that is left.
         if let Err(error) = clean_up(job, connection).await {
-            tracing::warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
+            warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
         }
-        return Err(locked(job));
+        return Err(disks_locked_error(job));
     }
 
     job.report.cutover_bytes = None;
@@ -113,7 +132,7 @@ async fn copy_unless_locked(
 }
 
 /// The error for locked disks, with the downtime of a cold copy.
-fn locked(job: &Job) -> Error {
+fn disks_locked_error(job: &Job) -> Error {
     let error = Error::conflict("the datastore locks the source's disks while it runs");
     let plan = object::by_key::<BulkImport>(&job.node.store.snapshot(), job.key.as_str());
     let Ok(Some(plan)) = plan else { return error };
@@ -135,14 +154,16 @@ pub(super) async fn while_stopped(job: &mut Job, connection: &Connection) -> Res
     if !grown.is_empty() {
         return Ok(Findings { grown, ..Findings::default() });
     }
+
     let volumes = lock_volumes(job).await?;
     let mut pass = Pass::open(job, connection.export()?, &source, None, &volumes).await?;
     pass.copy(job).await?;
     if job.spec.verify {
         pass.compare(job).await?;
     }
+
     if inspect_stopped(job, connection).await?.disks != source.disks {
-        return Err(started());
+        return Err(source_started_error());
     }
     Ok(Findings::default())
 }
@@ -152,8 +173,10 @@ pub(super) async fn clean_up(job: &mut Job, connection: &Connection) -> Result<(
     if !job.report.has_snapshot && !job.entry.state_restored {
         return Ok(());
     }
+
     job.show(step::REMOVE_SNAPSHOT);
     if let Some(source) = job.find_source(connection).await? {
+        info!(vm = %job.entry.name, "removing the source's snapshot");
         connection.export()?.remove_snapshot(&source.id, &snapshot_name(job.report.vm_uid)).await?;
     }
     job.report.has_snapshot = false;
@@ -167,8 +190,9 @@ pub(super) async fn convert(job: &mut Job, connection: &Connection) -> Result<()
         run_conversion(job).await?;
         job.converted_from = Some(source.disks);
     }
+
     let disks = inspect_stopped(job, connection).await?.disks;
-    if job.converted_from == Some(disks) { Ok(()) } else { Err(started()) }
+    if job.converted_from == Some(disks) { Ok(()) } else { Err(source_started_error()) }
 }
 
 /// A conversion that was interrupted cannot be repeated, because the guest is then half converted.
@@ -176,11 +200,15 @@ async fn run_conversion(job: &mut Job) -> Result<()> {
     if job.report.is_converting {
         return Err(Error::conflict("virt-v2v was interrupted"));
     }
+
     job.show(step::CONVERT);
     let volumes = lock_volumes(job).await?;
+
+    // Stored before virt-v2v writes, after which the volumes no longer match any checkpoint.
     discard_checkpoints(job);
     job.report.is_converting = true;
     job.save().await.inspect_err(|_| job.report.is_converting = false)?;
+
     let firmware = job.copy(&job.node.store.snapshot())?.spec.firmware;
     let layers: Vec<DiskLayers> = volumes.disks.iter().map(|disk| disk.layers.clone()).collect();
     job.disks()?.convert(job.report.vm_uid, &layers, firmware).await
@@ -188,10 +216,10 @@ async fn run_conversion(job: &mut Job) -> Result<()> {
 
 async fn inspect_stopped(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     let source = inspect(job, connection).await?;
-    if source.power == PowerState::Stopped { Ok(source) } else { Err(started()) }
+    if source.power == PowerState::Stopped { Ok(source) } else { Err(source_started_error()) }
 }
 
-fn started() -> Error {
+fn source_started_error() -> Error {
     Error::conflict("the source was started during its cutover")
 }
 
@@ -199,17 +227,27 @@ fn started() -> Error {
 async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     let source = match connection.export()?.inspect(&job.entry.source_id).await {
         Ok(source) if source.uuid == job.entry.source_uuid => source,
-        other => return job.source(connection).await.and(other).and(Err(changed())),
+        inspected => {
+            // A source that is gone explains the failure best, so that error goes first.
+            job.source(connection).await?;
+            inspected?;
+            return Err(source_changed_error());
+        }
     };
+
     if let Some(obstacle) = source.obstacles(!job.entry.cold, None).into_iter().next() {
         return Err(obstacle);
     }
+
     let is_known = |disk: &SourceDisk| job.entry.disks.iter().any(|known| known.key == disk.key);
     if source.disks.len() != job.entry.disks.len() || !source.disks.iter().all(is_known) {
         return Err(Error::conflict("disks have been added to the source or removed from it")
             .hint("delete the copy, and start the plan again"));
     }
-    if let Some(reason) = source.cold_reason().filter(|_| !job.entry.cold) {
+
+    if !job.entry.cold
+        && let Some(reason) = source.cold_reason()
+    {
         return Err(Error::conflict(format!(
             "the source cannot be copied while it runs: {reason}"
         ))
@@ -220,14 +258,15 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     for grown in grown_disks(job, &source) {
         job.report.tracking_trusted = false;
         if job.report.disks.iter().any(|stored| stored.name == grown.name) {
-            set_checkpoint(job, &grown.name, None, 0);
+            reset_checkpoint(job, &grown.name);
         }
     }
+
     job.report.settings_changed = source.settings_digest != job.entry.settings_digest;
     Ok(source)
 }
 
-fn changed() -> Error {
+fn source_changed_error() -> Error {
     Error::unavailable("the source has just been changed")
 }
 
@@ -252,40 +291,49 @@ struct TargetDisk {
     layers: DiskLayers,
 }
 
-/// Waits until the volumes exist here at their full size.
+/// Waits until the copy's volumes exist here at their full size, and locks them.
 async fn lock_volumes(job: &Job) -> Result<Volumes> {
     loop {
         let state = job.node.store.snapshot();
-        let copy = job.copy(&state)?;
-        if copy.status.import.as_ref().is_none_or(|lock| lock.boot != ImportBoot::Never) {
-            return Err(Error::conflict("its copy may be running"));
+        let volumes = writable_volumes(job, &state)?;
+
+        // All are checked, so that a volume that is not ready hides no error of a later one.
+        let mut all_ready = true;
+        for volume in &volumes {
+            all_ready &= is_ready(job, volume)?;
         }
-        let disk = |known: &ImportedDisk| {
-            copy.spec.disks.iter().find(|disk| disk.name == known.name).cloned()
-        };
-        let disks: Option<Vec<_>> = job.entry.disks.iter().map(disk).collect();
-        let disks = disks.ok_or_else(|| Error::conflict("its copy has lost a disk"))?;
-        let volumes = machine::volumes(&state, &job.key, &disks)?;
-        if volumes
-            .iter()
-            .try_fold(true, |all, volume| Ok::<_, Error>(all & is_ready(job, volume)?))?
-        {
-            let locks = job
-                .node
-                .volume_locks
-                .lock(volumes.iter().map(|volume| volume.meta.uid).collect())
-                .await;
-            let mut disks = Vec::new();
-            for volume in &volumes {
-                let pool = job.node.pool(&state, volume.spec.pool.as_str()).await?;
-                let layers = layers_of(&job.node, &state, &job.key, volume).await?;
-                disks.push(TargetDisk { uid: volume.meta.uid, pool, layers });
-            }
-            return Ok(Volumes { disks, _locks: locks });
+        if !all_ready {
+            job.show(step::WAIT_FOR_DISKS);
+            sleep(VOLUME_POLL_INTERVAL).await;
+            continue;
         }
-        job.show(step::WAIT_FOR_DISKS);
-        sleep(VOLUME_POLL_INTERVAL).await;
+
+        let uids = volumes.iter().map(|volume| volume.meta.uid).collect();
+        let locks = job.node.volume_locks.lock(uids).await;
+
+        let mut disks = Vec::new();
+        for volume in &volumes {
+            let pool = job.node.pool(&state, volume.spec.pool.as_str()).await?;
+            let layers = layers_of(&job.node, &state, &job.key, volume).await?;
+            disks.push(TargetDisk { uid: volume.meta.uid, pool, layers });
+        }
+        return Ok(Volumes { disks, _locks: locks });
     }
+}
+
+/// The copy's volumes, in the order of the job's disks. Fails if a guest may be using them.
+fn writable_volumes(job: &Job, state: &Snapshot) -> Result<Vec<Object<Volume>>> {
+    let copy = job.copy(state)?;
+    if copy.status.import.as_ref().is_none_or(|lock| lock.boot != ImportBoot::Never) {
+        return Err(Error::conflict("its copy may be running"));
+    }
+
+    let mut disks = Vec::new();
+    for known in &job.entry.disks {
+        let disk = copy.spec.disks.iter().find(|disk| disk.name == known.name);
+        disks.push(disk.cloned().ok_or_else(|| Error::conflict("its copy has lost a disk"))?);
+    }
+    machine::volumes(state, &job.key, &disks)
 }
 
 fn is_ready(job: &Job, volume: &Object<Volume>) -> Result<bool> {
@@ -294,6 +342,7 @@ fn is_ready(job: &Job, volume: &Object<Volume>) -> Result<bool> {
         let message = format!("volume \"{}\": {error}", volume.name());
         return Err(Error { message, ..error.clone() });
     }
+
     if volume.status.location.as_ref().is_none_or(|location| location.node != job.node.config.node)
     {
         return Err(Error::conflict(format!("volume \"{}\" is on another node", volume.name())));
@@ -327,6 +376,7 @@ impl PassDisk<'_> {
 }
 
 impl<'a> Pass<'a> {
+    /// Opens the source's flat files, and finds the ranges that the copy lacks of each.
     async fn open(
         job: &Job,
         export: &'a dyn RemoteExport,
@@ -334,23 +384,30 @@ impl<'a> Pass<'a> {
         snapshot: Option<&'a str>,
         volumes: &'a Volumes,
     ) -> Result<Self> {
-        let (started, mut disks) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut disks = Vec::new();
         for (known, target) in job.entry.disks.iter().cloned().zip(&volumes.disks) {
-            let disk =
-                source.disks.iter().find(|disk| disk.key == known.key).ok_or_else(changed)?;
+            let disk = source
+                .disks
+                .iter()
+                .find(|disk| disk.key == known.key)
+                .ok_or_else(source_changed_error)?;
+
             let mut file = None;
             let mut change_id = None;
             if disk.access == DiskAccess::FlatFile {
                 let remote = export.open_disk(&source.id, snapshot, &disk.key).await?;
                 if remote.size() != disk.size.0 {
-                    return Err(changed());
+                    return Err(source_changed_error());
                 }
+
                 let checkpoint = job.report.disks.iter().find(|stored| stored.name == known.name);
                 let delta =
                     Delta::since(remote.as_ref(), checkpoint, job.report.tracking_trusted).await?;
                 change_id = remote.change_id().map(str::to_owned);
                 file = Some((remote, delta));
             }
+
             disks.push(PassDisk { known, target, size: disk.size.0, change_id, file });
         }
         Ok(Self { export, source, snapshot, disks, started })
@@ -376,60 +433,77 @@ impl<'a> Pass<'a> {
         Ok(false)
     }
 
+    /// Copies all disks, and adds the statistics of the pass to the report.
     async fn copy(&mut self, job: &mut Job) -> Result<()> {
         let mut meter = self.meter(job, step::COPY_DISKS, self.bytes_to_read());
         job.report.is_converting = false;
         for disk in &self.disks {
-            let name = &disk.known.name;
-            let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
-            // An export overwrites the whole volume, and cannot be resumed.
-            if is_new || disk.file.is_none() {
-                set_checkpoint(job, name, None, 0);
-                job.save().await?;
-            }
-            let TargetDisk { uid, pool, layers } = disk.target;
-            pool.volumes().reserve(*uid, Bytes(disk.bytes_to_read())).await?;
-            let target = job.disks()?.open(job.report.vm_uid, layers, true).await?;
-            let writer = DiskWriter::new(
-                target.as_ref(),
-                if is_new { Content::Zeros } else { Content::Unknown },
-            );
-            match &disk.file {
-                Some((remote, delta)) => {
-                    copy_ranges(job, &mut meter, remote.as_ref(), &writer, delta, Some(name))
-                        .await?;
-                }
-                None => self.export(job, &mut meter, disk, &writer).await?,
-            }
-            // Another disk, which was larger, may have had this one's key.
-            writer.clear(disk.size..target.size().max(disk.size)).await?;
-            finish(target).await?;
-            pool.volumes().release_reservation(*uid).await?;
-            set_checkpoint(job, name, disk.change_id.as_deref(), disk.size);
+            self.copy_disk(job, &mut meter, disk).await?;
+        }
+
+        self.record_statistics(job, meter.done);
+        Ok(())
+    }
+
+    /// Brings one volume up to date with its source disk, and stores its checkpoint.
+    async fn copy_disk(&self, job: &mut Job, meter: &mut Meter, disk: &PassDisk<'_>) -> Result<()> {
+        let name = &disk.known.name;
+        info!(vm = %job.entry.name, disk = %name, bytes = disk.bytes_to_read(), "copying a disk");
+
+        // A volume without a checkpoint is taken to hold zeros, so it gets one before any write.
+        // An export overwrites the whole volume, and cannot be resumed.
+        let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
+        if is_new || disk.file.is_none() {
+            reset_checkpoint(job, name);
             job.save().await?;
         }
+
+        let TargetDisk { uid, pool, layers } = disk.target;
+        pool.volumes().reserve(*uid, Bytes(disk.bytes_to_read())).await?;
+        let target = open_for_writing(job, layers).await?;
+        let content = if is_new { Content::Zeros } else { Content::Unknown };
+        let writer = DiskWriter::new(target.as_ref(), content);
+
+        match &disk.file {
+            Some((remote, delta)) => {
+                copy_ranges(job, meter, remote.as_ref(), &writer, delta, Some(name)).await?;
+            }
+            None => self.export(job, meter, disk, &writer).await?,
+        }
+        // Another disk, which was larger, may have had this one's key.
+        writer.clear(disk.size..target.size().max(disk.size)).await?;
+
+        // Later passes skip what the checkpoint covers, so the data must be durable first.
+        flush_and_close(target).await?;
+        pool.volumes().release_reservation(*uid).await?;
+        set_checkpoint(job, name, disk.change_id.as_deref(), disk.size);
+        job.save().await
+    }
+
+    fn record_statistics(&self, job: &mut Job, bytes: u64) {
         let duration_ms =
             u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-        let is_kept = |disk: &PassDisk<'_>| {
+        let is_incremental = |disk: &PassDisk<'_>| {
             disk.file.as_ref().is_some_and(|(_, delta)| delta.kept == disk.size)
         };
-        let incremental = self.disks.iter().all(is_kept);
-        if !incremental && meter.done >= RATE_SAMPLE_MIN {
-            job.report.read_rate = Some(Bytes(meter.done / duration_ms * 1000));
+        let incremental = self.disks.iter().all(is_incremental);
+        info!(vm = %job.entry.name, bytes, duration_ms, incremental, "copied the disks");
+
+        if !incremental && bytes >= RATE_SAMPLE_MIN {
+            job.report.read_rate = Some(Bytes(bytes / duration_ms * 1000));
         }
-        let transferred = Bytes(meter.done);
         job.report.last_pass =
-            Some(CopyPass { incremental, transferred, duration_ms, corrected: None });
-        Ok(())
+            Some(CopyPass { incremental, transferred: Bytes(bytes), duration_ms, corrected: None });
     }
 
     /// Reads every byte of the source again, without trusting what it reports as changed or empty.
     async fn compare(&mut self, job: &mut Job) -> Result<()> {
         let mut meter =
             self.meter(job, step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
+
         let mut corrected = 0;
         for disk in &self.disks {
-            let target = job.disks()?.open(job.report.vm_uid, &disk.target.layers, true).await?;
+            let target = open_for_writing(job, &disk.target.layers).await?;
             let writer = DiskWriter::new(target.as_ref(), Content::Same);
             match &disk.file {
                 Some((remote, _)) => {
@@ -439,8 +513,10 @@ impl<'a> Pass<'a> {
                 None => self.export(job, &mut meter, disk, &writer).await?,
             }
             corrected += writer.differing();
-            finish(target).await?;
+            flush_and_close(target).await?;
         }
+
+        info!(vm = %job.entry.name, corrected_bytes = corrected, "compared the disks");
         if let Some(pass) = &mut job.report.last_pass {
             pass.corrected = Some(Bytes(corrected));
         }
@@ -470,7 +546,12 @@ async fn stays_locked(disk: &dyn RemoteDisk) -> Result<bool> {
     disk.is_locked().await
 }
 
-async fn finish(disk: Box<dyn OpenDisk>) -> Result<()> {
+async fn open_for_writing(job: &Job, layers: &DiskLayers) -> Result<Box<dyn OpenDisk>> {
+    let writable = true;
+    job.disks()?.open(job.report.vm_uid, layers, writable).await
+}
+
+async fn flush_and_close(disk: Box<dyn OpenDisk>) -> Result<()> {
     disk.flush().await?;
     disk.close().await;
     Ok(())

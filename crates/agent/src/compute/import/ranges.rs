@@ -8,6 +8,7 @@ pub(super) fn within(mut ranges: Vec<Range<u64>>, window: &Range<u64>) -> Vec<Ra
         *range = range.start.max(window.start)..range.end.min(window.end);
     }
     ranges.retain(|range| !range.is_empty());
+
     ranges.sort_unstable_by_key(|range| range.start);
     ranges.dedup_by(|next, kept| {
         let touches = next.start <= kept.end;

@@ -34,16 +34,26 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the progress is shown, and the bandwidth limit is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
+#[derive(Clone, Copy)]
+enum RangeAction {
+    /// Read from the source and written to the volume.
+    Copy,
+    /// Unallocated on the source, so it must read as zeros.
+    Clear,
+}
+
 /// The work of one pass on one disk.
 pub(super) struct Delta {
     /// The length of the part of which only changes are copied.
     pub kept: u64,
-    /// In ascending order, each with whether it is copied or else cleared.
-    ranges: Vec<(Range<u64>, bool)>,
+    /// In ascending order.
+    ranges: Vec<(Range<u64>, RangeAction)>,
     pub to_copy: u64,
 }
 
 impl Delta {
+    /// The ranges in which a volume at `checkpoint` may differ from the source.
+    ///
     /// Without `tracking_trusted`, all that the checkpoint does not cover is read.
     pub async fn since(
         source: &dyn RemoteDisk,
@@ -54,8 +64,13 @@ impl Delta {
             Some(change_id) => source.changed_since(change_id).await?,
             None => None,
         };
-        let checkpoint = checkpoint.filter(|_| changed.is_some());
-        let kept = checkpoint.map_or(0, |checkpoint| checkpoint.copied.0.min(source.size()));
+        // A checkpoint is useless once the source no longer knows the changes since.
+        let kept = match checkpoint {
+            Some(checkpoint) if changed.is_some() => checkpoint.copied.0.min(source.size()),
+            _ => 0,
+        };
+        let changed = within(changed.unwrap_or_default(), &(0..kept));
+
         let rest = kept..source.size();
         let allocated = if tracking_trusted && !rest.is_empty() {
             source.allocated().await?
@@ -64,22 +79,28 @@ impl Delta {
         };
         let allocated = within(allocated, &rest);
         let cleared = gaps(&allocated, &rest);
-        let copied = [within(changed.unwrap_or_default(), &(0..kept)), allocated].concat();
+        let copied = [changed, allocated].concat();
         let to_copy = total(&copied);
-        let mut ranges: Vec<_> = copied.into_iter().map(|range| (range, true)).collect();
-        ranges.extend(cleared.into_iter().map(|range| (range, false)));
+
+        let mut ranges: Vec<_> =
+            copied.into_iter().map(|range| (range, RangeAction::Copy)).collect();
+        ranges.extend(cleared.into_iter().map(|range| (range, RangeAction::Clear)));
         ranges.sort_unstable_by_key(|(range, _)| range.start);
         Ok(Self { kept, ranges, to_copy })
     }
 
     pub fn everything(size: u64) -> Self {
-        Self { kept: 0, ranges: vec![(0..size, true)], to_copy: size }
+        Self { kept: 0, ranges: vec![(0..size, RangeAction::Copy)], to_copy: size }
     }
 
-    fn pieces(&self) -> impl Iterator<Item = (Range<u64>, bool)> {
-        self.ranges.iter().flat_map(|(range, is_copied)| {
-            let size = if *is_copied { CHUNK } else { u64::MAX / 2 };
-            split(range.clone(), size).map(|piece| (piece, *is_copied))
+    /// The ranges in pieces of one read. A cleared range needs no read, so it stays whole.
+    fn pieces(&self) -> impl Iterator<Item = (Range<u64>, RangeAction)> {
+        self.ranges.iter().flat_map(|(range, action)| {
+            let size = match action {
+                RangeAction::Copy => CHUNK,
+                RangeAction::Clear => u64::MAX / 2,
+            };
+            split(range.clone(), size).map(|piece| (piece, *action))
         })
     }
 }
@@ -117,8 +138,10 @@ impl Meter {
             return;
         }
         self.next_refresh = Instant::now() + REFRESH_INTERVAL;
+
         let live = Live::at(self.activity, self.done.min(self.total), self.total);
         job.node.progress.set(job.report.vm_uid, live);
+
         let plan = object::by_key::<BulkImport>(&job.node.store.snapshot(), job.key.as_str());
         let Ok(Some(plan)) = plan else { return };
         let is_reading = |entry: &&ImportedVm| {
@@ -170,14 +193,17 @@ pub(super) async fn copy_ranges(
     disk: Option<&Name>,
 ) -> Result<()> {
     let mut pieces = delta.pieces();
+    // Results come in order, so everything before the end of a finished piece has been written.
     let mut in_flight = FuturesOrdered::new();
     let mut next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
     let mut is_draining = false;
+
     loop {
         while !is_draining
             && in_flight.len() < PIECES_IN_FLIGHT
-            && let Some((piece, is_copied)) = pieces.next()
+            && let Some((piece, action)) = pieces.next()
         {
+            let is_copied = matches!(action, RangeAction::Copy);
             let length = if is_copied { piece.end - piece.start } else { 0 };
             let start = meter.admit(job, length);
             let permits = meter.permits.clone();
@@ -194,11 +220,15 @@ pub(super) async fn copy_ranges(
                 Ok((piece.end, length))
             });
         }
+
         let Some((end, length)): Option<(u64, u64)> = in_flight.try_next().await? else { break };
         meter.done += length;
         job.refresh_meter(meter);
-        // Before `kept`, the earlier checkpoint still says more.
-        if let Some(disk) = disk.filter(|_| end >= delta.kept && Instant::now() >= next_checkpoint)
+
+        // A checkpoint before `kept` would cover less of the disk than the stored one.
+        if let Some(disk) = disk
+            && end >= delta.kept
+            && Instant::now() >= next_checkpoint
         {
             // During a slow flush, unfinished pieces would keep the host's permits from other plans.
             is_draining = !in_flight.is_empty();
@@ -206,6 +236,7 @@ pub(super) async fn copy_ranges(
                 continue;
             }
 
+            // Later passes skip what the checkpoint covers, so the data must be durable first.
             writer.disk.flush().await?;
             job.save_checkpoint(disk, source.change_id(), end).await?;
             next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
@@ -214,7 +245,7 @@ pub(super) async fn copy_ranges(
     Ok(())
 }
 
-/// One broken connection does not end a pass.
+/// Reads a range with retries, so that one broken connection does not end a pass.
 async fn read(source: &dyn RemoteDisk, range: &Range<u64>) -> Result<Chunk> {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
     for _ in 1..READ_ATTEMPTS {
@@ -241,6 +272,8 @@ pub(super) async fn copy_extents(
         if start > Instant::now() {
             sleep_until(start).await;
         }
+
+        // An export leaves out unallocated ranges, where the volume may hold older data.
         writer.clear(position..offset).await?;
         writer.write(offset, data).await?;
         meter.done += length;
@@ -252,12 +285,18 @@ pub(super) async fn copy_extents(
 /// Makes the next pass copy everything, because something else has written to the volumes.
 pub(super) fn discard_checkpoints(job: &mut Job) {
     for disk in job.entry.disks.clone() {
-        set_checkpoint(job, &disk.name, None, 0);
+        reset_checkpoint(job, &disk.name);
     }
 }
 
+/// Records that the disk's volume may hold anything.
+pub(super) fn reset_checkpoint(job: &mut Job, disk: &Name) {
+    set_checkpoint(job, disk, None, 0);
+}
+
 pub(super) fn set_checkpoint(job: &mut Job, disk: &Name, change_id: Option<&str>, copied: u64) {
-    let (name, change_id) = (disk.clone(), change_id.map(str::to_owned));
+    let name = disk.clone();
+    let change_id = change_id.map(str::to_owned);
     job.report.disks.retain(|checkpoint| checkpoint.name != *disk);
     job.report.disks.push(DiskCheckpoint { name, change_id, copied: Bytes(copied) });
     job.report.disks.sort_by(|left, right| left.name.cmp(&right.name));

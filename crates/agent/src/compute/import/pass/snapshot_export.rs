@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::Pass;
 use crate::compute::import::job::Job;
-use crate::compute::import::transfer::set_checkpoint;
+use crate::compute::import::transfer::reset_checkpoint;
 
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The snapshot may fill its datastore while the free space is unknown.
@@ -72,7 +72,7 @@ fn check_tracking(job: &mut Job, pass: &Pass<'_>) -> Result<()> {
     for disk in &pass.disks {
         let kept = disk.file.as_ref().map_or(0, |(_, delta)| delta.kept);
         if is_exported(job, &disk.known.name, disk.size) && kept < disk.size {
-            set_checkpoint(job, &disk.known.name, None, 0);
+            reset_checkpoint(job, &disk.known.name);
             is_lost = true;
         }
     }
