@@ -28,11 +28,13 @@ pub(crate) use self::read_limits::ReadLimits;
 use crate::actors::ActorSlot;
 use crate::node::Node;
 
+/// Keeps one task running for each open job of the plan, until there is none.
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut running: BTreeMap<job::JobId, AbortOnDropHandle<()>> = BTreeMap::new();
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         let wanted = open_jobs(&node, slot.object_key());
+
         // A VM's next job must not overlap with the one before.
         let is_withdrawn = |id: &job::JobId| wanted.iter().all(|job| job.id() != *id);
         let withdrawn: Vec<_> = running.extract_if(.., |id, _| is_withdrawn(id)).collect();
@@ -45,11 +47,13 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
             }
             node.progress.clear(id.copy);
         }
+
         for job in wanted {
             running.entry(job.id()).or_insert_with(|| {
-                AbortOnDropHandle::new(tokio::spawn(job.run().instrument(node.span().clone())))
+                AbortOnDropHandle::new(tokio::spawn(job.run().in_current_span()))
             });
         }
+
         if running.is_empty() {
             if slot.try_release() {
                 return;

@@ -21,31 +21,47 @@ const WRITTEN_MIN: u64 = 1 << 20;
 /// After its first writes, a guest gets this long to show more, and to fill its screen.
 const SETTLE_TIME: Seconds = Seconds(30);
 
+/// Waits until the guest shows that it is up, or the test times out.
+///
 /// Never returns for a guest that has exited; the controller ends such a test.
 pub(super) async fn run(job: &Job) -> Findings {
     job.show(step::BOOT_TEST);
+
     let mut wrote_at: Option<Time> = None;
     loop {
         sleep(PROBE_INTERVAL).await;
         let Some((handle, started)) = process(job) else { continue };
+
         let signal = probe_guest(&job.node, &handle).await.map(|signal| match signal {
             BootSignal::GuestAgent => UpSignal::GuestAgent,
             BootSignal::LoginPrompt => UpSignal::LoginPrompt,
         });
         let now = job.node.now();
-        if wrote_at.is_none() && written(job, &handle).await >= WRITTEN_MIN {
+        if wrote_at.is_none() && bytes_written(job, &handle).await >= WRITTEN_MIN {
             wrote_at = Some(now);
         }
+
         let timeout = started.plus(job.spec.boot_timeout);
-        let end = wrote_at.map_or(timeout, |time| time.plus(SETTLE_TIME).min(timeout));
+        let end = match wrote_at {
+            Some(time) => time.plus(SETTLE_TIME).min(timeout),
+            None => timeout,
+        };
         if signal.is_none() && now < end {
             continue;
         }
+
+        // Disk writes are the weakest sign, and count only without another.
+        let (signal, up_at) = match (signal, wrote_at) {
+            (None, Some(time)) => (Some(UpSignal::DiskWrites), time),
+            _ => (signal, now),
+        };
+        tracing::info!(vm = %job.entry.name, ?signal, "the boot test has ended");
+
         let screenshot = capture(&job.node, &handle).await;
         let boot = BootResult {
             tested_at: now,
-            boot_ms: wrote_at.filter(|_| signal.is_none()).unwrap_or(now).since(started),
-            signal: signal.or(wrote_at.map(|_| UpSignal::DiskWrites)),
+            boot_ms: up_at.since(started),
+            signal,
             has_screenshot: screenshot.is_some(),
         };
         return Findings { boot: Some(boot), screenshot, ..Findings::default() };
@@ -58,7 +74,7 @@ fn process(job: &Job) -> Option<(Handle, Time)> {
     Some((handle_of(&runtime)?, runtime.started?))
 }
 
-async fn written(job: &Job, handle: &Handle) -> u64 {
+async fn bytes_written(job: &Job, handle: &Handle) -> u64 {
     let Some(metrics) = job.node.config.hypervisor.metrics() else { return 0 };
     let totals = metrics.totals(handle).await.ok().flatten();
     totals.and_then(|totals| totals.disk).map_or(0, |disk| disk.written)

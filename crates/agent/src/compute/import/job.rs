@@ -19,6 +19,7 @@ use novacron_model::{BulkImport, Code, Error, Hypervisor, Object, Result, Vm, ke
 use novacron_store::{CommitError, Key, Put, Snapshot, Txn, object, version};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
+use tracing::{Instrument, info, warn};
 use uuid::Uuid;
 
 use super::{boot_probe, pass, power};
@@ -88,7 +89,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let driver = self.0.clone();
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { driver.close().await });
+            runtime.spawn(async move { driver.close().await }.in_current_span());
         }
     }
 }
@@ -114,14 +115,18 @@ impl Job {
             Some(report) => report.clone(),
             None => ImportReport::new(entry.name.clone(), entry.vm_uid?),
         };
-        report.result_of(job).is_none().then(|| Self {
+        if report.result_of(job).is_some() {
+            return None;
+        }
+
+        Some(Self {
             node: node.clone(),
             key: key.clone(),
             plan_uid: plan.meta.uid,
             spec: plan.spec.clone(),
             entry: entry.clone(),
             number: job.number,
-            report: report.clone(),
+            report,
             converted_from: None,
             snapshots_taken: 0,
         })
@@ -131,15 +136,25 @@ impl Job {
         JobId { copy: self.report.vm_uid, number: self.number }
     }
 
+    /// Runs the job and stores its result.
     pub async fn run(mut self) {
+        let step = self.entry.step;
+        info!(vm = %self.entry.name, ?step, "starting an import job");
         let outcome = self.run_with_retries().await;
+        match &outcome {
+            Ok(_) => info!(vm = %self.entry.name, ?step, "the import job has succeeded"),
+            Err(error) => warn!(vm = %self.entry.name, ?step, %error, "the import job has failed"),
+        }
+
         let error = outcome.as_ref().err().cloned();
         let Findings { grown, boot, screenshot } = outcome.unwrap_or_default();
         let finished_at = self.node.now();
         self.report.result =
             Some(JobResult { number: self.number, finished_at, error, grown, boot });
+
         while let Err(error) = self.save_with(screenshot.as_deref()).await {
             if !is_transient(&error) {
+                warn!(vm = %self.entry.name, %error, "cannot store the import job's result");
                 break;
             }
             sleep(RETRY_MIN).await;
@@ -147,17 +162,21 @@ impl Job {
         self.node.progress.clear(self.report.vm_uid);
     }
 
+    /// Repeats the job after transient errors, until it has made no progress for too long.
     async fn run_with_retries(&mut self) -> Result<Findings> {
-        let is_down = matches!(self.entry.step, Step::ShutDown | Step::FinalCopy | Step::Convert);
-        let timeout = if is_down { RETRY_TIMEOUT_WHILE_DOWN } else { RETRY_TIMEOUT };
+        let is_source_down =
+            matches!(self.entry.step, Step::ShutDown | Step::FinalCopy | Step::Convert);
+        let timeout = if is_source_down { RETRY_TIMEOUT_WHILE_DOWN } else { RETRY_TIMEOUT };
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut failing_since = None;
+
         loop {
             let before = self.report.disks.clone();
             let error = match self.attempt().await {
                 Err(error) if is_transient(&error) => error,
                 other => return other,
             };
+
             if self.report.disks != before {
                 backoff.reset();
                 failing_since = None;
@@ -171,7 +190,8 @@ impl Job {
             if is_overdue || self.snapshots_taken >= SNAPSHOTS_MAX {
                 return Err(error);
             }
-            tracing::warn!(vm = %self.entry.name, %error, "a step of an import failed; retrying");
+
+            warn!(vm = %self.entry.name, %error, "a step of an import failed; retrying");
             self.show(&format!("trying again after an error: {error}"));
             sleep(backoff.next_delay()).await;
         }
@@ -181,9 +201,11 @@ impl Job {
         if self.entry.step == Step::Test {
             return Ok(boot_probe::run(self).await);
         }
+
         let name = self.spec.hypervisor.as_str();
         let hypervisor = object::expect::<Hypervisor>(&self.node.store.snapshot(), None, name)?;
         let connection = self.connect(&hypervisor).await?;
+
         let done = |()| Findings::default();
         let result = match self.entry.step {
             Step::Copy | Step::Prepare => Box::pin(pass::while_running(self, &connection)).await,
@@ -193,28 +215,35 @@ impl Job {
             Step::StartSource => power::start_source(self, &connection).await.map(done),
             _ => pass::clean_up(self, &connection).await.map(done),
         };
-        result.inspect_err(|error| {
-            if error.code == Code::Unauthenticated {
-                let mut rejected = self.node.rejected_logins.0.lock();
-                let id = (hypervisor.meta.uid, hypervisor.meta.generation);
-                rejected.insert(id, (Instant::now(), error.clone()));
-            }
-        })
+
+        if let Err(error) = &result
+            && error.code == Code::Unauthenticated
+        {
+            let id = (hypervisor.meta.uid, hypervisor.meta.generation);
+            self.node.rejected_logins.0.lock().insert(id, (Instant::now(), error.clone()));
+        }
+        result
     }
 
+    /// Logs in, unless the login is known to be rejected: another attempt could lock the account.
     async fn connect(&self, hypervisor: &Object<Hypervisor>) -> Result<Connection> {
         let rejection = {
             let mut rejected = self.node.rejected_logins.0.lock();
             rejected.retain(|_, (time, _)| time.elapsed() < REJECTED_RETRY);
             rejected.get(&(hypervisor.meta.uid, hypervisor.meta.generation)).cloned()
         };
-        let known =
-            hypervisor.status.connection.as_ref().and_then(|connection| connection.error.clone());
-        let is_current = hypervisor.status.state == HypervisorState::Unreachable;
-        let known = known.filter(|error| is_current && error.code == Code::Unauthenticated);
-        if let Some(error) = rejection.map(|(_, error)| error).or(known) {
+        if let Some((_, error)) = rejection {
             return Err(error);
         }
+
+        if hypervisor.status.state == HypervisorState::Unreachable
+            && let Some(connection) = &hypervisor.status.connection
+            && let Some(error) = &connection.error
+            && error.code == Code::Unauthenticated
+        {
+            return Err(error.clone());
+        }
+
         let connector = self.node.config.remote_connector.as_ref();
         let connector = connector
             .ok_or_else(|| Error::unsupported("this node cannot connect to hypervisors"))?;
@@ -286,15 +315,17 @@ impl Job {
         stored
     }
 
+    /// The transaction that stores the report, on condition that the job is still assigned.
     fn report_txn(&self, state: &Snapshot, screenshot: Option<&str>) -> Result<Txn> {
         let name = &self.entry.name;
         let section = key::section(self.key.as_str(), &format!("{VMS}/{name}"));
         let entry = state.read::<ImportedVm>(&section)?;
-        if entry
-            .is_none_or(|entry| entry.vm_uid != self.entry.vm_uid || entry.job != self.entry.job)
-        {
+        let is_assigned = entry
+            .is_some_and(|entry| entry.vm_uid == self.entry.vm_uid && entry.job == self.entry.job);
+        if !is_assigned {
             return Err(Error::conflict("the job has been withdrawn"));
         }
+
         let mut txn = report::section(
             state,
             &self.key,
@@ -302,9 +333,10 @@ impl Job {
             &self.storable_report(),
         )?;
         txn.preconditions.push(report::unchanged(state, &section));
+
         if let Some(png) = screenshot {
-            txn.puts
-                .push(Put::json(Key::from(screenshot_key(self.plan_uid, name.as_str())), &png)?);
+            let png_key = Key::from(screenshot_key(self.plan_uid, name.as_str()));
+            txn.puts.push(Put::json(png_key, &png)?);
         }
         Ok(txn)
     }

@@ -8,6 +8,7 @@ use novacron_model::compute::hypervisor::inventory::PowerState;
 use novacron_model::task::step;
 use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
 
 use super::job::{Connection, Job, is_transient};
 use super::pass;
@@ -16,21 +17,31 @@ use super::transfer::discard_checkpoints;
 /// The time until a power-off is noticed counts as downtime.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Asks the source's guest to shut down and waits for it. If it does not, and the plan allows that,
+/// it is powered off.
 pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::SHUT_DOWN_SOURCE);
     if job.source(connection).await?.power == PowerState::Stopped {
         return Ok(());
     }
+
+    // Stored before the request, so that a rollback knows that it has to start the source.
     let was_asked = std::mem::replace(&mut job.report.stopped_source, true);
     job.save().await?;
-    let (id, timeout) = (&job.entry.source_id, job.spec.shutdown_timeout.0);
+
+    let id = &job.entry.source_id;
+    let timeout = job.spec.shutdown_timeout.0;
+    info!(vm = %job.entry.name, timeout_s = timeout, "shutting the source down");
     let refusal = match connection.0.power(id, PowerAction::Shutdown).await {
         Err(error) if is_transient(&error) => return Err(error),
         // A guest that is shutting down has already stopped its VMware Tools.
-        asked => asked.err().filter(|_| !was_asked),
+        Err(_) if was_asked => None,
+        result => result.err(),
     };
-    let deadline =
-        Instant::now() + Duration::from_secs(if refusal.is_some() { 0 } else { timeout });
+
+    // After a refusal there is nothing to wait for, but the source is still checked once.
+    let wait = if refusal.is_some() { Duration::ZERO } else { Duration::from_secs(timeout) };
+    let deadline = Instant::now() + wait;
     loop {
         if job.source(connection).await?.power == PowerState::Stopped {
             return Ok(());
@@ -40,10 +51,14 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
         }
         sleep(POLL_INTERVAL).await;
     }
+
     if job.spec.force_shutdown {
+        // This fails if the job was withdrawn during the wait, and the source then stays on.
         job.save().await?;
+        warn!(vm = %job.entry.name, "powering off a source that has not shut down");
         return connection.0.power(id, PowerAction::Off).await;
     }
+
     let message = match refusal {
         Some(error) => format!("the source cannot be shut down: {error}"),
         None => format!("the source has not shut down within {timeout} s, but may still do so"),
@@ -55,22 +70,27 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
 pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::START_SOURCE);
     if job.entry.start_failed {
+        // A guest may have written to the copy before its start failed.
         discard_checkpoints(job);
     }
-    let is_requested = job.entry.request(BulkImportAction::Rollback).is_some();
-    let is_replaced = job.entry.may_have_run && is_requested;
+
+    let is_rollback = job.entry.request(BulkImportAction::Rollback).is_some();
+    let is_replaced = job.entry.may_have_run && is_rollback;
     let source = job.source(connection).await?;
-    let is_wanted = (job.report.stopped_source || is_replaced) && !source.template;
-    if is_wanted && source.power != PowerState::Running {
+    let should_run = (job.report.stopped_source || is_replaced) && !source.template;
+    if should_run && source.power != PowerState::Running {
         job.save().await?;
+        info!(vm = %job.entry.name, "starting the source again");
         connection.0.power(&source.id, PowerAction::On).await?;
     }
+
     // A guest that was too slow to shut down may still do so, and must then be started.
     let may_stop = source.power == PowerState::Running && job.entry.source_stopped_at.is_none();
-    job.report.stopped_source &= may_stop && !is_requested;
+    job.report.stopped_source &= may_stop && !is_rollback;
+
     // The controller asks again for a snapshot that is left.
     if let Err(error) = pass::clean_up(job, connection).await {
-        tracing::warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
+        warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
     }
     Ok(())
 }
