@@ -94,9 +94,11 @@ impl HaltNotice {
     /// The statistics, with the time since the notice added to the total time and the downtime.
     pub fn until_now(self) -> MigrationStats {
         let since = u64::try_from(self.received_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let MigrationStats { total_ms, downtime_ms, .. } = self.passage;
-        let (total_ms, downtime_ms) = (total_ms + since, downtime_ms + since);
-        MigrationStats { total_ms, downtime_ms, ..self.passage }
+        MigrationStats {
+            total_ms: self.passage.total_ms + since,
+            downtime_ms: self.passage.downtime_ms + since,
+            ..self.passage
+        }
     }
 }
 
@@ -164,24 +166,39 @@ struct TransferGuard {
 }
 
 impl TransferGuard {
+    /// Registers a transfer in place of the VM's previous one.
     fn start(node: &Node, vm: Uuid, key: &Key) -> Self {
-        let (transfers, actors) = (node.transfers.clone(), node.actors.clone());
-        let (stop, shutdown) = (node.shutdown.child_token(), node.shutdown.clone());
-        let number = {
-            let mut entries = transfers.lock();
-            let TransferEntry { number, incoming_files, .. } =
-                entries.remove(&vm).unwrap_or_default();
-            let number = number + 1;
-            let entry = TransferEntry { number, stop: stop.clone(), ..TransferEntry::default() };
-            entries.insert(vm, TransferEntry { active: true, incoming_files, ..entry });
-            number
+        let stop = node.shutdown.child_token();
+
+        let mut entries = node.transfers.lock();
+        let previous = entries.remove(&vm).unwrap_or_default();
+        let number = previous.number + 1;
+        let entry = TransferEntry {
+            number,
+            stop: stop.clone(),
+            active: true,
+            incoming_files: previous.incoming_files,
+            ..TransferEntry::default()
         };
-        Self { transfers, actors, vm, key: key.clone(), number, stop, shutdown }
+        entries.insert(vm, entry);
+        drop(entries);
+
+        Self {
+            transfers: node.transfers.clone(),
+            actors: node.actors.clone(),
+            vm,
+            key: key.clone(),
+            number,
+            stop,
+            shutdown: node.shutdown.clone(),
+        }
     }
 
     fn update(&self, update: impl FnOnce(&mut TransferEntry)) {
         let mut entries = self.transfers.lock();
-        if let Some(entry) = entries.get_mut(&self.vm).filter(|it| it.number == self.number) {
+        if let Some(entry) = entries.get_mut(&self.vm)
+            && entry.number == self.number
+        {
             update(entry);
         }
     }
@@ -201,11 +218,19 @@ impl TransferGuard {
         let result = self.stop.run_until_cancelled(work).await;
         if result.is_none() && self.shutdown.is_cancelled() {
             // The next daemon restarts the transfer, or finds that it cannot.
+            tracing::info!("the daemon's shutdown has interrupted the transfer");
             return;
         }
+
         let result = result.unwrap_or_else(stopped);
-        if let Err(error) = &result {
-            tracing::warn!(vm = %self.key, %error, "VM transfer failed");
+        match &result {
+            Ok(statistics) => tracing::info!(
+                bytes = statistics.bytes.0,
+                passes = statistics.passes,
+                duration_ms = statistics.total_ms,
+                "the transfer to the target is complete"
+            ),
+            Err(error) => tracing::warn!(vm = %self.key, %error, "VM transfer failed"),
         }
         self.update(|entry| entry.outcome = Some(TransferResult { task, result }));
     }
@@ -226,6 +251,13 @@ pub(crate) struct StreamRequest {
     task: Uuid,
     #[serde(rename = "cargo")]
     kind: StreamKind,
+}
+
+impl StreamRequest {
+    /// Names the VM and the task in the log of the target, which serves streams outside any actor.
+    fn span(&self, node: &Node) -> tracing::Span {
+        crate::log_span::for_object(node, &node.store.snapshot(), &self.vm)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -261,24 +293,31 @@ pub(crate) async fn measure_throughput(
 ) -> Result<Bytes> {
     let target = TargetClient::new(node, key, migration);
     let mut connection = target.connect_pipe(StreamKind::Probe).await?;
-    let probe = async {
-        let (chunk, started, mut sent) = (vec![0_u8; CHUNK_BYTES], Instant::now(), 0);
-        let size = u64::try_from(CHUNK_BYTES).unwrap_or(PROBE_BYTES);
-        while sent < PROBE_BYTES && started.elapsed() < PROBE_TIME {
-            write_frame(&mut connection, &chunk).await?;
-            sent += size;
-        }
-        write_frame(&mut connection, &[]).await?;
-        // The target responds once it has received everything.
-        read_frame(&mut connection).await?;
-        let elapsed = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
-        Ok::<_, io::Error>(Bytes(sent * 1_000_000 / elapsed))
-    };
+
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let probe = timeout(RESPONSE_TIMEOUT, probe).await.map_err(timed_out).flatten();
+    let probe =
+        timeout(RESPONSE_TIMEOUT, send_probe(&mut connection)).await.map_err(timed_out).flatten();
     probe.map_err(|error| {
         Error::unavailable(format!("the connection to node \"{}\" broke: {error}", migration.to))
     })
+}
+
+/// Sends filler bytes, and returns how many the target has received per second.
+async fn send_probe(connection: &mut impl Duplex) -> io::Result<Bytes> {
+    let chunk = vec![0_u8; CHUNK_BYTES];
+    let started = Instant::now();
+    let mut sent = 0;
+    while sent < PROBE_BYTES && started.elapsed() < PROBE_TIME {
+        write_frame(connection, &chunk).await?;
+        sent += CHUNK_BYTES as u64;
+    }
+
+    // An empty frame ends the probe. The target responds once it has received everything.
+    write_frame(connection, &[]).await?;
+    read_frame(connection).await?;
+
+    let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
+    Ok(Bytes(sent * 1_000_000 / micros))
 }
 
 /// Handles a migration stream from node `from`, if it is expected.
@@ -350,9 +389,13 @@ async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Resul
     loop {
         let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str())?;
         let vm = vm.ok_or_else(refused)?;
-        let migration = vm.status.migration.as_ref().filter(|it| it.task == request.task);
-        let step = migration.filter(|it| it.from == *from && it.to == node.config.node);
-        match (step.map(|it| it.step), request.kind) {
+        let migration = vm.status.migration.as_ref().filter(|migration| {
+            migration.task == request.task
+                && migration.from == *from
+                && migration.to == node.config.node
+        });
+
+        match (migration.map(|migration| migration.step), request.kind) {
             (Some(MigrationStep::Snapshots), StreamKind::File(_))
             | (Some(MigrationStep::Copy), _)
             | (
@@ -371,8 +414,10 @@ async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Resul
 /// The incoming process that waits for a VM's guest.
 async fn incoming_process(node: &Node, vm: &Object<Vm>) -> Result<Handle> {
     let handle = node.config.hypervisor.find(vm.meta.uid).await?;
+
+    // The process has the epoch that the switchover gives the placement.
     let epoch_offset = u64::from(!vm.status.is_switched_over());
     let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch + epoch_offset);
     let absent = || Error::conflict(format!("no incoming process on node \"{}\"", node.name()));
-    handle.filter(|it| Some(it.epoch) == epoch).ok_or_else(absent)
+    handle.filter(|handle| Some(handle.epoch) == epoch).ok_or_else(absent)
 }

@@ -30,10 +30,13 @@ pub(super) struct TargetClient {
 
 impl TargetClient {
     pub fn new(node: &Node, key: &Key, migration: &Migration) -> Self {
-        let trusted_network = node.config.host.trusted_network;
+        let trusted_network = match node.config.host.trusted_network {
+            Some(network) if node.has_version(CLEARTEXT_MIGRATION) => Some(network),
+            _ => None,
+        };
         Self {
             peers: node.config.peers.clone(),
-            trusted_network: trusted_network.filter(|_| node.has_version(CLEARTEXT_MIGRATION)),
+            trusted_network,
             key: key.clone(),
             task: migration.task,
             to: migration.to.clone(),
@@ -63,6 +66,7 @@ impl TargetClient {
         let request = StreamRequest { vm: self.key.clone(), task: self.task, kind };
         let written = write_json(&mut connection, &PeerRequest::MigrationStream(request)).await;
         written.map_err(|error| self.not_accepted(error))?;
+
         let response: StreamResponse =
             read_json(&mut connection).await.map_err(|error| self.not_accepted(error))?;
         response.refused.map_or(Ok(connection), Err)

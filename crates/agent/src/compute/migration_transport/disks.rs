@@ -24,6 +24,7 @@ use novacron_store::{Key, object, version};
 use tokio::io::{self, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
+use tracing::{Instrument, debug, info, warn};
 use uuid::Uuid;
 
 use super::{
@@ -55,12 +56,14 @@ impl Mirrors {
         let Mirror { mut stream, started } = mirror;
         let relay = async move {
             // Both hypervisors see how the stream ended.
-            let _ = transfer_disks(&mut stream, &mut remote).await;
+            if let Err(error) = relay_nbd(&mut stream, &mut remote).await {
+                debug!(%error, "a disk mirror's stream has ended early");
+            }
         };
 
         // As a task, each relay encrypts on a core of its own. Dropping the handle ends it.
         let (task, handle) = relay.remote_handle();
-        tokio::spawn(task);
+        tokio::spawn(task.in_current_span());
         self.relays.push(handle.boxed());
         self.run_with(started).await
     }
@@ -84,13 +87,18 @@ impl Mirrors {
         if self.relays.is_empty() {
             return Ok(MigrationStats::default());
         }
+
         let started_at = self.started_at;
         let in_sync = async {
             loop {
                 let transfer = hypervisor.observe(handle).await?.transfer;
                 match transfer.map(|transfer| (transfer.state, transfer.passage)) {
                     Some((TransferState::Disks { in_sync: true }, statistics)) => {
-                        return Ok(MigrationStats { total_ms: millis(started_at), ..statistics });
+                        info!(bytes = statistics.bytes.0, "the disk mirrors are in sync");
+                        return Ok(MigrationStats {
+                            total_ms: millis_since(started_at),
+                            ..statistics
+                        });
                     }
                     Some((TransferState::Disks { in_sync: false }, _)) => {
                         sleep(POLL_INTERVAL).await;
@@ -104,14 +112,14 @@ impl Mirrors {
     }
 }
 
-async fn transfer_disks(
-    one: &mut Box<dyn GuestStream>,
-    other: &mut Box<dyn Duplex>,
+async fn relay_nbd(
+    hypervisor: &mut Box<dyn GuestStream>,
+    peer: &mut Box<dyn Duplex>,
 ) -> io::Result<()> {
-    io::copy_bidirectional_with_sizes(one, other, CHUNK_BYTES, CHUNK_BYTES).await.map(drop)
+    io::copy_bidirectional_with_sizes(hypervisor, peer, CHUNK_BYTES, CHUNK_BYTES).await.map(drop)
 }
 
-pub(super) fn millis(since: Instant) -> u64 {
+pub(super) fn millis_since(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -127,9 +135,11 @@ pub(crate) fn send_files(
     let target = TargetClient::new(node, key, migration);
     // An older target does not wait for all files before it cleans up after a rollback.
     let parallel = if node.has_version(version::LARGE_VOLUMES) { PARALLEL_FILES } else { 1 };
-    node.spawn(async move {
+
+    let send = async move {
         guard.run(target.task, send_each_file(&guard, &target, &files, parallel)).await;
-    });
+    };
+    node.spawn(send.in_current_span());
 }
 
 async fn send_each_file(
@@ -154,7 +164,7 @@ async fn send_each_file(
     while running.next().await.transpose()?.is_some() {}
 
     let bytes = Bytes(sent.load(Ordering::Relaxed));
-    Ok(MigrationStats { total_ms: millis(started_at), downtime_ms: 0, bytes, passes: 1 })
+    Ok(MigrationStats { total_ms: millis_since(started_at), downtime_ms: 0, bytes, passes: 1 })
 }
 
 /// Returns when the target has stored the file. `count` gets the size of each chunk.
@@ -163,6 +173,7 @@ async fn send_file(target: &TargetClient, file: &DiskFile, count: impl Fn(u64)) 
         Error::unavailable(format!("the stream to node \"{}\" broke: {error}", target.to))
     };
 
+    info!(peer = %target.to, volume = %file.uid, bytes = file.used.0, "sending a disk file");
     let mut connection = target.connect(StreamKind::File(file.uid)).await?;
     let mut content =
         file.pool.volumes().require_transfers()?.send_volume(file.uid, file.format).await?;
@@ -186,10 +197,13 @@ pub(super) async fn receive_mirror(
     mut connection: Box<dyn Duplex>,
 ) -> io::Result<()> {
     let export = async {
-        export_disk(node, &request.vm, &expected_vm(node, from, request).await?, disk).await
+        let vm = expected_vm(node, from, request).await?;
+        export_disk(node, &request.vm, &vm, disk).await
     };
     let Some(mut export) = respond(&mut connection, Box::pin(export)).await? else { return Ok(()) };
-    transfer_disks(&mut export, &mut connection).await
+
+    request.span(node).in_scope(|| info!(peer = %from, volume = %disk, "receiving a disk mirror"));
+    relay_nbd(&mut export, &mut connection).await
 }
 
 /// Opens a stream that writes to a disk of the incoming process.
@@ -216,30 +230,39 @@ pub(super) async fn receive_file(
     let Some(vm) = respond(&mut connection, expected_vm(node, from, request)).await? else {
         return Ok(());
     };
+    let span = request.span(node);
+    span.in_scope(|| info!(peer = %from, volume = %disk, "receiving a disk file"));
+
     // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
     let _guard = TransferGuard::start(node, vm.meta.uid, &request.vm);
     let _file = node.transfers.hold_for_file(vm.meta.uid);
+
     let (reader, mut writer) = io::split(connection);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
     let content = ReaderStream::with_capacity(reader, CHUNK_BYTES);
     let content = content.map(move |chunk| chunk.map_err(broken)).boxed();
+
     let receive = async {
         // A process opens the file once the source has reported it as sent, and never during a
         // transfer.
         let departure = expected_vm(node, from, request).await?.status.departure;
-        if departure
-            .is_some_and(|report| report.task == request.task && report.state != SideState::Ready)
-        {
+        let is_reported_sent = departure
+            .is_some_and(|report| report.task == request.task && report.state != SideState::Ready);
+        if is_reported_sent {
             return Err(Error::conflict("the file was already received"));
         }
         storage_migration::receive_disk(node, &request.vm, &vm, disk, content).await
     };
     let result = tokio::select! {
         result = receive => result,
-        () = rolled_back(node, request) => {
+        () = wait_for_rollback(node, request) => {
             Err(Error::conflict("the migration is being rolled back"))
         }
     };
+    span.in_scope(|| match &result {
+        Ok(()) => info!(volume = %disk, "received a disk file"),
+        Err(error) => warn!(volume = %disk, %error, "cannot receive a disk file"),
+    });
 
     // The source hangs up as soon as it has the response, which can fail the flush. It reports a
     // missing response itself.
@@ -248,7 +271,7 @@ pub(super) async fn receive_file(
 }
 
 /// Returns once the migration is rolled back or gone.
-async fn rolled_back(node: &Node, request: &StreamRequest) {
+async fn wait_for_rollback(node: &Node, request: &StreamRequest) {
     loop {
         sleep(POLL_INTERVAL).await;
         let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str());

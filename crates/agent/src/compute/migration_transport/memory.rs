@@ -27,9 +27,10 @@ use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use tracing::{Instrument, info};
 use uuid::Uuid;
 
-use super::disks::{Mirrors, millis};
+use super::disks::{Mirrors, millis_since};
 use super::relay::{PeerStream, relay};
 use super::{
     HaltNotice, StreamKind, StreamRequest, TargetClient, TransferGuard, expected_vm,
@@ -56,25 +57,28 @@ pub(crate) fn send_memory(
     node: &Node,
     key: &Key,
     migration: &Migration,
-    (handle, params): (Handle, MigrationParams),
+    handle: Handle,
+    params: MigrationParams,
     disks: Vec<(Uuid, DiskSource)>,
     seeded: MigrationStats,
 ) {
-    let source = Source::start(node, key, migration, handle);
-    node.spawn(async move {
-        source.guard.run(source.target.task, source.send_guest(&params, &disks, seeded)).await;
-    });
+    let sender = GuestSender::start(node, key, migration, handle);
+    let send = async move {
+        sender.guard.run(sender.target.task, sender.send_guest(&params, &disks, seeded)).await;
+    };
+    node.spawn(send.in_current_span());
 }
 
 /// Resumes a post-copy whose stream broke. Fails with [`Code::Timeout`] if it cannot reconnect.
 pub(crate) fn resume_post_copy(node: &Node, key: &Key, migration: &Migration, handle: Handle) {
-    let source = Source::start(node, key, migration, handle);
-    node.spawn(
-        async move { source.guard.run(source.target.task, source.resume_post_copy()).await },
-    );
+    let sender = GuestSender::start(node, key, migration, handle);
+    let resume =
+        async move { sender.guard.run(sender.target.task, sender.resume_post_copy()).await };
+    node.spawn(resume.in_current_span());
 }
 
-struct Source {
+/// The source's side of one guest's transfer.
+struct GuestSender {
     guard: TransferGuard,
     hypervisor: Arc<dyn Hypervisor>,
     target: TargetClient,
@@ -89,14 +93,15 @@ struct Link {
     streams: Streams,
 }
 
-impl Source {
+impl GuestSender {
     fn start(node: &Node, key: &Key, migration: &Migration, handle: Handle) -> Self {
         let guard = TransferGuard::start(node, handle.uid, key);
-        let (hypervisor, target) =
-            (node.config.hypervisor.clone(), TargetClient::new(node, key, migration));
+        let hypervisor = node.config.hypervisor.clone();
+        let target = TargetClient::new(node, key, migration);
         Self { guard, hypervisor, target, handle, closed: Notify::new() }
     }
 
+    /// Mirrors the disks until they are in sync, then sends the memory.
     async fn send_guest(
         &self,
         params: &MigrationParams,
@@ -104,18 +109,24 @@ impl Source {
         seeded: MigrationStats,
     ) -> Result<MigrationStats> {
         let capability = migration_capability(&*self.hypervisor)?;
+
         let mut mirrors = Mirrors::start();
         for (disk, source) in disks {
+            info!(peer = %self.target.to, volume = %disk, "mirroring a disk");
             let remote = self.target.connect(StreamKind::Disk(*disk)).await?;
-            mirrors.add(capability.mirror(&self.handle, params.id, source).await?, remote).await?;
+            let mirror = capability.mirror(&self.handle, params.id, source).await?;
+            mirrors.add(mirror, remote).await?;
         }
-        let before = mirrors.wait_in_sync(&*self.hypervisor, &self.handle).await?.after(seeded);
-        let rest = async {
+        let disk_stats = mirrors.wait_in_sync(&*self.hypervisor, &self.handle).await?.after(seeded);
+
+        // The guest still writes to its disks, so the mirrors run until it halts.
+        info!(peer = %self.target.to, ?params, "sending the guest's memory");
+        let memory = async {
             let control = self.target.connect(StreamKind::Control).await?;
             let link = Link { control, streams: capability.send(&self.handle, params).await? };
-            self.run_link(link, before, SERIAL_HISTORY_BYTES).await
+            self.run_link(link, disk_stats, SERIAL_HISTORY_BYTES).await
         };
-        mirrors.run_with(rest).await
+        mirrors.run_with(memory).await
     }
 
     async fn resume_post_copy(&self) -> Result<MigrationStats> {
@@ -123,8 +134,11 @@ impl Source {
         loop {
             sleep(POLL_INTERVAL).await;
             match self.reconnect().await {
-                // The target may already have the serial history.
-                Ok(link) => return self.run_link(link, MigrationStats::default(), 0).await,
+                Ok(link) => {
+                    info!(peer = %self.target.to, "the post-copy has reconnected");
+                    // The target may already have the serial history.
+                    return self.run_link(link, MigrationStats::default(), 0).await;
+                }
                 Err(error) if started.elapsed() > SERVE_TIMEOUT => {
                     return Err(Error::new(Code::Timeout, error.message));
                 }
@@ -132,43 +146,42 @@ impl Source {
                     tracing::debug!(vm = %self.target.key, %error, "post-copy retry failed");
                 }
             }
+
             if !matches!(self.transfer().await?.state, TransferState::PostCopy { .. }) {
-                return Err(broken("its post-copy phase has ended"));
+                return Err(transfer_error("its post-copy phase has ended"));
             }
         }
     }
 
     async fn reconnect(&self) -> Result<Link> {
         let control = self.target.connect(StreamKind::ResumeControl).await?;
-        Ok(Link {
-            control,
-            streams: migration_capability(&*self.hypervisor)?
-                .resume_post_copy(&self.handle)
-                .await?,
-        })
+        let capability = migration_capability(&*self.hypervisor)?;
+        let streams = capability.resume_post_copy(&self.handle).await?;
+        Ok(Link { control, streams })
     }
 
     async fn run_link(
         &self,
         link: Link,
-        before: MigrationStats,
-        history: u64,
+        disk_stats: MigrationStats,
+        history_bytes: u64,
     ) -> Result<MigrationStats> {
         tokio::select! {
-            statistics = self.report_progress(link.control, before, history) => statistics,
-            error = self.pipe(link.streams) => Err(error),
+            result = self.report_progress(link.control, disk_stats, history_bytes) => result,
+            error = self.relay_streams(link.streams) => Err(error),
         }
     }
 
     /// Connects the streams one at a time, because their order matters. Each gets its own task, so
     /// that encryption is spread over CPUs.
-    async fn pipe(&self, streams: Streams) -> Error {
-        let (mut streams, mut pipes) = (streams.chain(stream::pending()), JoinSet::new());
+    async fn relay_streams(&self, streams: Streams) -> Error {
+        let mut streams = streams.chain(stream::pending());
+        let mut pipes = JoinSet::new();
         loop {
             tokio::select! {
                 Some(stream) = streams.next() => {
                     match self.target.connect_pipe(StreamKind::Memory).await {
-                        Ok(pipe) => drop(pipes.spawn(relay(stream, pipe))),
+                        Ok(pipe) => drop(pipes.spawn(relay(stream, pipe).in_current_span())),
                         Err(error) => return error,
                     }
                 }
@@ -177,35 +190,43 @@ impl Source {
         }
     }
 
-    /// Reports progress to the target until the transfer is complete. `before` holds the statistics
+    /// Reports progress to the target until the transfer is complete. `disk_stats` is the result
     /// of the disk transfer.
     async fn report_progress(
         &self,
         mut control: Box<dyn Duplex>,
-        before: MigrationStats,
-        history: u64,
+        disk_stats: MigrationStats,
+        history_bytes: u64,
     ) -> Result<MigrationStats> {
+        // The transfer leaves `Active` when the guest has halted. The target waits for this notice
+        // before it switches over.
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
-        transfer.passage.downtime_ms =
-            transfer.passage.downtime_ms.max(self.halted_at().map_or(0, millis));
-        write_json(&mut control, &transfer.passage.after(before)).await.map_err(broken)?;
+        let halted_ms = self.halted_at().map_or(0, millis_since);
+        transfer.passage.downtime_ms = transfer.passage.downtime_ms.max(halted_ms);
+        write_json(&mut control, &transfer.passage.after(disk_stats))
+            .await
+            .map_err(transfer_error)?;
+        info!(peer = %self.target.to, "the guest has halted for the switchover");
+
         let history = match self.hypervisor.serial() {
-            Some(serial) => serial.tail(self.handle.uid, history).await.unwrap_or_default(),
+            Some(serial) => serial.tail(self.handle.uid, history_bytes).await.unwrap_or_default(),
             None => Vec::new(),
         };
-        write_frame(&mut control, &history).await.map_err(broken)?;
+        write_frame(&mut control, &history).await.map_err(transfer_error)?;
+
         while transfer.state != TransferState::Done {
             transfer = self.wait_for_change(&mut control, transfer.state).await?;
         }
-        let statistics = transfer.passage.after(before);
-        write_json(&mut control, &statistics).await.map_err(broken)?;
-        control.shutdown().await.map_err(broken)?;
+        let statistics = transfer.passage.after(disk_stats);
+        write_json(&mut control, &statistics).await.map_err(transfer_error)?;
+
+        control.shutdown().await.map_err(transfer_error)?;
         // The target closes, cleanly or not, when it has read everything.
         let _ = control.read_u8().await;
         Ok(statistics)
     }
 
-    /// Waits until the transfer has left `state`.
+    /// Waits until the transfer has left `state`. Fails if it breaks, or stalls after the halt.
     async fn wait_for_change(
         &self,
         control: &mut Box<dyn Duplex>,
@@ -213,24 +234,34 @@ impl Source {
     ) -> Result<MigrationProgress> {
         let uid = self.handle.uid;
         let mut events = self.hypervisor.events().filter(|event| future::ready(event.uid == uid));
-        let (mut delay, mut sent, mut last_progress) = (POLL_INTERVAL, None, Instant::now());
+        let mut delay = POLL_INTERVAL;
+        let mut sent = None;
+        let mut last_progress = Instant::now();
+
         loop {
             let transfer = self.transfer().await?;
-            if sent.replace(transfer.passage.bytes) != Some(transfer.passage.bytes) {
+            if sent != Some(transfer.passage.bytes) {
+                sent = Some(transfer.passage.bytes);
                 last_progress = Instant::now();
             }
+
             match &transfer.state {
-                TransferState::Failed(why) => return Err(broken(why)),
-                TransferState::PostCopy { broken: true } => return Err(broken("its stream broke")),
+                TransferState::Failed(why) => return Err(transfer_error(why)),
+                TransferState::PostCopy { broken: true } => {
+                    return Err(transfer_error("its stream broke"));
+                }
                 now if *now != state => return Ok(transfer),
+                // While the guest runs here, only the migration's deadline limits a stall.
                 TransferState::Active if self.halted_at().is_none() => {}
                 _ if last_progress.elapsed() > STALL_TIMEOUT => {
-                    return Err(broken("its stream stalled"));
+                    return Err(transfer_error("its stream stalled"));
                 }
                 _ => {}
             }
+
+            // The target sends nothing on the control connection, so a read ends only with it.
             tokio::select! {
-                _ = control.read_u8() => return Err(broken("the connection broke")),
+                _ = control.read_u8() => return Err(transfer_error("the connection broke")),
                 () = self.closed.notified() => delay = FAST_POLL_INTERVAL,
                 Some(_) = events.next() => {}
                 () = sleep(delay) => delay = (delay * 2).min(POLL_INTERVAL),
@@ -245,7 +276,7 @@ impl Source {
 
     async fn transfer(&self) -> Result<MigrationProgress> {
         let observed = self.hypervisor.observe(&self.handle).await?;
-        observed.transfer.ok_or_else(|| broken("its process has exited"))
+        observed.transfer.ok_or_else(|| transfer_error("its process has exited"))
     }
 }
 
@@ -259,28 +290,40 @@ pub(super) async fn receive_control(
     let Some(guard) = respond(&mut control, listen(node, from, request)).await? else {
         return Ok(());
     };
+    let span = request.span(node);
+    span.in_scope(|| info!(peer = %from, stream = ?request.kind, "receiving the guest's memory"));
+
+    // The three messages are those of `GuestSender::report_progress`.
     let read_control = async {
         let halted = read_json(&mut control).await?;
         let halt_notice =
             HaltNotice { task: request.task, passage: halted, received_at: Instant::now() };
         guard.record_halt(halt_notice);
+        info!("the guest has halted on the source");
+
         let history = read_frame(&mut control).await?;
-        if let Some(serial) = node.config.hypervisor.serial().filter(|_| !history.is_empty())
+        if let Some(serial) = node.config.hypervisor.serial()
+            && !history.is_empty()
             && let Err(error) = serial.prepend_log(guard.vm, &history).await
         {
             tracing::warn!(vm = %request.vm, %error, "serial console history was lost");
         }
-        let statistics =
-            MigrationStats { downtime_ms: halted.downtime_ms, ..read_json(&mut control).await? };
+
+        // The downtime stays that of the notice, because `HaltNotice::until_now` adds the rest.
+        let totals: MigrationStats = read_json(&mut control).await?;
+        let statistics = MigrationStats { downtime_ms: halted.downtime_ms, ..totals };
         guard.record_halt(HaltNotice { passage: statistics, ..halt_notice });
+        info!(bytes = statistics.bytes.0, "the source has sent all memory");
         Ok(())
     };
-    guard.stop.run_until_cancelled(read_control).await.unwrap_or(Ok(()))
+    guard.stop.run_until_cancelled(read_control.instrument(span)).await.unwrap_or(Ok(()))
 }
 
 async fn listen(node: &Node, from: &Name, request: &StreamRequest) -> Result<TransferGuard> {
-    let (vm, hypervisor) = (expected_vm(node, from, request).await?, &*node.config.hypervisor);
+    let vm = expected_vm(node, from, request).await?;
     let handle = incoming_process(node, &vm).await?;
+
+    let hypervisor = &*node.config.hypervisor;
     if let StreamKind::ResumeControl = request.kind {
         // The source may notice first that the previous connection is dead.
         node.transfers.stop(handle.uid).await;
@@ -300,11 +343,14 @@ pub(super) async fn receive_stream(
     mut pipe: PeerStream,
 ) -> io::Result<()> {
     let admit = async {
-        let handle = incoming_process(node, &expected_vm(node, from, request).await?).await?;
+        let vm = expected_vm(node, from, request).await?;
+        let handle = incoming_process(node, &vm).await?;
         let stop = node.transfers.lock().get(&handle.uid).map(|entry| entry.stop.clone());
-        let stop = stop.ok_or_else(|| broken("the connection broke"))?;
-        Ok((stop, migration_capability(&*node.config.hypervisor)?.connect_incoming(&handle).await?))
+        let stop = stop.ok_or_else(|| transfer_error("the connection broke"))?;
+        let capability = migration_capability(&*node.config.hypervisor)?;
+        Ok((stop, capability.connect_incoming(&handle).await?))
     };
+
     if let Some((stop, stream)) = respond(&mut pipe, Box::pin(admit)).await? {
         stop.run_until_cancelled(relay(stream, pipe)).await;
     }
@@ -319,6 +365,6 @@ fn unsupported() -> Error {
     Error::unsupported("this node's driver does not support this migration method")
 }
 
-fn broken(why: impl std::fmt::Display) -> Error {
+fn transfer_error(why: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("the guest transfer failed: {why}"))
 }

@@ -22,11 +22,13 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// A connection to the other node: a plain socket on a trusted network, or else an encrypted one.
 pub(super) type PeerStream = Either<TcpStream, Box<dyn Duplex>>;
 
+/// Relays both directions until each has ended.
 pub(super) async fn relay(hypervisor: MemoryStream, peer: PeerStream) {
     if let Either::Left(socket) = &hypervisor {
         // Best effort: the default size is only slower.
         let _ = sockopt::set_socket_send_buffer_size(socket, BUFFER_BYTES);
     }
+
     let (sent, received) = match (hypervisor, peer) {
         // The kernel passes the pages from one socket to the other without copying them.
         (Either::Left(hypervisor), Either::Left(peer))
@@ -45,6 +47,7 @@ pub(super) async fn relay(hypervisor: MemoryStream, peer: PeerStream) {
             tokio::join!(copy(from_hypervisor, to_peer), copy(from_peer, to_hypervisor))
         }
     };
+
     if let Err(error) = sent.and(received) {
         tracing::debug!(%error, "a memory stream has ended early");
     }
@@ -59,6 +62,7 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
         {
             length += more;
         }
+
         to.write_all(&chunk[..length]).await?;
         to.flush().await?;
     }

@@ -12,6 +12,7 @@ use novacron_model::compute::vm::{Migration, MigrationSide, Run, SideState, VmSt
 use novacron_model::{Bytes, Error, Object, Result, Vm, key};
 use novacron_store::{CommitError, Key, Precondition, Txn};
 use tokio::time::timeout;
+use tracing::{info, warn};
 
 use super::effect::{EffectContext, live_handle, resume};
 use super::storage_migration::DiskFile;
@@ -31,20 +32,27 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     let EffectContext { node, state, key, vm, lease, .. } = context;
     migration_capability(node)?;
     storage_migration::create_disks(node, state, key, migration(vm)?).await?;
+
     let incoming = incoming_vm(vm);
-    let machine = machine::build(node, state, key, &incoming, true).await?;
+    let paused = true;
+    let machine = machine::build(node, state, key, &incoming, paused).await?;
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
     crate::network::data_path::prepare(node, vm, &machine).await?;
+
+    // The guest's state loads only into the same virtual hardware as it has on the source.
     let cpu = vm.status.runtime.as_ref().and_then(machine::cpu);
     let platform = super::platform::for_incoming(node, state, vm);
     let machine = Machine { cpu, platform, incoming: true, ..machine };
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let mut machine = machine::with_slots(machine, hardware);
     machine.cdroms.extend(super::unattend::drive(context, hardware).await?);
+
+    // The claims stay the source's, because the migration may still be rolled back.
     claim::check(node, state, key, &incoming).await?;
     context.firmware().prepare_incoming().await?;
+
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed {
         context.guarded_guest(&handle).register().await?;
@@ -57,16 +65,17 @@ fn incoming_vm(vm: &Object<Vm>) -> Object<Vm> {
     let mut incoming = vm.clone();
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.clone());
     if let Some(hardware) = hardware {
-        (incoming.spec.disks, incoming.spec.cdroms) =
-            (hardware.disks.clone(), hardware.cdroms.clone());
+        incoming.spec.disks.clone_from(&hardware.disks);
+        incoming.spec.cdroms.clone_from(&hardware.cdroms);
         incoming.spec.revert_to(&hardware);
     }
     incoming.spec.nics.iter_mut().flatten().for_each(machine::keep_early_ports);
+
     if let Some(placement) = &mut incoming.status.placement {
         placement.epoch += 1;
         let migration = vm.status.migration.as_ref();
-        placement.cells = migration.map(|it| it.cells.clone()).unwrap_or_default();
-        placement.huge_pages = migration.is_some_and(|it| it.huge_pages);
+        placement.cells = migration.map(|migration| migration.cells.clone()).unwrap_or_default();
+        placement.huge_pages = migration.is_some_and(|migration| migration.huge_pages);
     }
     incoming
 }
@@ -76,22 +85,37 @@ fn incoming_vm(vm: &Object<Vm>) -> Object<Vm> {
 pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
-    let (task, side_state) = (migration.task, SideState::Ready);
-    let (pace, error) = match storage_migration::files(node, state, key, migration).await {
-        Ok(files) => (pace(context, &files).await, None),
+
+    let (rates, error) = match storage_migration::files(node, state, key, migration).await {
+        Ok(files) => (measure_rates(context, &files).await, None),
         Err(error) => (Err(error.clone()), Some(error)),
     };
-    let pace = pace.inspect_err(|error| {
-        tracing::warn!(vm = %key, %error, "cannot forecast the migration");
-    });
-    let side_report =
-        MigrationSide { task, state: side_state, error, passage: None, pace: pace.ok() };
+    match &rates {
+        Ok(rates) => info!(
+            memory_bytes = rates.memory.0,
+            disk_bytes = rates.disks.0,
+            dirty_bytes_per_s = rates.changes.0,
+            link_bytes_per_s = rates.line.0,
+            "measured the migration"
+        ),
+        Err(error) => warn!(%error, "cannot forecast the migration"),
+    }
+
+    let side_report = MigrationSide {
+        task: migration.task,
+        state: SideState::Ready,
+        error,
+        passage: None,
+        pace: rates.ok(),
+    };
     report_side(context, Side::Source, &side_report).await
 }
 
-async fn pace(context: EffectContext<'_>, files: &[DiskFile]) -> Result<MigrationRates> {
+/// Measures how much there is to send, how fast the link is, and how fast the guest dirties memory.
+async fn measure_rates(context: EffectContext<'_>, files: &[DiskFile]) -> Result<MigrationRates> {
     let EffectContext { node, key, vm, .. } = context;
     let migration = migration(vm)?;
+
     // A file that is sent ahead for its snapshots is sent at most twice.
     let sent = files.iter().chain(files.iter().filter(|file| file.snapshots));
     let disks = Bytes(sent.map(|file| file.used.0).sum());
@@ -99,12 +123,12 @@ async fn pace(context: EffectContext<'_>, files: &[DiskFile]) -> Result<Migratio
     if migration.still {
         return Ok(MigrationRates { memory: Bytes(0), changes: Bytes(0), line: throughput, disks });
     }
+
     let handle = live_handle(context)?;
-    let negligible = Bytes(
-        migration.bandwidth.map_or(throughput, |limit| limit.min(throughput)).0
-            / NEGLIGIBLE_DIRTY_DIVISOR,
-    );
+    let bandwidth = migration.bandwidth.map_or(throughput, |limit| limit.min(throughput));
+    let negligible = Bytes(bandwidth.0 / NEGLIGIBLE_DIRTY_DIVISOR);
     let dirty_rate = migration_capability(node)?.measure_dirty_rate(handle, negligible).await?;
+
     // Memory that the guest has never touched is not sent.
     let touched = match node.config.hypervisor.metrics() {
         Some(metrics) => metrics.totals(handle).await?.and_then(|totals| totals.memory),
@@ -120,30 +144,28 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     let migration = migration(vm)?;
     let files = storage_migration::files(node, state, key, migration).await?;
     migration_capability(node)?;
+
     let mut disks = Vec::with_capacity(files.len());
     for file in &files {
         disks.push((file.uid, file.pool.volumes().source(file.uid, file.format).await?));
     }
-    let longest = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
-    let pause = migration.pause_ms.map_or(longest, |pause| pause.clamp(1, longest));
+
+    // The commit of the switchover takes its share of the downtime that the user allows.
+    let max_pause_ms = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
+    let pause = migration.pause_ms.map_or(max_pause_ms, |pause| pause.clamp(1, max_pause_ms));
     let params = MigrationParams {
         id: migration.task,
         downtime: Duration::from_millis(pause),
-        max_downtime: Duration::from_millis(longest),
+        max_downtime: Duration::from_millis(max_pause_ms),
         auto_converge: !migration.calm && !migration.method.post_copy,
         method: migration.method,
         bandwidth: migration.bandwidth,
     };
-    let guest = (live_handle(context)?.clone(), params);
-    let seeded = vm.status.departure.as_ref().and_then(|side_report| side_report.passage);
-    migration_transport::send_memory(
-        node,
-        key,
-        migration,
-        guest,
-        disks,
-        seeded.unwrap_or_default(),
-    );
+
+    let handle = live_handle(context)?.clone();
+    let departure = vm.status.departure.as_ref();
+    let seeded = departure.and_then(|side_report| side_report.passage).unwrap_or_default();
+    migration_transport::send_memory(node, key, migration, handle, params, disks, seeded);
     Ok(())
 }
 
@@ -182,26 +204,37 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     let prepared = prepared.ok_or_else(|| Error::conflict("the switchover was not prepared"))?;
     let switch: Txn = serde_json::from_str(prepared.value.get())
         .map_err(|error| Error::internal(format!("cannot read the switchover: {error}")))?;
+
     // A daemon may have died after starting the process and before registering it.
     if context.lease.needed && !context.lease.guarded {
         context.guarded_guest(live_handle(context)?).register().await?;
     }
     prepare_disks(context).await?;
+
+    // This is the commit point. Until it succeeds, the source may still resume its own guest.
     node.commit(switch).await.map_err(|error| not_stored(&error))?;
     if vm.spec.run == Run::Running {
         resume(context).await?;
     }
+
     let statistics =
         node.transfers.halt_notice(vm.meta.uid).map(migration_transport::HaltNotice::until_now);
-    let (task, side_state) = (migration.task, SideState::Done);
-    let side_report =
-        MigrationSide { task, state: side_state, error: None, passage: statistics, pace: None };
+    let downtime_ms = statistics.map(|statistics| statistics.downtime_ms);
+    info!(peer = %migration.from, downtime_ms, "the guest has switched over to this node");
+    let side_report = MigrationSide {
+        task: migration.task,
+        state: SideState::Done,
+        error: None,
+        passage: statistics,
+        pace: None,
+    };
     report_side(context, Side::Target, &side_report).await?;
+
     // Claim the disks after the downtime: since the switchover, no other node may start the VM.
     let arrived = incoming_vm(vm);
     let claimed = claim::record(node, state, key, &arrived, &arrived.spec.disks).await;
     if let Err(error) = claimed {
-        tracing::warn!(vm = %key, %error, "disk claims keep the old epoch until next start");
+        warn!(%error, "disk claims keep the old epoch until next start");
     }
     Ok(())
 }
@@ -214,10 +247,11 @@ async fn prepare_disks(context: EffectContext<'_>) -> Result<()> {
         let pool = storage_migration::pool_here(node, vm, volume);
         node.pool(state, pool.as_str()).await?.volumes().prepare_switchover(volume.meta.uid).await
     };
+
     let prepared = timeout(PREPARE_TIMEOUT, try_join_all(volumes.iter().map(prepare))).await;
-    let silent =
+    let timed_out =
         |_| Error::unavailable(format!("a pool on node \"{}\" is not responding", node.name()));
-    prepared.map_err(silent)?.map(drop)
+    prepared.map_err(timed_out)?.map(drop)
 }
 
 /// Like [`report_side`]. A target's `Done` lets the planner commit the switchover without
@@ -227,7 +261,8 @@ pub(super) async fn report(
     side: Side,
     side_report: &MigrationSide,
 ) -> Result<()> {
-    let allows_switchover = (side, side_report.state) == (Side::Target, SideState::Done)
+    let allows_switchover = side == Side::Target
+        && side_report.state == SideState::Done
         && !migration(context.vm)?.still
         && !context.vm.status.is_switched_over();
     if allows_switchover && let Err(error) = prepare_disks(context).await {
@@ -244,6 +279,7 @@ pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
     if context.handle.is_none() {
         return Ok(());
     }
+
     let paused = context.runtime.state == VmState::Paused;
     migration_capability(context.node)?.roll_back(live_handle(context)?, paused).await
 }
@@ -257,10 +293,11 @@ async fn report_side(
 ) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let mut side_report = side_report.clone();
-    if (side, side_report.state) == (Side::Target, SideState::Back) {
+    if side == Side::Target && side_report.state == SideState::Back {
         side_report.error =
             storage_migration::discard_incoming(node, state, migration(vm)?).await.err();
     }
+
     let section = match side {
         Side::Source => DEPARTURE,
         Side::Target => ARRIVAL,
@@ -271,7 +308,25 @@ async fn report_side(
     node.commit(txn).await.map_err(|error| match error {
         CommitError::Precondition { .. } => Error::conflict("the report is out of date"),
         _ => not_stored(&error),
-    })
+    })?;
+
+    if let Some(error) = &side_report.error {
+        warn!(?side, %error, "reported a failure of the migration");
+    } else {
+        info!(?side, phase = phase_name(side_report.state), "reported a phase of the migration");
+    }
+    Ok(())
+}
+
+fn phase_name(state: SideState) -> &'static str {
+    match state {
+        SideState::Ready => "ready",
+        SideState::Seeded => "snapshots copied",
+        SideState::Behind => "ready for post-copy",
+        SideState::Done => "switchover",
+        SideState::Whole => "post-copy complete",
+        SideState::Back => "rolled back",
+    }
 }
 
 /// Removes the local remains of a VM that has moved to another node.
@@ -283,6 +338,8 @@ pub(super) async fn clean_up_source(context: EffectContext<'_>) -> Result<()> {
     node.metrics.forget(vm.meta.uid);
     node.transfers.forget(vm.meta.uid);
     node.config.cidata.remove(vm.meta.uid).await?;
+
+    // The record goes last, so that an interrupted clean-up is repeated.
     let left = key::section(key.as_str(), &format!("{LEFT}/{}", node.name()));
     node.commit(Txn::new().delete(left)).await.map_err(|error| not_stored(&error))
 }

@@ -35,7 +35,9 @@ pub(super) async fn files(
     for disk in &migration.disks {
         let volume = volume(state, key, disk)?;
         let pool = node.pool(state, disk.pool.as_str()).await?;
-        let (uid, format) = (disk.uid, volume.spec.format);
+        let uid = disk.uid;
+        let format = volume.spec.format;
+
         // Fail if the file is missing on this node.
         pool.volumes().source(uid, format).await?;
         let used = pool.volumes().volume_used(uid).await?;
@@ -67,10 +69,12 @@ async fn check_same_size(pool: &dyn Pool, request: &PoolVolumeRequest, name: &Na
     if !matches!(pool.volumes().source(uid, format).await?, DiskSource::Block(_)) {
         return Ok(());
     }
+
     let rounded = pool.volumes().grow_volume(uid, format, size, request.key.as_ref()).await?;
     if rounded == size {
         return Ok(());
     }
+
     let message = format!("the size of volume \"{name}\" is not a whole number of LVM extents");
     let mib = rounded.0.div_ceil(1 << 20);
     Err(Error::conflict(message)
@@ -89,6 +93,7 @@ pub(crate) async fn receive_disk(
     let (migration, disk) = migrating_disk(vm, disk)?;
     let (pool, request) = volume_request(node, &state, key, migration, disk).await?;
     prepare_incoming(node, pool.as_ref(), migration, disk).await?;
+
     let keep = if migration.still { ReceiveMode::All } else { ReceiveMode::Snapshots };
     pool.volumes().require_transfers()?.receive_volume(&request, content, keep).await
 }
@@ -103,7 +108,8 @@ async fn prepare_incoming(
 ) -> Result<()> {
     let transfers = pool.volumes().require_transfers()?;
     transfers.prepare_incoming(disk.uid, migration.task).await.map_err(|error| {
-        let (name, volume) = (node.name(), &disk.volume);
+        let name = node.name();
+        let volume = &disk.volume;
         let message = format!("node \"{name}\" refused volume \"{volume}\": {}", error.message);
         Error { message, ..error }
     })
@@ -131,6 +137,7 @@ pub(super) async fn discard_incoming(
     for copy in migration.target_files() {
         let pool = node.pool(state, copy.pool.as_str()).await?;
         pool.volumes().require_transfers()?.discard_incoming(copy.volume, migration.task).await?;
+        tracing::info!(volume = %copy.volume, pool = %copy.pool, "discarded an incoming disk");
     }
     Ok(())
 }
@@ -143,6 +150,11 @@ pub(super) async fn remove(node: &Node, files: &[LeftoverFile]) -> Result<()> {
         if !is_wanted(node, &state, file) {
             let pool = node.pool(&state, file.pool.as_str()).await?;
             pool.volumes().delete_volume(file.volume).await?;
+            tracing::info!(
+                volume = %file.volume,
+                pool = %file.pool,
+                "deleted the local file of a disk that belongs to another node"
+            );
         }
     }
     Ok(())
@@ -153,7 +165,8 @@ fn is_wanted(node: &Node, state: &Snapshot, file: &LeftoverFile) -> bool {
     let is_stored_here =
         |volume: &Object<Volume>| volume.meta.uid == file.volume && volume.spec.pool == file.pool;
     let is_incoming = |vm: &Object<Vm>| {
-        let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
+        let migration =
+            vm.status.migration.as_ref().filter(|migration| migration.to == node.config.node);
         migration.is_some_and(|migration| migration.target_files().contains(file))
     };
     object::indexed::<Volume>(state, key::NODE_INDEX, node.name()).iter().any(is_stored_here)
@@ -162,9 +175,13 @@ fn is_wanted(node: &Node, state: &Snapshot, file: &LeftoverFile) -> bool {
 
 /// The pool on this node that stores a volume of the VM, or will store it after the migration.
 pub(super) fn pool_here(node: &Node, vm: &Object<Vm>, volume: &Object<Volume>) -> Name {
-    let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
-    let target_pool = migration.and_then(|it| Some(it.pool_of(it.disk(volume.name())?)));
-    target_pool.unwrap_or(&volume.spec.pool).clone()
+    if let Some(migration) = &vm.status.migration
+        && migration.to == node.config.node
+        && let Some(disk) = migration.disk(volume.name())
+    {
+        return migration.pool_of(disk).clone();
+    }
+    volume.spec.pool.clone()
 }
 
 /// The target pool and the desired state of an incoming disk.
@@ -181,6 +198,7 @@ async fn volume_request(
         Some(_) => image_disk(node, state, key, &volume.spec).await?,
         None => None,
     };
+
     // Use the size that the guest currently sees.
     let current = volume.status.data.as_ref().and_then(|data| data.size);
     let size = current.unwrap_or(volume.spec.size);
@@ -199,7 +217,8 @@ fn volume(state: &Snapshot, key: &Key, disk: &MigratingDisk) -> Result<Object<Vo
 }
 
 fn migrating_disk(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MigratingDisk)> {
-    let migration = vm.status.migration.as_ref();
-    let found = migration.and_then(|it| Some((it, it.disks.iter().find(|item| item.uid == disk)?)));
-    found.ok_or_else(|| Error::conflict(format!("no such disk migrates with VM \"{}\"", vm.name())))
+    let unknown = || Error::conflict(format!("no such disk migrates with VM \"{}\"", vm.name()));
+    let migration = vm.status.migration.as_ref().ok_or_else(unknown)?;
+    let found = migration.disks.iter().find(|candidate| candidate.uid == disk);
+    Ok((migration, found.ok_or_else(unknown)?))
 }
