@@ -31,39 +31,51 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// This node's next migration step; `None` if the normal VM decisions apply.
 pub fn decide(view: &View<'_>) -> Option<Decision> {
     let status = &view.vm.status;
-    let here = |name: &Name| name.as_str() == view.node;
+    let is_this_node = |name: &Name| name.as_str() == view.node;
     let is_local = view.is_placed_here();
+
+    // The placement changes at the switchover, after which only a post-copy needs both sides.
     match &status.migration {
         Some(migration) if is_serving_memory(view) => {
             Some(post_copy::source(&Reporter::new(view, migration, Side::Source)))
         }
-        Some(migration) if is_local && here(&migration.to) && migration.split => {
+        Some(migration) if is_local && is_this_node(&migration.to) && migration.split => {
             post_copy::target(&Reporter::new(view, migration, Side::Target))
         }
-        Some(migration) if !is_local && here(&migration.to) => Some(target(view, migration)),
-        Some(migration) if is_local && here(&migration.from) => Some(source(view, migration)),
-        _ if !is_local && status.left.iter().any(|left| here(&left.node)) => {
+        Some(migration) if !is_local && is_this_node(&migration.to) => {
+            Some(target(view, migration))
+        }
+        Some(migration) if is_local && is_this_node(&migration.from) => {
+            Some(source(view, migration))
+        }
+        _ if !is_local && status.left.iter().any(|left| is_this_node(&left.node)) => {
             Some(clean_up_source(view))
         }
-        // The migration ended while this node was lost.
-        None if is_local => {
-            let stranded = view.guest.filter(|guest| {
-                let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
-                !ended && needs_rollback(guest, guest.observed.transfer.as_ref())
-            });
-            stranded
-                .map(|guest| roll_back(view, guest))
-                .or_else(|| post_copy::kill_if_abandoned(view))
-        }
+        None if is_local => recover_stranded_guest(view),
         _ => None,
     }
+}
+
+/// Rolls back or kills a guest whose migration ended while this node was lost.
+fn recover_stranded_guest(view: &View<'_>) -> Option<Decision> {
+    if let Some(guest) = view.guest
+        && !has_ended(guest)
+        && needs_rollback(guest, guest.observed.transfer.as_ref())
+    {
+        return Some(roll_back(view, guest));
+    }
+    post_copy::kill_if_abandoned(view)
+}
+
+fn has_ended(guest: &Guest) -> bool {
+    matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed)
 }
 
 /// Whether the VM has left this node but may still need memory from its process here.
 pub fn is_serving_memory(view: &View<'_>) -> bool {
     let status = &view.vm.status;
     let is_whole = status.arrival.as_ref().is_some_and(|report| report.state == SideState::Whole);
-    let has_left = |it: &Migration| it.split && it.from.as_str() == view.node;
+    let has_left = |migration: &Migration| migration.split && migration.from.as_str() == view.node;
     !view.is_placed_here() && !is_whole && status.migration.as_ref().is_some_and(has_left)
 }
 
@@ -91,22 +103,23 @@ pub fn is_part_of_migration(node: &Name, vm: &Object<Vm>, process: &Handle) -> b
     let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     let has_left = |migration: &Migration| migration.split && migration.from == *node;
     let is_serving = vm.status.migration.as_ref().is_some_and(has_left);
-    is_serving && process.epoch < epoch || is_incoming(node, vm) && process.epoch > epoch
+    (is_serving && process.epoch < epoch) || (is_incoming(node, vm) && process.epoch > epoch)
 }
 
 /// A migration's progress as this node sees it. `file_progress` is the file bytes sent and their
 /// total.
 pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u64, u64)) -> Live {
     let transfer = guest.and_then(|guest| transfer(guest, migration));
-    let (sent, left) = transfer.map_or((0, 0), |it| (it.passage.bytes.0, it.left.0));
+    let sent = transfer.map_or(0, |transfer| transfer.passage.bytes.0);
+    let left = transfer.map_or(0, |transfer| transfer.left.0);
     let so_far = |step| Live::at(step, sent, sent + left);
+    let (files_sent, files_total) = file_progress;
+
     match (migration.step, transfer.map(|transfer| &transfer.state)) {
         (MigrationStep::Prepare, _) => Live::at(step::PREPARE_NODES, 0, 0),
-        (MigrationStep::Snapshots, _) => {
-            Live::at(step::COPY_SNAPSHOTS, file_progress.0, file_progress.1)
-        }
+        (MigrationStep::Snapshots, _) => Live::at(step::COPY_SNAPSHOTS, files_sent, files_total),
         (MigrationStep::Copy, _) if migration.still => {
-            Live::at(step::COPY_DISKS, file_progress.0, file_progress.1)
+            Live::at(step::COPY_DISKS, files_sent, files_total)
         }
         (MigrationStep::Copy, None | Some(TransferState::Disks { .. }))
             if !migration.disks.is_empty() =>
@@ -120,18 +133,23 @@ pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u6
     }
 }
 
+/// Decides on the source, while the VM is still placed there.
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Source);
+
+    // A guest that has halted for post-copy never resumes here, whatever has failed.
     let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::PostCopySource);
     if migration.step == MigrationStep::PostCopy && has_halted {
         return post_copy::source(&reporter);
     }
+
     if let Some(error) = reporter.local_error() {
         return reporter.report_failure(error);
     }
     if migration.still {
         return offline::source(view, &reporter);
     }
+
     match (migration.step, view.guest) {
         (step, None) if step.is_in_progress() => reporter.report_failure(guest_exited()),
         (MigrationStep::Prepare, Some(guest)) => prepare_source(view, guest, &reporter),
@@ -139,6 +157,7 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => {
             send(view, guest, &reporter)
         }
+        // The guest resumes only at `Release`: during `Undo`, the target may still have a process.
         (MigrationStep::Release, Some(guest))
             if needs_rollback(guest, transfer(guest, migration))
                 || view.local_state.migration.transferring =>
@@ -167,6 +186,7 @@ fn prepare_source(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> De
     if reporter.report.is_some() {
         return unchanged(view, Step::Wait(None));
     }
+
     let before = with_guest(view, guest);
     let reconciled = before.runtime.observed_generation >= view.vm.meta.generation;
     match before.then {
@@ -177,26 +197,28 @@ fn prepare_source(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> De
     }
 }
 
+/// Starts the transfer of a live guest, waits for it, and reports how it has ended.
 fn send(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
-    let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
+    let is_transferring = view.local_state.migration.transferring;
     let to = &reporter.migration.to;
+
     match transfer(guest, reporter.migration).map(|transfer| (&transfer.state, transfer.passage)) {
         Some((TransferState::Done, statistics)) => {
             reporter.report_with(SideState::Done, None, Some(statistics))
         }
-        _ if ended => reporter.report_failure(Error::conflict("the guest has shut itself down")),
+        _ if has_ended(guest) => {
+            reporter.report_failure(Error::conflict("the guest has shut itself down"))
+        }
         Some((TransferState::Failed(why), _)) => {
             let message = format!("the guest could not be sent to node \"{to}\": {why}");
             reporter.report_failure(Error::unavailable(message))
         }
         Some((TransferState::Active, statistics))
-            if view.local_state.migration.transferring && reporter.migration.method.post_copy =>
+            if is_transferring && reporter.migration.method.post_copy =>
         {
             post_copy::before_halt(reporter, statistics)
         }
-        _ if view.local_state.migration.transferring => {
-            unchanged(view, Step::Wait(Some(POLL_INTERVAL)))
-        }
+        _ if is_transferring => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
         current => match (reporter.failure(), current) {
             (Some(error), _) => reporter.report_failure(error),
             (None, None) => unchanged(view, Step::Do(Effect::SendGuest)),
@@ -222,33 +244,36 @@ fn needs_rollback(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
         || transfer.is_some_and(active)
 }
 
+/// Decides on the target, until the VM is placed there.
 fn target(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Target);
     if let Some(error) = reporter.local_error() {
         return reporter.report_failure(error);
     }
+
+    // Files with snapshots arrive before the incoming process starts, and are removed after it has
+    // gone. Those steps are the same as for a VM without a guest.
     let rolled_back = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
-    let takes_files =
-        migration.step == MigrationStep::Prepare || rolled_back && view.guest.is_none();
-    if migration.still || migration.has_snapshots() && takes_files {
+    let has_only_files =
+        migration.step == MigrationStep::Prepare || (rolled_back && view.guest.is_none());
+    if migration.still || (migration.has_snapshots() && has_only_files) {
         return offline::target(view, &reporter);
     }
+
+    let source_has_sent =
+        reporter.peer_report().is_some_and(|source| source.state == SideState::Seeded);
+    let awaits_files = view.local_state.migration.transferring || !source_has_sent;
     match (migration.step, view.guest) {
         (MigrationStep::Resume, _) => unchanged(view, Step::Wait(None)),
+        // `Back` lets the source resume its guest, so the process here must be gone first.
         (MigrationStep::Undo | MigrationStep::Release, Some(_)) => {
             unchanged(view, Step::Do(Effect::Destroy))
         }
         (MigrationStep::Undo | MigrationStep::Release, None) => {
             reporter.report_state(SideState::Back)
         }
-        (MigrationStep::Snapshots, _)
-            if view.local_state.migration.transferring
-                || reporter
-                    .peer_report()
-                    .is_none_or(|source| source.state != SideState::Seeded) =>
-        {
-            unchanged(view, Step::Wait(None))
-        }
+        // The process must not open a file that is still being written.
+        (MigrationStep::Snapshots, _) if awaits_files => unchanged(view, Step::Wait(None)),
         (MigrationStep::Snapshots, None) if !reporter.has_reported(SideState::Seeded) => {
             start_incoming(view, &reporter)
         }
@@ -262,29 +287,37 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
     }
 }
 
+/// Waits until the incoming process has the guest's state, and then switches over.
 fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
-    let (migration_state, task) = (&view.local_state.migration, reporter.migration.task);
+    let migration_state = &view.local_state.migration;
+    let task = reporter.migration.task;
     let halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
     if let Some(error) = post_copy::page_timeout_error(reporter) {
         return reporter.report_failure(error);
     }
+
     if guest.observed.phase == Phase::Incoming {
         let ready = reporter.report_state(SideState::Ready);
         // No event signals that the device state of a post-copy has arrived, so poll.
-        let soon =
+        let interval =
             if halted && migration_state.transferring { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
-        return if guest.observed.partial { cap_wait(ready, soon) } else { ready };
+        return if guest.observed.partial { cap_wait(ready, interval) } else { ready };
     }
+
+    // Committing the prepared switchover here gives the shortest downtime. It is tried once.
     if halted && migration_state.tried != Some(task) {
         let may_run = !view.lease.needed || view.lease.held.is_some();
         let then =
             if may_run { Step::Do(Effect::SwitchOver) } else { Step::Wait(Some(POLL_INTERVAL)) };
         return unchanged(view, then);
     }
+
     if migration_state.transferring && !halted {
         // The control connection will report whether the source is done too.
         return unchanged(view, Step::Wait(Some(POLL_INTERVAL)));
     }
+
+    // The planner commits the switchover once both sides have reported this.
     reporter.report_state(SideState::Done)
 }
 
@@ -345,9 +378,9 @@ impl<'a> Reporter<'a> {
 
     /// A local failure that requires the migration to be rolled back.
     fn local_error(&self) -> Option<Error> {
-        let going = self.migration.step.is_in_progress();
+        let is_in_progress = self.migration.step.is_in_progress();
         let (task, error) = self.view.local_state.migration.local_error.as_ref()?;
-        (going && *task == self.migration.task).then(|| error.clone())
+        (is_in_progress && *task == self.migration.task).then(|| error.clone())
     }
 
     /// The error of this node's transfer as the source, if it failed.

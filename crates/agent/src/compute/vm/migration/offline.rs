@@ -26,10 +26,12 @@ pub(super) fn source(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
 
 /// Sends the files, then reports the state `done_state`.
 pub(super) fn send_files(reporter: &Reporter<'_>, done_state: SideState) -> Decision {
-    let (view, migration_state) = (reporter.view, &reporter.view.local_state.migration);
-    let ended =
-        migration_state.outcome.as_ref().filter(|ended| ended.task == reporter.migration.task);
-    match ended.map(|ended| &ended.result) {
+    let view = reporter.view;
+    let migration_state = &view.local_state.migration;
+    let outcome =
+        migration_state.outcome.as_ref().filter(|outcome| outcome.task == reporter.migration.task);
+
+    match outcome.map(|outcome| &outcome.result) {
         // The report is final: nothing is sent again once the target has everything.
         _ if reporter.has_reported(done_state) => unchanged(view, Step::Wait(None)),
         _ if migration_state.transferring => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),

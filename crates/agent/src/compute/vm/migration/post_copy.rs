@@ -27,6 +27,7 @@ pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -
     let Reporter { view, migration, .. } = *reporter;
     let migration_state = &view.local_state.migration;
     let is_due = migration.mode == MigrationMode::PostCopy || statistics.passes > 1;
+
     match migration.step {
         MigrationStep::Copy if is_due => {
             cap_wait(reporter.report_state(SideState::Behind), POLL_INTERVAL)
@@ -47,6 +48,7 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     let Some(guest) = view.guest else {
         return reporter.report_with(SideState::Done, Some(guest_exited()), None);
     };
+
     let timed_out = reporter.failure().is_some_and(|error| error.code == Code::Timeout);
     let run_effect = |effect| unchanged(view, Step::Do(effect));
     match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.passage)) {
@@ -69,13 +71,15 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
 
 /// Decides on the target once it owns the VM; `None` when the normal VM decisions apply.
 pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
-    let (view, migration_state) = (reporter.view, &reporter.view.local_state.migration);
+    let view = reporter.view;
+    let migration_state = &view.local_state.migration;
     if reporter.has_reported(SideState::Whole) {
         return None;
     }
     if reporter.report.is_some_and(|report| report.error.is_some()) {
         return Some(unchanged(view, Step::Wait(None)));
     }
+
     let Some(guest) = view.guest else {
         let why = migration_state.local_error.clone().map_or_else(guest_exited, |(_, why)| why);
         return Some(reporter.report_failure(why));
@@ -83,6 +87,7 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
     if let Some(error) = page_timeout_error(reporter) {
         return Some(unchanged(view, Step::Do(Effect::AbortPostCopy(error))));
     }
+
     if !guest.observed.partial && !migration_state.transferring {
         return Some(reporter.report_with(SideState::Whole, None, migration_stats(reporter)));
     }
@@ -95,13 +100,16 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
 /// The reason why the target's guest will never get all its memory, once that is certain or the
 /// wait has timed out.
 pub(super) fn page_timeout_error(reporter: &Reporter<'_>) -> Option<Error> {
-    let (view, from) = (reporter.view, &reporter.migration.from);
+    let view = reporter.view;
+    let from = &reporter.migration.from;
     let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
+
     // The source's last data may not have been read yet.
-    if reporter.peer_report().is_some_and(|source| source.error.is_some()) && waited >= TIMEOUT / 10
-    {
+    let source_failed = reporter.peer_report().is_some_and(|source| source.error.is_some());
+    if source_failed && waited >= TIMEOUT / 10 {
         return Some(Error::unavailable(format!("node \"{from}\" stopped serving guest memory")));
     }
+
     let message = format!("no data received from node \"{from}\" for {} s", TIMEOUT.as_secs());
     (waited >= TIMEOUT).then(|| Error::unavailable(message))
 }
@@ -111,10 +119,8 @@ pub(super) fn kill_if_abandoned(view: &View<'_>) -> Option<Decision> {
     let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The hypervisor may just be slow to report that the memory is complete.
     let is_certain = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Incoming;
-    Some(unchanged(
-        view,
-        if is_certain { Step::Do(Effect::Destroy) } else { Step::Wait(Some(POLL_INTERVAL)) },
-    ))
+    let then = if is_certain { Step::Do(Effect::Destroy) } else { Step::Wait(Some(POLL_INTERVAL)) };
+    Some(unchanged(view, then))
 }
 
 /// The source's statistics, with the downtime measured until the guest resumed here.
