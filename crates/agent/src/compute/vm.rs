@@ -12,6 +12,7 @@ mod cpu;
 pub mod decide;
 mod drain;
 mod effect;
+mod effect_log;
 mod events;
 mod fencing;
 pub(crate) mod firmware;

@@ -9,13 +9,14 @@ use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::compute::vm::{CloudInit, Cpu, Ha, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
 use novacron_model::{Code, Error, Name, Object, Result, Vm, key};
-use novacron_store::{CommitError, Precondition, Snapshot, object, version};
+use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object, version};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::decide::decide;
 use super::drain::DrainTimer;
 use super::effect::{self, EffectContext};
+use super::effect_log;
 use super::events;
 use super::fencing::{self, GuardedGuest, Registration};
 use super::firmware::Firmware;
@@ -56,6 +57,8 @@ struct Actor {
     local_state: ActorState,
     /// The handle of the most recently started process, until it is reported.
     started_handle: Option<Handle>,
+    /// The last effect, if it failed. Its retries are logged only at debug level.
+    failed_effect: Option<Effect>,
     /// What the guest's registration with the watchdogs was last chosen for.
     registration: Option<Registration>,
     probe: GuestAgentProbe,
@@ -91,6 +94,41 @@ impl Observations {
     }
 }
 
+/// Ways in which the next step can harm a guest or its disks if it rests on outdated state. Each
+/// adds conditions to the report that precedes the step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StepRisk {
+    Start,
+    /// A hot-plug that may take disks or other resources into use.
+    Attach,
+    /// A guest under the lease may have been started on another node while it was paused.
+    Resume,
+    /// A halted guest may since have been migrated to another node.
+    RollBack,
+    Kill,
+}
+
+impl StepRisk {
+    fn of_step(step: &Step, runtime: &Runtime) -> Option<Self> {
+        let Step::Do(effect) = step else { return None };
+        match effect {
+            Effect::Start { .. } | Effect::RestoreMemory { .. } => Some(Self::Start),
+            Effect::Hotplug(
+                LiveChange::Attach(_)
+                | LiveChange::Cpus(_)
+                | LiveChange::Size { .. }
+                | LiveChange::Memory(_)
+                | LiveChange::Nics(_)
+                | LiveChange::HostDevices(_),
+            ) => Some(Self::Attach),
+            Effect::Resume if runtime.leased => Some(Self::Resume),
+            Effect::RollBack => Some(Self::RollBack),
+            Effect::Destroy => Some(Self::Kill),
+            _ => None,
+        }
+    }
+}
+
 /// The loop's next action after one pass.
 enum Next {
     Again,
@@ -101,6 +139,7 @@ enum Next {
     Leave,
 }
 
+/// Reconciles one VM until it needs no more attention, or the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
     let mut actor = Actor {
         node,
@@ -110,6 +149,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         runtime: Runtime::default(),
         local_state: ActorState::default(),
         started_handle: None,
+        failed_effect: None,
         registration: None,
         probe: GuestAgentProbe::default(),
         drain: DrainTimer::default(),
@@ -118,12 +158,14 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         firmware_due: Instant::now(),
         backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
     };
+
     while !actor.node.shutdown.is_cancelled() {
         actor.slot.clear_wakeup();
         let next = Box::pin(actor.reconcile()).await.unwrap_or_else(|error| {
             tracing::warn!(vm = %actor.slot.object_key(), %error, "cannot reconcile VM; retrying");
             Next::BackOff
         });
+
         if !matches!(next, Next::BackOff) {
             actor.backoff.reset();
         }
@@ -133,6 +175,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
                 let delay = actor.backoff.next_delay();
                 actor.wait(Some(delay)).await;
             }
+            // The release fails if a wake-up has arrived during this pass.
             Next::Leave if actor.slot.try_release() => return,
             Next::Leave | Next::Again => {}
         }
@@ -140,44 +183,54 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
 }
 
 impl Actor {
+    /// Makes one pass: observes the guest, decides, reports, and performs at most one effect.
     async fn reconcile(&mut self) -> Result<Next> {
         let node = self.node.clone();
         // Read the lease before the state; the `lease` module explains why.
         let lease_state = node.leases.now();
         let state = node.store.snapshot();
+
         let key = self.slot.object_key().clone();
         let vm = object::by_key::<Vm>(&state, key.as_str())?;
         let Some(vm) = vm.filter(|vm| has_work(&node, &state, &key, vm)) else {
             self.clear_progress();
-            self.uid.inspect(|uid| forget_log_unless_renamed(&node, &state, *uid));
+            if let Some(uid) = self.uid {
+                forget_log_unless_renamed(&node, &state, uid);
+            }
             return Ok(Next::Leave);
         };
         self.load_runtime(&vm);
+
         // A frozen process answers nothing. Its thaw or its end wakes this actor.
         if node.frozen_guests.contains(vm.meta.uid) {
             return Ok(Next::Wait(None));
         }
+
         // Read this before observing the guest, so that a transfer that completes in between is not
         // mistaken for a broken one.
         self.local_state.migration.transferring = node.transfers.is_active(vm.meta.uid);
         let observations = self.observe(&state, &vm, lease_state).await?;
         self.record_migration(&state, &vm, observations.guest.as_ref());
-        let (before, local_state) = (self.runtime.clone(), self.local_state.clone());
+
+        let before = self.runtime.clone();
+        let local_state = self.local_state.clone();
         let hold = stop_guests::hold_on_vm(&node, &state, &vm);
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
         let predecessor = self.start_order.predecessor(&state, &key, &view);
         view.predecessor = predecessor.as_deref();
+
         if let Some(time) = self.drain.remaining(&state, &key, &view) {
             return Ok(Next::Wait(Some(time)));
         }
         let Decision { runtime, then } = decide(&view);
         self.local_state.pressed = unresponsive::stop_timer(&view);
-        // Only the node that owns the VM reports its status.
-        let skip_report =
-            matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_placed_here();
-        if !skip_report && vm.meta.deleting.is_none() {
+
+        // Only the node that owns the VM reports its status. The report precedes the effect, so
+        // that a daemon that dies in between has announced what it may have done.
+        let is_leaving = matches!(then, Step::Leave | Step::Do(Effect::CleanUp));
+        if view.is_placed_here() && !is_leaving && vm.meta.deleting.is_none() {
             if let Err(error) = self.report(&state, &vm, &runtime, &then).await {
                 report::warn(&key, &error);
                 return Ok(Next::BackOff);
@@ -185,28 +238,42 @@ impl Actor {
             self.runtime = runtime.clone();
         }
         self.publish_progress(&state, &vm, observations.guest.as_ref());
+
         let Step::Do(effect) = then else {
             let has_guest = observations.guest.is_some();
             return Ok(self.next_without_effect(&then, predecessor.is_some(), has_guest));
         };
-        let handle = observations.handle();
-        let (vm, lease) = (&vm, observations.lease);
         let context = EffectContext {
             node: &node,
             state: &state,
             key: &key,
-            vm,
+            vm: &vm,
             runtime: &runtime,
-            handle,
-            lease,
+            handle: observations.handle(),
+            lease: observations.lease,
         };
-        log_effect(context, &view, &effect);
-        let result = effect::perform_traced(context, &effect).await;
+        Ok(self.act(context, &view, &effect).await)
+    }
+
+    /// Performs an effect, and updates the actor's state with its result.
+    async fn act(&mut self, context: EffectContext<'_>, view: &View<'_>, effect: &Effect) -> Next {
+        let is_retry = self.failed_effect.take().as_ref() == Some(effect);
+        effect_log::log(context, view, effect, is_retry);
+
+        let result = effect::perform_traced(context, effect).await;
+        match &result {
+            Ok(Some(handle)) => {
+                tracing::info!(pid = handle.pid, epoch = handle.epoch, "started a guest process");
+                self.started_handle = Some(handle.clone());
+            }
+            Ok(None) => {}
+            Err(_) => self.failed_effect = Some(effect.clone()),
+        }
+
         let error = result.as_ref().err();
-        self.started_handle = result.clone().ok().flatten().or(self.started_handle.take());
-        (view.runtime, view.now) = (&runtime, node.now());
-        (self.runtime, self.local_state) = outcome::after(&view, &effect, error);
-        Ok(self.next_after_effect(&effect, error))
+        let view = View { runtime: context.runtime, now: context.node.now(), ..*view };
+        (self.runtime, self.local_state) = outcome::after(&view, effect, error);
+        self.next_after_effect(effect, error)
     }
 
     fn next_without_effect(&self, step: &Step, has_predecessor: bool, has_guest: bool) -> Next {
@@ -225,16 +292,22 @@ impl Actor {
         }
     }
 
+    /// Gathers the inputs of a decision. It also brings up to date what follows the process without
+    /// a decision: its registration with the watchdogs, its firmware state and its hardware.
     async fn observe(
         &mut self,
         state: &Snapshot,
         vm: &Object<Vm>,
         lease_state: LeaseState,
     ) -> Result<Observations> {
+        let is_local = self.epoch.is_some();
+        let has_just_started = self.started_handle.is_some();
+
         // The stored handle may name another node's process, from before the guest came here.
-        let placement = vm.status.placement.as_ref().filter(|_| self.epoch.is_some());
-        let is_current =
-            |handle: &Handle| placement.is_some_and(|now| now.owns_epoch(handle.epoch));
+        let placement = vm.status.placement.as_ref();
+        let is_current = |handle: &Handle| {
+            is_local && placement.is_some_and(|placement| placement.owns_epoch(handle.epoch))
+        };
         let stored = observe::handle(&self.runtime);
         let known = self.started_handle.take().or_else(|| stored.clone().filter(is_current));
         let process = observe::guest(&self.node, vm, known.clone()).await?;
@@ -245,20 +318,26 @@ impl Actor {
             }
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
-        let exited = known.or(stored).filter(|_| guest.is_none());
+
+        // The watchdog knows better than the driver why a process that it killed has exited.
+        let exited = if guest.is_none() { known.or(stored) } else { None };
         let kill_reason = self.unregister(exited).await?;
         let lease_expired = kill_reason.is_some();
-        let exit_message =
-            kill_reason.map_or(exit_message, |reason| Some(reason).filter(|text| !text.is_empty()));
+        let exit_message = match kill_reason {
+            Some(reason) if reason.is_empty() => None,
+            Some(reason) => Some(reason),
+            None => exit_message,
+        };
         let lease = self.observe_lease(state, vm, guest.as_ref(), lease_state).await;
-        self.track_guest(guest.as_ref());
+
+        self.track_guest(guest.as_ref(), has_just_started);
         self.runtime.outdated_hypervisor = guest.as_ref().is_some_and(|guest| {
             self.node.driver(vm).is_outdated(&guest.handle)
                 && self.node.has_version(version::HOST_OPERATIONS)
         });
         self.track_agent_installation(state, vm);
+
         let key = self.slot.object_key();
-        let is_local = self.epoch.is_some();
         let unready = self.unready_disks(state, vm, guest.is_some())?;
         if is_local && vm.spec.driver.is_qemu() {
             let firmware = Firmware { node: &self.node, state, key, vm };
@@ -269,15 +348,20 @@ impl Actor {
             Some(guest) => bridges::nics(&self.node, state, key, vm, &guest.handle).await,
             None => Vec::new(),
         };
-        let starts = is_local && guest.is_none();
-        let (cpu, platform) = if starts { self.baseline(state, vm) } else { (None, None) };
-        self.record_hardware(vm, guest.as_ref().filter(|_| is_local)).await;
+
+        let may_start = is_local && guest.is_none();
+        let (cpu, platform) = if may_start { self.baseline(state, vm) } else { (None, None) };
+        if is_local && let Some(guest) = &guest {
+            self.record_hardware(vm, guest).await;
+        }
+
         let is_halted = |guest: &Guest| guest.observed.phase == Phase::PausedOnIoError;
         let io_recovery = if is_local && guest.as_ref().is_some_and(is_halted) {
             io_recovery::observe(&self.node, state, self.slot.object_key(), vm).await?
         } else {
             IoRecovery::Manual
         };
+
         Ok(Observations {
             guest,
             unresponsive: None,
@@ -339,22 +423,27 @@ impl Actor {
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();
         let is_incoming = migration::is_incoming(&self.node.config.node, vm);
-        let mut unready = Vec::new();
-        if is_local {
-            unready = machine::unready(&self.node, state, key, vm);
+
+        let mut unready = if is_local {
+            machine::unready(&self.node, state, key, vm)
         } else if is_incoming {
-            unready = machine::unready_copies(&self.node, state, key, vm);
+            machine::unready_copies(&self.node, state, key, vm)
+        } else {
+            Vec::new()
+        };
+
+        if is_local || is_incoming {
+            for missing in replicate::missing(&self.node, state, key, vm)? {
+                // The image's actor wakes this one when the image arrives.
+                assignments::wake(&self.node, &missing.image);
+                unready.push(machine::without_image(vm, missing)?);
+            }
         }
-        let wanted = is_local || is_incoming;
-        let missing = if wanted { replicate::missing(&self.node, state, key, vm)? } else { vec![] };
-        for missing in missing {
-            // The image's actor wakes this one when the image arrives.
-            assignments::wake(&self.node, &missing.image);
-            unready.push(machine::without_image(vm, missing)?);
-        }
+
+        // This goes first, because the first entry decides whether the VM waits or fails.
         if !has_guest && let Some(reason) = rejoin::start_blocker(self.node.name(), state) {
-            let (disk, disk_state) = (Name::new(vm.name())?, Disks::Waiting(reason));
-            unready.insert(0, Unready { disk, state: disk_state });
+            let disk = Name::new(vm.name())?;
+            unready.insert(0, Unready { disk, state: Disks::Waiting(reason) });
         }
         Ok(unready)
     }
@@ -370,15 +459,20 @@ impl Actor {
 
     /// Reads the machine type and the tuning of this node's guest, once per process and
     /// after a change of its NICs.
-    async fn record_hardware(&mut self, vm: &Object<Vm>, guest: Option<&Guest>) {
+    async fn record_hardware(&mut self, vm: &Object<Vm>, guest: &Guest) {
         let is_due = vm.status.migration.is_none()
             && (!self.local_state.platform_read || platform::lacks_mtus(&self.node, &self.runtime));
-        let Some(guest) = guest.filter(|_| is_due) else { return };
-        let (node, runtime) = (&self.node, &mut self.runtime);
+        if !is_due {
+            return;
+        }
+
+        let node = &self.node;
+        let runtime = &mut self.runtime;
         self.local_state.platform_read = platform::record(node, guest, runtime).await
             && tuning::record(node, vm, guest, runtime).await;
     }
 
+    /// The inputs of a decision, without `hold` and `predecessor`, which the caller sets.
     fn view<'a>(
         node: &'a Node,
         uptime: Duration,
@@ -416,50 +510,71 @@ impl Actor {
     /// here. While another node owns the VM, it tracks that node's reports.
     fn load_runtime(&mut self, vm: &Object<Vm>) {
         let placement = vm.status.placement.as_ref();
-        let placement = placement.filter(|now| now.node.as_ref() == Some(&self.node.config.node));
+        let placement =
+            placement.filter(|placement| placement.node.as_ref() == Some(&self.node.config.node));
         let epoch = placement.map(|placement| placement.epoch);
-        let same = (self.uid, self.epoch) == (Some(vm.meta.uid), epoch);
-        if same && epoch.is_some() {
+        let is_unchanged = self.uid == Some(vm.meta.uid) && self.epoch == epoch;
+        if is_unchanged && epoch.is_some() {
             return;
         }
+
         self.runtime = initial_runtime::for_vm(vm);
-        if same {
+        if is_unchanged {
             return;
         }
-        (self.uid, self.epoch) = (Some(vm.meta.uid), epoch);
+
+        self.uid = Some(vm.meta.uid);
+        self.epoch = epoch;
+        self.failed_effect = None;
         self.local_state = ActorState::default();
         self.slot.register_guest(vm.meta.uid);
     }
 
+    /// Copies the state of the VM's transfer to where the decisions can read it.
     fn record_migration(&mut self, state: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
-        let (migration_state, transfers) = (&mut self.local_state.migration, &self.node.transfers);
+        let migration_state = &mut self.local_state.migration;
+        let transfers = &self.node.transfers;
         migration_state.halt_notice = transfers.halt_notice(vm.meta.uid);
         migration_state.outcome = transfers.outcome(vm.meta.uid);
         migration_state.file_progress = transfers.file_progress(vm.meta.uid);
         migration_state.prepared =
             state.get(&key::section(self.slot.object_key().as_str(), SWITCH)).is_some();
+
+        // A post-copy guest starves while it lacks memory and no stream brings any.
         let has_stream = migration_state.transferring
             && (migration_state.halt_notice.is_some() || !vm.status.is_switched_over());
         let pre_copy = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
         let is_starved =
             !pre_copy && !has_stream && guest.is_some_and(|guest| guest.observed.partial);
-        migration_state.starved_since =
-            is_starved.then(|| migration_state.starved_since.unwrap_or(self.started_at.elapsed()));
+        if !is_starved {
+            migration_state.starved_since = None;
+        } else if migration_state.starved_since.is_none() {
+            migration_state.starved_since = Some(self.started_at.elapsed());
+        }
     }
 
-    fn track_guest(&mut self, guest: Option<&Guest>) {
+    /// Points the guest agent's probe and the metrics at the guest's current process.
+    fn track_guest(&mut self, guest: Option<&Guest>, has_just_started: bool) {
         let handle = guest.map(|guest| &guest.handle);
-        if let (true, Some(handle), Some(uid)) = (self.probe.set_process(handle), handle, self.uid)
+        let has_changed = self.probe.set_process(handle);
+        if has_changed
+            && let Some(handle) = handle
+            && let Some(uid) = self.uid
         {
+            if !has_just_started && self.epoch.is_some() {
+                tracing::info!(pid = handle.pid, epoch = handle.epoch, "adopted a guest process");
+            }
             let text = match handle.process() {
                 Some(pid) => format!("the guest is process {pid}"),
                 None => format!("the guest is {} in {}", handle.id, handle.driver),
             };
             self.node.vm_logs.write(uid, &text);
         }
+
         if let Some(uid) = self.uid {
             self.node.metrics.set_process(uid, handle);
         }
+
         let Some(guest) = guest else { return };
         if guest.observed.agent.is_some() && self.runtime.started.is_some() {
             self.runtime.agent.clone_from(&guest.observed.agent);
@@ -484,52 +599,21 @@ impl Actor {
         runtime: &Runtime,
         then: &Step,
     ) -> Result<(), CommitError> {
+        // An unchanged status is committed too if the step depends on the preconditions. A kill
+        // does not wait for that.
+        let risk = StepRisk::of_step(then, runtime);
+        let must_commit = risk.is_some_and(|risk| risk != StepRisk::Kill);
         let stored = vm.status.runtime.as_ref();
-        let starts = matches!(then, Step::Do(Effect::Start { .. } | Effect::RestoreMemory { .. }));
-        let attaches = matches!(
-            then,
-            Step::Do(Effect::Hotplug(
-                LiveChange::Attach(_)
-                    | LiveChange::Cpus(_)
-                    | LiveChange::Size { .. }
-                    | LiveChange::Memory(_)
-                    | LiveChange::Nics(_)
-                    | LiveChange::HostDevices(_)
-            ))
-        );
-        // A halted guest may since have been started on, or migrated to, another node.
-        let rolls_back = matches!(then, Step::Do(Effect::RollBack));
-        let resumes = rolls_back || matches!(then, Step::Do(Effect::Resume)) && runtime.leased;
-        if stored == Some(runtime) && !starts && !attaches && !resumes {
+        if stored == Some(runtime) && !must_commit {
             return Ok(());
         }
+
         let node = &self.node;
         let unwritable = |error: Error| CommitError::Unknown(error.message);
         let key = self.slot.object_key();
         let mut txn = report::section(state, key, "runtime", runtime).map_err(unwritable)?;
-        // A node that no longer owns the VM must not report on it.
-        let placement = key::section(key.as_str(), "placement");
-        txn.preconditions.push(report::unchanged(state, &placement));
-        if rolls_back {
-            let migration = key::section(key.as_str(), "migration");
-            txn.preconditions.push(report::unchanged(state, &migration));
-        }
-        if matches!(then, Step::Do(Effect::Destroy)) {
-            // The stop may have been withdrawn while a slow hypervisor was queried.
-            txn.preconditions.push(Precondition::At(key.clone(), vm.meta.revision));
-            txn.preconditions.push(stop_guests::unchanged(node, state));
-        }
-        if starts || attaches {
-            // From this commit on, the guest counts as using its disks, which protects them. A
-            // concurrent edit may have removed one.
-            txn.preconditions.push(Precondition::At(key.clone(), vm.meta.revision));
-        }
-        if starts {
-            // A concurrent hold on the node's guests, or a fence of the node, must also prevent the
-            // start.
-            txn.preconditions.push(stop_guests::unchanged(node, state));
-            txn.preconditions.push(rejoin::unfenced(node.name(), state));
-        }
+        self.add_preconditions(&mut txn, state, vm, risk);
+
         let old = stored.cloned().unwrap_or_default();
         let new_events = events::between(vm.name(), &old, runtime);
         for events::RuntimeEvent { level, kind, text } in &new_events {
@@ -539,10 +623,47 @@ impl Actor {
         if step_of(runtime.state).is_none() {
             report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
+
         let span = crate::trace::span(state, key, "report status");
         span.scope(async { node.commit(txn).await }).await?;
         self.log_changes(&old, runtime, &new_events);
         Ok(())
+    }
+
+    /// Makes a report fail, and so prevents its step, if the state behind the step has changed.
+    fn add_preconditions(
+        &self,
+        txn: &mut Txn,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+        risk: Option<StepRisk>,
+    ) {
+        let key = self.slot.object_key();
+        let same_section = |name: &str| report::unchanged(state, &key::section(key.as_str(), name));
+        let same_spec = || Precondition::At(key.clone(), vm.meta.revision);
+
+        // A node that no longer owns the VM must not report on it.
+        txn.preconditions.push(same_section("placement"));
+
+        match risk {
+            None | Some(StepRisk::Resume) => {}
+            Some(StepRisk::RollBack) => txn.preconditions.push(same_section("migration")),
+            // The stop may have been withdrawn while a slow hypervisor was queried.
+            Some(StepRisk::Kill) => {
+                txn.preconditions.push(same_spec());
+                txn.preconditions.push(stop_guests::unchanged(&self.node, state));
+            }
+            // From this commit on, the guest counts as using its disks, which protects them. A
+            // concurrent edit may have removed one.
+            Some(StepRisk::Attach) => txn.preconditions.push(same_spec()),
+            // The same holds for a start. A concurrent hold on the node's guests, or a fence of the
+            // node, must also prevent it.
+            Some(StepRisk::Start) => {
+                txn.preconditions.push(same_spec());
+                txn.preconditions.push(stop_guests::unchanged(&self.node, state));
+                txn.preconditions.push(rejoin::unfenced(self.node.name(), state));
+            }
+        }
     }
 
     /// Writes the reported changes to the VM's log.
@@ -551,7 +672,12 @@ impl Actor {
         for event in new_events {
             self.node.vm_logs.write(uid, &event.text);
         }
-        if (old.state, &old.reason) != (new.state, &new.reason) {
+
+        if old.state != new.state || old.reason != new.reason {
+            // The reason of a failure may quote the guest's output.
+            let reason = if new.state == VmState::Failed { None } else { new.reason.as_deref() };
+            tracing::info!(state = %new.state, reason, "reported the guest's state");
+
             let reason = new.reason.as_ref().map(|reason| format!(": {reason}"));
             let text = format!("{}{}", new.state, reason.unwrap_or_default());
             self.node.vm_logs.write(uid, &text);
@@ -560,7 +686,8 @@ impl Actor {
 
     /// Publishes the VM's current step to the progress tracker.
     fn publish_progress(&self, state: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
-        let (progress, uid) = (&self.node.progress, vm.meta.uid);
+        let progress = &self.node.progress;
+        let uid = vm.meta.uid;
         if machine::awaits_copy(state, self.slot.object_key(), vm) {
             return progress.step(uid, step::FILL_REPLICA);
         }
@@ -570,6 +697,7 @@ impl Actor {
                 migration::progress(migration, guest, self.local_state.migration.file_progress),
             );
         }
+
         let current_step = match vm.meta.deleting {
             Some(_) => Some(step::CLEAN_UP),
             None => step_of(self.runtime.state),
@@ -587,6 +715,7 @@ impl Actor {
         }
     }
 
+    /// Logs the failure of an effect, if any, and chooses whether the next pass waits.
     fn next_after_effect(&self, effect: &Effect, error: Option<&Error>) -> Next {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
@@ -595,12 +724,15 @@ impl Actor {
         if matches!((effect, error.code), (Effect::ReportMigration(..), Code::Conflict)) {
             return Next::BackOff;
         }
+
         tracing::warn!(vm = %self.slot.object_key(), ?effect, %error, "VM operation failed");
         if let Some(uid) = self.uid {
             self.node.progress.write(uid, error.to_string());
             self.node.vm_logs.write(uid, &format!("{effect} failed: {error}"));
         }
+
         match effect {
+            // The next pass may choose the same effect again.
             Effect::Destroy
             | Effect::AbortPostCopy(_)
             | Effect::CleanUp
@@ -637,15 +769,8 @@ impl Actor {
     }
 }
 
-fn log_effect(context: EffectContext<'_>, view: &View<'_>, effect: &Effect) {
-    context.node.vm_logs.write(context.vm.meta.uid, &effect.to_string());
-    if *effect == Effect::Resume && view.io_recovery != IoRecovery::Manual {
-        tracing::warn!(vm = %context.key, "resuming a guest that an I/O error has paused");
-    }
-}
-
 /// Whether the VM still exists on its node, or this node has to clean up after its migration.
-fn has_work(node: &Node, state: &Snapshot, key: &novacron_store::Key, vm: &Object<Vm>) -> bool {
+fn has_work(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> bool {
     vm.status.left.iter().any(|left| left.node == node.config.node)
         || !report::is_cleaned(state, key)
 }

@@ -27,8 +27,13 @@ impl DrainTimer {
             self.since = None;
             return None;
         }
-        let serving = memberships(state, key).into_iter().filter(|it| it.serving);
-        let timeout = Duration::from_secs(serving.map(|it| it.drain_timeout.0).max()?);
+
+        let serving = memberships(state, key).into_iter().filter(|member| member.serving);
+        let timeout = Duration::from_secs(serving.map(|member| member.drain_timeout.0).max()?);
+        if self.since.is_none() {
+            tracing::info!(?timeout, "waiting for load balancers to drain the guest");
+        }
+
         let deadline = *self.since.get_or_insert(view.uptime) + timeout + MARGIN;
         deadline.checked_sub(view.uptime).filter(|left| !left.is_zero())
     }
@@ -36,20 +41,24 @@ impl DrainTimer {
 
 /// Whether the next step would stop, reset, pause or send away this node's running guest.
 fn is_about_to_disrupt(view: &View<'_>) -> bool {
-    let (vm, migration_state) = (view.vm, &view.local_state.migration);
-    let is_serving = view.guest.zip(vm.status.placement.as_ref()).is_some_and(|(guest, placed)| {
-        guest.observed.phase == Phase::Running && placed.owns_epoch(guest.handle.epoch)
-    });
+    let vm = view.vm;
+    let Some(guest) = view.guest else { return false };
+    let Some(placement) = &vm.status.placement else { return false };
+    let is_serving =
+        guest.observed.phase == Phase::Running && placement.owns_epoch(guest.handle.epoch);
     if !is_serving || !view.is_placed_here() {
         return false;
     }
+
     if let Some(migration) = &vm.status.migration {
+        let migration_state = &view.local_state.migration;
         let has_ended =
-            migration_state.outcome.as_ref().is_some_and(|it| it.task == migration.task);
+            migration_state.outcome.as_ref().is_some_and(|outcome| outcome.task == migration.task);
         return migration.step == MigrationStep::Copy
             && !migration_state.transferring
             && !has_ended;
     }
+
     vm.meta.deleting.is_some()
         || vm.spec.run == Run::Paused
         || vm.status.orders.reset > view.runtime.done.reset

@@ -8,7 +8,7 @@ use novacron_model::compute::vm::{Disk, Runtime};
 use novacron_model::{Error, Name, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object, version};
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{machine, storage_migration};
@@ -90,9 +90,12 @@ impl GuardedGuest<'_> {
     }
 
     async fn register_as_disks_allow(self) -> Result<()> {
-        let silent = |_| Error::unavailable("a pool is not responding");
-        let action = timeout(PREPARE_TIMEOUT, self.expiry_action()).await.map_err(silent)??;
-        self.node.leases.guard(self.handle, action).await
+        let timed_out = |_| Error::unavailable("a pool is not responding");
+        let action = timeout(PREPARE_TIMEOUT, self.expiry_action()).await.map_err(timed_out)??;
+        self.node.leases.guard(self.handle, action.clone()).await?;
+
+        info!(on_lease_expiry = ?action, "registered the guest with the fencing watchdogs");
+        Ok(())
     }
 
     async fn expiry_action(self) -> Result<ExpiryAction> {

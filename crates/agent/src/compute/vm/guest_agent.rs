@@ -7,6 +7,7 @@ use novacron_driver::{Handle, Hypervisor};
 use novacron_model::compute::vm::{GuestAgent, GuestAgentInstallation};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
+use tracing::Instrument;
 
 use crate::node::Node;
 
@@ -46,6 +47,7 @@ impl GuestAgentProbe {
         if self.handle.as_ref() == handle {
             return false;
         }
+
         *self = Self { handle: handle.cloned(), ..Self::default() };
         if self.handle.is_some() {
             self.interval = FIRST_DELAY;
@@ -66,6 +68,7 @@ impl GuestAgentProbe {
                     return poll;
                 }
             }
+
             let (Some(handle), Some(next)) = (self.handle.clone(), self.next) else {
                 return std::future::pending().await;
             };
@@ -78,6 +81,7 @@ impl GuestAgentProbe {
         let doubled = (self.interval * 2).min(steady);
         let is_young =
             self.first_polled_at.get_or_insert_with(Instant::now).elapsed() < INSTALLATION_TIME;
+
         self.interval = match poll {
             // A guest without an address is usually waiting for DHCP.
             Some(GuestAgentPoll::Responded(agent)) if !agent.addresses.is_empty() => steady,
@@ -96,7 +100,7 @@ fn spawn_query(
 ) -> oneshot::Receiver<GuestAgentPoll> {
     let (sender, pending_query) = oneshot::channel();
     let hypervisor = node.drivers.of_handle(&handle).clone();
-    node.spawn(async move {
+    let query = async move {
         let Some(agent) = hypervisor.guest_agent() else { return };
         let poll = match timeout(QUERY_TIMEOUT, agent.info(&handle)).await {
             Ok(Ok(agent)) => GuestAgentPoll::Responded(agent),
@@ -107,7 +111,9 @@ fn spawn_query(
         };
         // The actor may have moved on.
         let _ = sender.send(poll);
-    });
+    };
+
+    node.spawn(query.in_current_span());
     pending_query
 }
 

@@ -47,6 +47,7 @@ pub(super) async fn guest(
     Ok(ProcessState::Gone { exit_message })
 }
 
+/// Asks the driver about one process. After a timeout it counts as unresponsive, never as gone.
 async fn process_state(node: &Node, vm: &Object<Vm>, handle: Handle) -> Result<ProcessState> {
     // The driver has its own limits for a post-copy target, which waits for pages.
     let is_incoming = vm.status.migration.as_ref().is_some_and(|migration| {
@@ -85,6 +86,7 @@ pub(crate) fn handle(runtime: &Runtime) -> Option<Handle> {
 pub(crate) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Vec<SnapshotWork>> {
     let project = project_of(key)?;
     let prefix = format!("{}{}.", key::prefix::<VmSnapshot>(Some(project)), vm.name());
+
     let mut found: Vec<(novacron_model::Time, SnapshotWork)> = Vec::new();
     for record in state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
         let Ok(Some(snapshot)) = object::by_key::<VmSnapshot>(state, record.key.as_str()) else {
@@ -93,10 +95,11 @@ pub(crate) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<
         let delete = snapshot.status.state == SnapshotState::Deleting;
         let pending = delete || snapshot.status.state == SnapshotState::Creating;
         if pending && !crate::report::is_cleaned(state, &record.key) {
-            let (name, uid) = (snapshot.meta.name.clone(), snapshot.meta.uid);
-            found.push((snapshot.meta.created, SnapshotWork { name, uid, delete }));
+            let work = SnapshotWork { name: snapshot.meta.name, uid: snapshot.meta.uid, delete };
+            found.push((snapshot.meta.created, work));
         }
     }
+
     found.sort_by(|a, b| (a.0, &a.1.name).cmp(&(b.0, &b.1.name)));
     Ok(found.into_iter().map(|(_, work)| work).collect())
 }
