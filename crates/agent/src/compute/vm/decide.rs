@@ -18,19 +18,23 @@ use novacron_model::{Object, Time, Vm};
 use super::view::{Decision, Effect, Guest, Step, View};
 use super::{migration, policy, running, stopped, unresponsive};
 
+/// The status to report for a VM, and the one step to take after that.
 pub fn decide(view: &View<'_>) -> Decision {
     if let Some(handle) = view.unresponsive {
         return unresponsive::decide(view, handle);
     }
 
-    let placement = view.vm.status.placement.clone().unwrap_or_default();
+    // The VM may run elsewhere by now, and two guests must never share its disks.
     let is_older = |guest: &Guest| is_superseded(view, &guest.handle);
     if view.guest.is_some_and(is_older) && !migration::is_serving_memory(view) {
         return unchanged(view, destroy());
     }
+
     if let Some(decision) = migration::decide(view) {
         return decision;
     }
+
+    let placement = view.vm.status.placement.clone().unwrap_or_default();
     match view.guest {
         Some(guest) if guest.handle.epoch > placement.epoch => unchanged(view, Step::Leave),
         _ if !view.is_placed_here() => unchanged(view, Step::Leave),
@@ -66,22 +70,28 @@ pub fn is_idle(vm: &Object<Vm>) -> bool {
         && vm.status.left.is_empty()
 }
 
+/// Decides for a VM that is placed here and has a live process.
 pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
     let stored = view.runtime.handle.as_ref();
-    let known = stored.is_some_and(|stored| Some(stored) == handle_value(guest).as_ref());
+    let is_reported = stored.is_some_and(|stored| Some(stored) == handle_value(guest).as_ref());
+
+    // The end of this run was reported, so only its process is left to remove.
     let run_is_over = view.runtime.started.is_none();
-    if known && run_is_over {
+    if is_reported && run_is_over {
         return unchanged(view, destroy());
     }
+
     let mut runtime = view.runtime.clone();
-    if !known {
+    if !is_reported {
         adopt(&mut runtime, guest, view.now);
     }
+
     match guest.observed.phase {
         Phase::ShutDown | Phase::Crashed => {
             let cause = exit_cause(view, guest.observed.phase);
-            let detail = guest.observed.reason.clone().filter(|_| cause == ExitCause::Crash);
-            if !known && runtime.state == VmState::Starting && cause != ExitCause::Requested {
+            let detail =
+                if cause == ExitCause::Crash { guest.observed.reason.clone() } else { None };
+            if !is_reported && runtime.state == VmState::Starting && cause != ExitCause::Requested {
                 // It exited before it was seen running. That run has served the request to start.
                 runtime.observed_generation = view.vm.meta.generation;
             }
@@ -107,11 +117,13 @@ fn exit_cause(view: &View<'_>, phase: Phase) -> ExitCause {
 /// Records the running process; the VM's state is derived from its phase.
 pub fn adopt(runtime: &mut Runtime, guest: &Guest, now: Time) {
     if runtime.epoch < guest.handle.epoch
-        && let Some(hardware) = runtime.hardware.as_mut().filter(|_| runtime.started.is_some())
+        && runtime.started.is_some()
+        && let Some(hardware) = &mut runtime.hardware
     {
         // The guest migrated here, and most of its port forwards are not set up on this node yet.
         hardware.nics.iter_mut().for_each(super::machine::keep_early_ports);
     }
+
     runtime.handle = handle_value(guest);
     runtime.pid = guest.handle.process();
     runtime.epoch = guest.handle.epoch;

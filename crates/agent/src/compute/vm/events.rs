@@ -1,6 +1,6 @@
 //! Derives events from the difference between two runtime reports. Pure.
 
-use novacron_model::compute::vm::{Exit, ExitCause, RefusedChange, Runtime};
+use novacron_model::compute::vm::{Exit, ExitCause, RefusedChange, Runtime, VmState};
 use novacron_model::monitoring::event::Level;
 use novacron_model::status_reason;
 
@@ -20,20 +20,23 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     {
         new_events.push(exit_event(name, old, exit));
     }
+
     if old.started.is_none() && new.started.is_some() {
         let text = format!("VM \"{name}\" started");
         new_events.push(RuntimeEvent { level: Level::Info, kind: "vm.started", text });
     }
+
     if new.failure != old.failure
         && let Some(failure) = &new.failure
     {
         let text = format!("VM \"{name}\": {}", failure.error.message);
         new_events.push(RuntimeEvent { level: Level::Warning, kind: "vm.failed", text });
     }
+
     new_events.extend(nic_events(name, old, new));
     new_events.extend(hotplug_events(name, old, new));
-    let paused_by_itself =
-        new.state == novacron_model::compute::vm::VmState::Paused && new.reason.is_some();
+
+    let paused_by_itself = new.state == VmState::Paused && new.reason.is_some();
     if paused_by_itself && old.state != new.state {
         let reason = new.reason.as_deref().unwrap_or_default();
         let reason = status_reason::io_pause_cause(reason).unwrap_or(reason);
@@ -45,49 +48,51 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
 
 /// Events for hot-plug changes that the live guest accepted or refused.
 fn hotplug_events(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
-    let machines = old.hardware.as_ref().zip(new.hardware.as_ref());
-    let machines = machines.filter(|_| old.started.is_some() && old.started == new.started);
-    let applied = machines.map(|(old, new)| old.differences(new)).unwrap_or_default();
-    let applied = applied.into_iter().map(|difference| RuntimeEvent {
-        level: Level::Info,
-        kind: "vm.changed",
-        text: format!("VM \"{name}\": {}", difference.text),
-    });
-    let known = |refused: &&RefusedChange| {
-        old.refused
-            .iter()
-            .any(|other| (&other.device, &other.error) == (&refused.device, &refused.error))
-    };
-    let refused = new.refused.iter().filter(|refused| !known(refused));
-    let refused = refused.map(|RefusedChange { device, error, .. }| RuntimeEvent {
-        level: Level::Warning,
-        kind: "vm.change_refused",
-        text: format!("VM \"{name}\": {device} changes at the next start: {}", error.message),
-    });
-    applied.chain(refused).collect()
+    let mut events = Vec::new();
+    let is_same_run = old.started.is_some() && old.started == new.started;
+    if is_same_run
+        && let Some(before) = &old.hardware
+        && let Some(after) = &new.hardware
+    {
+        for difference in before.differences(after) {
+            let text = format!("VM \"{name}\": {}", difference.text);
+            events.push(RuntimeEvent { level: Level::Info, kind: "vm.changed", text });
+        }
+    }
+
+    for RefusedChange { device, error, .. } in &new.refused {
+        let is_known =
+            old.refused.iter().any(|other| other.device == *device && other.error == *error);
+        if !is_known {
+            let text =
+                format!("VM \"{name}\": {device} changes at the next start: {}", error.message);
+            events.push(RuntimeEvent { level: Level::Warning, kind: "vm.change_refused", text });
+        }
+    }
+    events
 }
 
 /// Events for NICs that were detached from their bridges or reattached.
 fn nic_events(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
-    let pairs = new.nics.iter().enumerate().map(|(n, nic)| (n, old.nics.get(n), nic));
-    let changed = pairs.filter_map(|(n, old, nic)| {
-        let was = old.and_then(|old| old.unplugged.as_ref());
-        let (level, kind, text) = match (&nic.unplugged, was) {
+    let mut events = Vec::new();
+    for (index, nic) in new.nics.iter().enumerate() {
+        let was_unplugged = old.nics.get(index).and_then(|old| old.unplugged.as_ref());
+        let (level, kind, text) = match (&nic.unplugged, was_unplugged) {
             (Some(why), None) => {
-                (Level::Warning, "vm.unplugged", format!("NIC {n} is unplugged: {why}"))
+                (Level::Warning, "vm.unplugged", format!("NIC {index} is unplugged: {why}"))
             }
             (None, Some(_)) => {
                 let text = match &nic.bridge {
-                    Some(bridge) => format!("NIC {n} is in bridge \"{bridge}\" again"),
-                    None => format!("NIC {n} is on its network again"),
+                    Some(bridge) => format!("NIC {index} is in bridge \"{bridge}\" again"),
+                    None => format!("NIC {index} is on its network again"),
                 };
                 (Level::Info, "vm.plugged", text)
             }
-            _ => return None,
+            _ => continue,
         };
-        Some(RuntimeEvent { level, kind, text: format!("VM \"{name}\": {text}") })
-    });
-    changed.collect()
+        events.push(RuntimeEvent { level, kind, text: format!("VM \"{name}\": {text}") });
+    }
+    events
 }
 
 fn exit_event(name: &str, old: &Runtime, exit: &Exit) -> RuntimeEvent {

@@ -12,6 +12,7 @@ pub(super) fn for_vm(vm: &Object<Vm>) -> Runtime {
     if !placement.is_some_and(|current| last.is_stale(current)) {
         return last;
     }
+
     let done = CompletedRequests { hold: 0, ..last.done };
     if vm.status.is_switched_over() {
         return Runtime { done, ..last };

@@ -14,6 +14,8 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
     let mut local_state = view.local_state.clone();
     let orders = &view.vm.status.orders;
     let task = view.vm.status.migration.as_ref().map(|migration| migration.task);
+    let migration_error = || task.zip(error.cloned());
+
     match effect {
         Effect::Start { .. } => {
             local_state = ActorState::default();
@@ -22,6 +24,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             }
         }
         Effect::PressPowerButton(_) => local_state.pressed = Some(running::pressed_now(view)),
+        // The guest was resumed only so that it can react to the power button.
         Effect::Resume if running::stop_wanted(view).is_some() => {
             local_state.woken = Some(view.stop_request());
         }
@@ -31,11 +34,11 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             local_state.tried = Some(view.vm.meta.generation);
             local_state.io_retry = io_recovery::attempt(view);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
-            fail(&mut runtime, view, verb, 0, error);
+            record_failure(&mut runtime, view, verb, 0, error);
         }
         Effect::Reset => {
             runtime.done.reset = orders.reset;
-            fail(&mut runtime, view, Action::Reset, orders.reset, error);
+            record_failure(&mut runtime, view, Action::Reset, orders.reset, error);
         }
         Effect::CheckRestore if error.is_none() => local_state.checked_restore = orders.restore,
         Effect::CheckRestore => end_restore(&mut runtime, view, error),
@@ -55,11 +58,11 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
                 error.map(|error| Unpluggable { reason: error.message.clone(), since });
         }
         Effect::StartIncoming | Effect::SendGuest | Effect::SendDiskFiles => {
-            local_state.migration.local_error = task.zip(error.cloned());
+            local_state.migration.local_error = migration_error();
         }
         Effect::StartPostCopy => {
-            (local_state.migration.tried, local_state.migration.local_error) =
-                (task, task.zip(error.cloned()));
+            local_state.migration.tried = task;
+            local_state.migration.local_error = migration_error();
         }
         Effect::AbortPostCopy(why) => {
             local_state.migration.local_error = task.map(|task| (task, why.clone()));
@@ -67,6 +70,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         Effect::SwitchOver => local_state.migration.tried = task,
         // A snapshot may have failed to resume the guest.
         Effect::Snapshot(_) => local_state.tried = None,
+        // The next observation shows whether these have worked.
         Effect::Destroy
         | Effect::CleanUp
         | Effect::RegisterWithWatchdog
@@ -77,16 +81,24 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         | Effect::MeasureMigration
         | Effect::ReportMigration(..) => {}
     }
+
     (runtime, local_state)
 }
 
 fn end_restore(runtime: &mut Runtime, view: &View<'_>, error: Option<&Error>) {
     let order = view.vm.status.orders.restore;
     runtime.done.restore = order;
-    fail(runtime, view, Action::Restore, order, error);
+    record_failure(runtime, view, Action::Restore, order, error);
 }
 
-fn fail(runtime: &mut Runtime, view: &View<'_>, action: Action, order: u64, error: Option<&Error>) {
+/// Records `error`, if there is one. `order` is the request's number, or zero for a spec change.
+fn record_failure(
+    runtime: &mut Runtime,
+    view: &View<'_>,
+    action: Action,
+    order: u64,
+    error: Option<&Error>,
+) {
     let Some(error) = error else { return };
     let generation = view.vm.meta.generation;
     runtime.failure = Some(Failure { action, generation, order, error: error.clone() });

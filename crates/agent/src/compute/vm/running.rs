@@ -34,19 +34,23 @@ pub enum StopReason {
     Hold,
 }
 
+/// Chooses the most urgent step: a stop, the lease, a reset, a pause or resume, and then the rest.
 pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision {
     if let Some(why) = stop_wanted(view) {
+        // A restore that would be refused must not cost the guest its run.
         let is_checked = view.local_state.checked_restore == view.vm.status.orders.restore;
         if why == StopReason::Restore && !is_checked && runtime.state != VmState::Stopping {
             return Decision { runtime, then: Step::Do(Effect::CheckRestore) };
         }
         return stop(view, guest, runtime, why);
     }
+
     if let Some(effect) = lease::bind(view.lease, &mut runtime) {
         return Decision { runtime, then: Step::Do(effect) };
     }
-    let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
-    if orders.reset > done.reset {
+
+    let orders = &view.vm.status.orders;
+    if orders.reset > view.runtime.done.reset {
         return Decision { runtime, then: Step::Do(Effect::Reset) };
     }
 
@@ -55,8 +59,23 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         return Decision { runtime, then: Step::Wait(None) };
     }
 
+    // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
+    let lacks_lease = view.lease.needed && view.lease.held.is_none();
+    match pause_or_resume(view, guest) {
+        Some(Effect::Resume) if lacks_lease => return Decision { runtime, then: Step::Wait(None) },
+        Some(effect) => return Decision { runtime, then: Step::Do(effect) },
+        None => {}
+    }
+
+    record_stable_state(&mut runtime, view, guest);
+    update_devices_and_snapshots(view, runtime)
+}
+
+/// The effect that gives the guest the run state of its spec, which is tried once per generation.
+/// After an I/O error, the guest resumes only on a new request or once its pool has recovered.
+fn pause_or_resume(view: &View<'_>, guest: &Guest) -> Option<Effect> {
     let untried = view.local_state.tried != Some(view.vm.meta.generation);
-    let effect = match (view.vm.spec.run, guest.observed.phase) {
+    match (view.vm.spec.run, guest.observed.phase) {
         (Run::Paused, Phase::Running) if untried => Some(Effect::Pause),
         (Run::Running, Phase::Paused) if untried => Some(Effect::Resume),
         (Run::Running, Phase::PausedOnIoError) if untried && view.spec_changed() => {
@@ -64,43 +83,45 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         }
         (Run::Running, Phase::PausedOnIoError) if io_recovery::is_due(view) => Some(Effect::Resume),
         _ => None,
-    };
-    // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
-    let lacks_lease = view.lease.needed && view.lease.held.is_none();
-    match effect {
-        Some(Effect::Resume) if lacks_lease => return Decision { runtime, then: Step::Wait(None) },
-        Some(effect) => return Decision { runtime, then: Step::Do(effect) },
-        None => {}
     }
-    record_stable_state(&mut runtime, view, guest);
-    let unplugged = view.nics.iter().any(|nic| nic.plug == NicLink::Detached);
-    let plug_in = unplugged.then(|| reattach_nics(view));
-    if plug_in == Some(Duration::ZERO) {
+}
+
+/// Chooses the next change of NICs, devices or snapshots, or else waits for the earliest retry.
+fn update_devices_and_snapshots(view: &View<'_>, mut runtime: Runtime) -> Decision {
+    let nic_delay = nic_retry_delay(view);
+    if nic_delay == Some(Duration::ZERO) {
         return Decision { runtime, then: Step::Do(Effect::AttachNics) };
     }
+
     if let Some(change) = hotplug_plan::next_change(view, &mut runtime) {
         return Decision { runtime, then: Step::Do(Effect::Hotplug(change)) };
     }
+
     // Snapshots come last: a failing deletion, on a full disk for example, is retried forever.
-    let taken = view.snapshots.iter().find(|work| !work.delete);
-    let poll = (view.io_recovery != IoRecovery::Manual).then_some(io_recovery::POLL_INTERVAL);
-    let waits = [plug_in, hotplug_plan::wait(view, &runtime), poll];
-    let then = match taken.or(view.snapshots.first()) {
-        Some(work) => Step::Do(Effect::Snapshot(work.clone())),
-        None => Step::Wait(waits.into_iter().flatten().min()),
-    };
-    Decision { runtime, then }
+    let to_take = view.snapshots.iter().find(|work| !work.delete);
+    if let Some(work) = to_take.or(view.snapshots.first()) {
+        return Decision { runtime, then: Step::Do(Effect::Snapshot(work.clone())) };
+    }
+
+    let io_poll = (view.io_recovery != IoRecovery::Manual).then_some(io_recovery::POLL_INTERVAL);
+    let delays = [nic_delay, hotplug_plan::wait(view, &runtime), io_poll];
+    Decision { runtime, then: Step::Wait(delays.into_iter().flatten().min()) }
 }
 
-/// The time until NICs that could not be plugged in are retried.
-fn reattach_nics(view: &View<'_>) -> Duration {
-    let Some(tried) = &view.local_state.unpluggable else { return Duration::ZERO };
-    NIC_RETRY_INTERVAL.saturating_sub(view.uptime.saturating_sub(tried.since))
+/// The time until detached NICs are plugged in again; `None` if there are none.
+fn nic_retry_delay(view: &View<'_>) -> Option<Duration> {
+    if !view.nics.iter().any(|nic| nic.plug == NicLink::Detached) {
+        return None;
+    }
+
+    let Some(tried) = &view.local_state.unpluggable else { return Some(Duration::ZERO) };
+    Some(NIC_RETRY_INTERVAL.saturating_sub(view.uptime.saturating_sub(tried.since)))
 }
 
 /// Why the guest must stop, if it must.
 pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
-    let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
+    let orders = &view.vm.status.orders;
+    let done = &view.runtime.done;
     let is_held = view.hold.is_some_and(|hold| hold.number > done.hold);
     match view.vm.spec.run {
         Run::Stopped if view.spec_changed() => Some(StopReason::Spec),
@@ -128,13 +149,15 @@ fn record_stable_state(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
         Phase::Running => VmState::Running,
         _ => VmState::Paused,
     };
+
     let failure = runtime.failure.as_ref().filter(|failure| failure.generation == generation);
     let failure = failure.map(|failure| failure.error.message.clone());
     record_nics(runtime, view);
-    let unplugged = unplugged(&runtime.nics);
-    let awaited = (view.io_recovery != IoRecovery::Manual).then(io_recovery::pause_reason);
-    let reason = awaited.or(guest.observed.reason.clone()).or(failure).or(unplugged);
+    let unplugged = unplugged_reason(&runtime.nics);
+    let io_pause = (view.io_recovery != IoRecovery::Manual).then(io_recovery::pause_reason);
+    let reason = io_pause.or(guest.observed.reason.clone()).or(failure).or(unplugged);
     enter(runtime, state, reason, view.now);
+
     // A guest that an older version started has the hardware of its spec.
     runtime.hardware.get_or_insert_with(|| view.vm.spec.hardware());
     if generation > runtime.observed_generation {
@@ -148,6 +171,7 @@ fn record_nics(runtime: &mut Runtime, view: &View<'_>) {
     if view.nics.is_empty() {
         return;
     }
+
     let last_error = view.local_state.unpluggable.as_ref().map(|tried| tried.reason.as_str());
     let state = |nic: &Nic| NicState {
         mac: nic.mac.clone(),
@@ -164,12 +188,14 @@ fn record_nics(runtime: &mut Runtime, view: &View<'_>) {
 }
 
 /// A sentence that lists the unplugged NICs and the reasons.
-fn unplugged(nics: &[NicState]) -> Option<String> {
-    let numbered = nics.iter().enumerate();
-    let reasons = numbered
-        .filter_map(|(n, nic)| Some(format!("NIC {n} is unplugged: {}", nic.unplugged.as_ref()?)));
-    let all: Vec<String> = reasons.collect();
-    (!all.is_empty()).then(|| all.join("; "))
+fn unplugged_reason(nics: &[NicState]) -> Option<String> {
+    let mut reasons = Vec::new();
+    for (index, nic) in nics.iter().enumerate() {
+        if let Some(reason) = &nic.unplugged {
+            reasons.push(format!("NIC {index} is unplugged: {reason}"));
+        }
+    }
+    if reasons.is_empty() { None } else { Some(reasons.join("; ")) }
 }
 
 /// The next step of a shutdown: resume, press the power button, wait, and on timeout power off or
@@ -178,31 +204,39 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
     let stop_options = effective_stop_options(view, why);
     let timeout = Duration::from_secs(stop_options.timeout.0);
     enter(&mut runtime, VmState::Stopping, None, view.now);
+
+    // The timeout runs from the first press for this request. Earlier requests do not count.
     let stop_request = view.stop_request();
     let pressed = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
     let left = match pressed {
         Some(pressed) => (pressed.first + timeout).saturating_sub(view.uptime),
         None => timeout,
     };
+
     if left.is_zero() && stop_options.force {
         let detail = "the power was cut".to_owned();
         end_run(&mut runtime, view, ExitCause::Requested, Some(detail));
         return Decision { runtime, then: Step::Do(Effect::Destroy) };
     }
+    // Even with a timeout of zero, the button is pressed once.
     if left.is_zero() && pressed.is_some() {
         give_up(&mut runtime, view, guest, why, stop_options);
         return Decision { runtime, then: Step::Wait(None) };
     }
+
+    // A paused guest cannot react to the power button.
+    let needs_resume =
+        guest.observed.phase != Phase::Running && view.local_state.woken != Some(stop_request);
     let then = match pressed {
-        _ if guest.observed.phase != Phase::Running
-            && view.local_state.woken != Some(stop_request) =>
-        {
-            Step::Do(Effect::Resume)
-        }
+        _ if needs_resume => Step::Do(Effect::Resume),
         None => Step::Do(Effect::PressPowerButton(Stop::PowerButton)),
         Some(pressed) => {
-            let again = (pressed.last + PRESS_INTERVAL).saturating_sub(view.uptime);
-            if again.is_zero() { press_again(&runtime) } else { Step::Wait(Some(again.min(left))) }
+            let next_press = (pressed.last + PRESS_INTERVAL).saturating_sub(view.uptime);
+            if next_press.is_zero() {
+                press_again(&runtime)
+            } else {
+                Step::Wait(Some(next_press.min(left)))
+            }
         }
     };
     Decision { runtime, then }
@@ -243,6 +277,7 @@ fn give_up(
     let text = format!("the guest did not stop within {seconds} s");
     let error = Error::new(Code::Timeout, text).hint("stop it with force, or check its console");
     fail(runtime, view, why, error);
+
     let state = match guest.observed.phase {
         Phase::Running => VmState::Running,
         _ => VmState::Paused,
@@ -260,12 +295,14 @@ pub fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Erro
         StopReason::Restart => (Action::Restart, orders.restart),
         StopReason::Restore => (Action::Restore, orders.restore),
     };
+
     match why {
         StopReason::Spec => runtime.observed_generation = view.vm.meta.generation,
         StopReason::Restart => runtime.done.restart = orders.restart,
         StopReason::Restore => runtime.done.restore = orders.restore,
         StopReason::Hold => runtime.done.hold = view.stop_request().hold,
     }
+
     let generation = view.vm.meta.generation;
     runtime.failure = Some(Failure { action, generation, order, error });
 }

@@ -47,7 +47,8 @@ impl StartOrder {
     pub fn predecessor(&mut self, state: &Snapshot, key: &Key, view: &View<'_>) -> Option<String> {
         let direction = direction(view);
         if direction != self.direction {
-            let predecessors = direction.map(|direction| list(state, key, view, direction));
+            let predecessors =
+                direction.map(|direction| list_predecessors(state, key, view, direction));
             *self = Self {
                 direction,
                 predecessors: predecessors.unwrap_or_default(),
@@ -56,21 +57,26 @@ impl StartOrder {
             };
         }
         let direction = direction?;
+
         while let Some(other_key) = self.predecessors.last() {
             let other = object::by_key::<Vm>(state, other_key.as_str()).ok().flatten();
             let balancers = memberships(state, other_key);
             let drain =
                 balancers.iter().map(|member| member.drain_timeout).max().unwrap_or(Seconds(0));
-            if let Some(other) = other.filter(|other| self.waits_for(other, drain, view, direction))
+            if let Some(other) = other
+                && self.waits_for(&other, drain, view, direction)
             {
                 return Some(other.meta.name);
             }
+
             self.predecessors.pop();
             self.current_since = view.uptime;
         }
         None
     }
 
+    /// Whether `other` still goes first. Each wait has a limit, so no stuck VM blocks the rest.
+    ///
     /// `drain` is how long the other VM's load balancers may delay its shutdown.
     fn waits_for(
         &self,
@@ -81,10 +87,14 @@ impl StartOrder {
     ) -> bool {
         let node = other.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
         let is_here = node.is_some_and(|node| node.as_str() == view.node);
-        let Some(runtime) = other.status.runtime.as_ref().filter(|_| is_here) else { return false };
+        if !is_here {
+            return false;
+        }
+        let Some(runtime) = &other.status.runtime else { return false };
         if other.meta.deleting.is_some() || !precedes(other.spec.restart_order, view, direction) {
             return false;
         }
+
         let waited = view.uptime.saturating_sub(self.current_since);
         match direction {
             Direction::Start if other.spec.run == Run::Stopped => false,
@@ -99,10 +109,10 @@ impl StartOrder {
             }
             Direction::Stop(hold) => {
                 let timeout = view.hold.map_or(0, |hold| hold.stop_options(&other.spec).timeout.0);
-                runtime.has_guest()
-                    && runtime.done.hold < hold
-                    && waited < Duration::from_secs(drain.0 + timeout) + STOP_MARGIN
-                    && view.uptime.saturating_sub(self.since) < SHUTDOWN_LIMIT
+                let stop_limit = || Duration::from_secs(drain.0 + timeout) + STOP_MARGIN;
+                let is_stopping = runtime.has_guest() && runtime.done.hold < hold;
+                let waited_for_all = view.uptime.saturating_sub(self.since);
+                is_stopping && waited < stop_limit() && waited_for_all < SHUTDOWN_LIMIT
             }
         }
     }
@@ -131,7 +141,12 @@ fn precedes(other_order: i32, view: &View<'_>, direction: Direction) -> bool {
 
 /// The project's VMs on this node that go before this one, with the first at the end. Reads only
 /// the order of each, because every VM of the node does this.
-fn list(state: &Snapshot, key: &Key, view: &View<'_>, direction: Direction) -> Vec<Key> {
+fn list_predecessors(
+    state: &Snapshot,
+    key: &Key,
+    view: &View<'_>,
+    direction: Direction,
+) -> Vec<Key> {
     #[derive(Deserialize)]
     struct Record {
         spec: Spec,
@@ -141,12 +156,14 @@ fn list(state: &Snapshot, key: &Key, view: &View<'_>, direction: Direction) -> V
         #[serde(default)]
         restart_order: i32,
     }
+
     let prefix = key.as_str().strip_suffix(view.vm.name()).unwrap_or_default();
     let with_order = |other: Key| {
         let record: Record = serde_json::from_str(state.get(other.as_str())?.value.get()).ok()?;
         let order = record.spec.restart_order;
         precedes(order, view, direction).then_some((order, other))
     };
+
     let on_node = state.indexed(key::NODE_INDEX, view.node, "").into_iter();
     let in_project = on_node.filter(|other| other.as_str().starts_with(prefix));
     let mut ordered: Vec<(i32, Key)> = in_project.filter_map(with_order).collect();

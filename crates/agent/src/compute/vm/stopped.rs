@@ -13,17 +13,22 @@ use super::policy::{self, Consequence};
 use super::view::{Decision, Disks, Effect, Step, View};
 use super::{running, start_order};
 
+/// Records that the process is gone, and chooses a restore, a snapshot, a start or none of them.
 pub fn decide(view: &View<'_>) -> Decision {
     let mut runtime = view.runtime.clone();
     if runtime.started.is_some() {
         let (cause, detail) = unexpected_exit(view);
         end_run(&mut runtime, view, cause, detail);
     }
-    (runtime.handle, runtime.pid, runtime.agent) = (None, None, None);
+
+    runtime.handle = None;
+    runtime.pid = None;
+    runtime.agent = None;
     runtime.nics.clear();
     runtime.tuning.clear();
     // Cleared only now, because the process holds its hardware until it is gone.
-    (runtime.hardware, runtime.plugging) = (None, None);
+    runtime.hardware = None;
+    runtime.plugging = None;
     runtime.begun.clear();
     runtime.refused.clear();
     // The next guest starts under the lease, if it needs one.
@@ -43,6 +48,8 @@ pub fn decide(view: &View<'_>) -> Decision {
     // There is no guest to reset, and the next start has the same effect.
     runtime.done.reset = orders.reset;
     let decision = stay_or_start(view, runtime);
+
+    // Deletions of snapshots come last, so that one that keeps failing cannot prevent a start.
     match (&decision.then, view.snapshots.first()) {
         (Step::Wait(_), Some(work)) if is_settled => {
             Decision { then: Step::Do(Effect::Snapshot(work.clone())), ..decision }
@@ -60,10 +67,11 @@ fn restore(view: &View<'_>, runtime: Runtime) -> Decision {
 
     let orders = &view.vm.status.orders;
     let snapshot = orders.restore_from.clone().unwrap_or_default();
-    let saved = orders.restore_guest.as_deref().filter(|_| view.vm.spec.run != Run::Stopped);
-    let Some(saved) = saved else {
-        return Decision { runtime, then: Step::Do(Effect::Restore { snapshot }) };
+    let saved = match orders.restore_guest.as_deref() {
+        Some(saved) if view.vm.spec.run != Run::Stopped => saved,
+        _ => return Decision { runtime, then: Step::Do(Effect::Restore { snapshot }) },
     };
+
     let mut decision = start(view, runtime);
     if matches!(decision.then, Step::Do(Effect::Start { .. })) {
         decision.runtime.hardware = Some(saved.clone());
@@ -84,14 +92,15 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     if is_left_by_failed_restore(&runtime) {
         return Decision { runtime, then: Step::Wait(None) };
     }
-    by_policy(view, runtime)
+    apply_restart_policy(view, runtime)
 }
 
 /// Some disks may have been restored and others not, so the guest starts only on a new request.
 pub fn restore_failed(view: &View<'_>, runtime: &mut Runtime, error: &Error) {
     runtime.observed_generation = view.vm.meta.generation;
     runtime.done.restart = view.vm.status.orders.restart;
-    (runtime.retry_at, runtime.held) = (None, false);
+    runtime.retry_at = None;
+    runtime.held = false;
     enter(runtime, VmState::Failed, Some(error.message.clone()), view.now);
 }
 
@@ -117,9 +126,12 @@ fn unexpected_exit(view: &View<'_>) -> (ExitCause, Option<String>) {
     (ExitCause::Crash, Some(exit_message.to_owned()))
 }
 
+/// Reports a VM that is meant to be stopped. A new one counts as created once its disks are ready.
 fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let never_reconciled = runtime.observed_generation == 0;
     let now = view.now;
+
+    // An archived disk is recalled only for a start.
     let mut states = view.unready.iter().map(|unready| &unready.state);
     match states.find(|state| !matches!(state, Disks::Archived(_))).unwrap_or(&Disks::Ready) {
         Disks::Waiting(reason) if never_reconciled => {
@@ -131,6 +143,7 @@ fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
         }
         _ => enter(&mut runtime, VmState::Stopped, None, now),
     }
+
     runtime.done.restart = view.vm.status.orders.restart;
     runtime.retry_at = None;
     runtime.held = false;
@@ -140,8 +153,10 @@ fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
 }
 
 /// With no pending start request, the restart policy decides what follows the last exit.
-fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
+fn apply_restart_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let policy = view.vm.spec.restart;
+
+    // `end_run` leaves the VM in `Stopping`, so the policy is applied once to each exit.
     if runtime.state == VmState::Stopping
         && let Some(exit) = runtime.exit.clone()
     {
@@ -157,6 +172,7 @@ fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
             }
         }
     }
+
     if let Some(due) = runtime.retry_at {
         let left = policy::wait(due, view.now);
         if left > 0 {
@@ -166,6 +182,7 @@ fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
         runtime.restarts = runtime.restarts.saturating_add(1);
         return start(view, runtime);
     }
+
     if stays_down(view, &runtime) {
         return Decision { runtime, then: Step::Wait(None) };
     }
@@ -173,7 +190,11 @@ fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
 }
 
 fn stays_down(view: &View<'_>, runtime: &Runtime) -> bool {
-    let Some(exit) = runtime.exit.as_ref().filter(|_| !runtime.held) else { return false };
+    if runtime.held {
+        return false;
+    }
+
+    let Some(exit) = &runtime.exit else { return false };
     let current = exit.generation == view.vm.meta.generation;
     match (runtime.state, exit.cause, view.vm.spec.restart) {
         (VmState::Stopped, ExitCause::Guest, policy) => policy != RestartPolicy::Always,
@@ -190,10 +211,12 @@ fn exit_reason(exit: &Exit) -> String {
     }
 }
 
+/// Starts the guest, or reports what it waits for: its node, its turn, disks, capacity or a lease.
 fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let now = view.now;
     // The retry is due; if the field stayed set, every pass would count it again.
     runtime.retry_at = None;
+
     runtime.held = view.hold.is_some() || view.predecessor.is_some();
     if let Some(hold) = view.hold {
         runtime.done.hold = hold.number;
@@ -207,6 +230,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         enter(&mut runtime, VmState::Stopped, Some(reason), now);
         return Decision { runtime, then: Step::Wait(None) };
     }
+
     let is_released = view.vm.status.placement.as_ref().is_some_and(|placed| placed.released);
     match view.disks() {
         Disks::Waiting(reason) | Disks::Archived(reason) => {
@@ -229,19 +253,24 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             enter(&mut runtime, VmState::Starting, Some(reason), now);
             Decision { runtime, then: Step::Wait(None) }
         }
-        Disks::Ready => {
-            enter(&mut runtime, VmState::Starting, None, now);
-            runtime.epoch = view.vm.status.placement.as_ref().map_or(0, |it| it.epoch);
-            runtime.failure = None;
-            let cpu = view.cpu.cloned();
-            let platform = view.platform.cloned();
-            let layout = super::hotplug_plan::boot_layout(view.vm, view.numa_nodes);
-            runtime.hardware = Some(Hardware { cpu, platform, layout, ..view.vm.spec.hardware() });
-            runtime.done.restart = view.vm.status.orders.restart;
-            let paused = view.vm.spec.run == Run::Paused;
-            Decision { runtime, then: Step::Do(Effect::Start { paused }) }
-        }
+        Disks::Ready => announce_start(view, runtime),
     }
+}
+
+/// Reports the epoch and the hardware of the new guest, which the effect then starts.
+fn announce_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
+    enter(&mut runtime, VmState::Starting, None, view.now);
+    runtime.epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
+    runtime.failure = None;
+    runtime.done.restart = view.vm.status.orders.restart;
+
+    let cpu = view.cpu.cloned();
+    let platform = view.platform.cloned();
+    let layout = super::hotplug_plan::boot_layout(view.vm, view.numa_nodes);
+    runtime.hardware = Some(Hardware { cpu, platform, layout, ..view.vm.spec.hardware() });
+
+    let paused = view.vm.spec.run == Run::Paused;
+    Decision { runtime, then: Step::Do(Effect::Start { paused }) }
 }
 
 /// Whether the start may have failed because the VM's previous node still holds its disks. A file
@@ -250,8 +279,9 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 fn awaits_lock(view: &View<'_>, error: &Error) -> bool {
     let has_moved = view.vm.status.placement.as_ref().is_some_and(|placement| placement.epoch > 1);
     let is_locked = error.reason == Some(Reason::DiskLocked);
-    is_locked && has_moved
-        || view.vm.spec.ha == Ha::Restart && (is_locked || error.code == Code::Timeout)
+    let fails_over = view.vm.spec.ha == Ha::Restart;
+    let may_be_locked = is_locked || error.code == Code::Timeout;
+    (has_moved && is_locked) || (fails_over && may_be_locked)
 }
 
 /// The runtime status after a failed start.
@@ -263,6 +293,8 @@ pub fn start_failed(view: &View<'_>, error: &Error) -> Runtime {
     runtime.exit =
         Some(Exit { cause: ExitCause::Crash, time: view.now, generation, detail, refused });
     runtime.observed_generation = generation;
+
+    // Locked disks are tried again under any restart policy, or a failover would end here.
     runtime.retry_at =
         match policy::after_exit(view.vm.spec.restart, ExitCause::Crash, runtime.restarts) {
             _ if awaits_lock(view, error) => {

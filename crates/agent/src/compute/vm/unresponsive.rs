@@ -21,6 +21,7 @@ const HINT: &str = "check the storage of the VM's disks, or stop it with force";
 /// The delay can be short, because each query waits for its own timeout.
 const ASK_AGAIN: Step = Step::Wait(Some(Duration::from_millis(100)));
 
+/// Kills the process if nothing needs it any more or a forced stop is due, and otherwise waits.
 pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
     if is_superseded(view, handle) && !is_serving_memory(view) {
         return unchanged(view, destroy());
