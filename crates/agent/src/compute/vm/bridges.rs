@@ -35,6 +35,7 @@ pub(super) async fn nics(
     })
 }
 
+/// Asks the driver whether each NIC is still attached to its bridge or network.
 async fn observe_nics(
     node: &Node,
     state: &Snapshot,
@@ -46,24 +47,26 @@ async fn observe_nics(
     if vm.status.import.as_ref().is_some_and(|lock| lock.boot != ImportBoot::Normal) {
         return Ok(Vec::new());
     }
+
     let ports = ports(state, key, vm)?;
     let has_tap = |port: &NicPort| port.bridge.is_some() || port.namespace.is_some();
     let uses_bridge = ports.iter().any(has_tap);
-    let plugs = match node.driver(vm).bridges() {
+    let links = match node.driver(vm).bridges() {
         Some(bridges) if uses_bridge => bridges.nic_links(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
         None if uses_bridge && vm.spec.driver.is_qemu() => {
-            let lost = |port: &NicPort| {
+            let unprivileged_link = |port: &NicPort| {
                 if has_tap(port) {
                     NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned())
                 } else {
                     NicLink::Attached
                 }
             };
-            ports.iter().map(lost).collect()
+            ports.iter().map(unprivileged_link).collect()
         }
         _ => vec![NicLink::Attached; ports.len()],
     };
+
     let nic = |(port, plug): (NicPort, NicLink)| Nic {
         mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
         bridge: port.bridge,
@@ -72,7 +75,7 @@ async fn observe_nics(
             plug => plug,
         },
     };
-    Ok(ports.into_iter().zip(plugs).map(nic).collect())
+    Ok(ports.into_iter().zip(links).map(nic).collect())
 }
 
 /// The NICs that the live guest has; the spec may have changed since.

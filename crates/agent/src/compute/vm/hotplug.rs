@@ -19,10 +19,13 @@ pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<
     }
 }
 
+/// Applies the change through the VM's driver.
 pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let driver = node.driver(vm);
+    // Not an error yet: some changes use another capability of the driver.
     let hotplug = driver.hotplug().ok_or_else(unsupported);
+
     match change {
         LiveChange::Attach(disk) => attach(context, hotplug?, disk).await,
         LiveChange::Detach(disk) => {
@@ -33,13 +36,17 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;
             hotplug?.change_medium(live_handle(context)?, &drive).await
         }
+        // These belong to the NIC's port, so the hypervisor has nothing to change.
         LiveChange::PortSettings { .. } => Ok(()),
         LiveChange::Ports { nic, to_remove, to_add, .. } => {
+            // The same holds for the forwards of a NIC that has a port.
             let nics = bridges::ports(state, key, vm)?;
             if nics.get(*nic).is_some_and(|nic| nic.namespace.is_some()) {
                 return Ok(());
             }
-            let (to_remove, to_add) = (machine::forwards(to_remove), machine::forwards(to_add));
+
+            let to_remove = machine::forwards(to_remove);
+            let to_add = machine::forwards(to_add);
             node.drivers.change_forwards(live_handle(context)?, *nic, &to_remove, &to_add).await
         }
         LiveChange::Link { nic, is_down } => {
@@ -61,10 +68,13 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             passthrough.set_devices(live_handle(context)?, &devices).await
         }
         LiveChange::Nics(nics) => {
-            let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
+            let hardware = context.runtime.hardware.as_ref();
+            let kept = hardware.map_or(0, |hardware| hardware.nics.len()).min(nics.len());
             let machine = machine_after(context, change)?;
+
+            // A guest gets a tap only once its port's rules are in effect.
             crate::network::data_path::prepare(node, vm, &machine).await?;
-            hotplug?.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await?;
+            hotplug?.set_nics(live_handle(context)?, &machine, kept).await?;
             disconnect_nics(context, nics).await
         }
     }
@@ -74,7 +84,8 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
 pub(super) async fn disconnect_nics(context: EffectContext<'_>, nics: &[Nic]) -> Result<()> {
     for (index, _) in nics.iter().enumerate().filter(|(_, nic)| nic.link_down) {
         let hotplug = context.node.driver(context.vm).hotplug().ok_or_else(unsupported)?;
-        hotplug.set_link(live_handle(context)?, index, false).await?;
+        let is_up = false;
+        hotplug.set_link(live_handle(context)?, index, is_up).await?;
     }
     Ok(())
 }
@@ -85,6 +96,7 @@ async fn attach(context: EffectContext<'_>, hotplug: &dyn Hotplug, disk: &Disk) 
     let EffectContext { node, key, vm, .. } = context;
     let drive = machine::drive(node, &state, key, vm, disk).await?;
     claim::record(node, &state, key, vm, std::slice::from_ref(disk)).await?;
+
     if context.runtime.hardware.as_ref().is_none_or(|hardware| hardware.layout.is_none()) {
         return hotplug.attach(live_handle(context)?, &drive).await;
     }
@@ -97,6 +109,7 @@ fn machine_after(context: EffectContext<'_>, change: &LiveChange) -> Result<Mach
     let EffectContext { node, state, key, vm, runtime, .. } = context;
     let mut hardware = runtime.hardware.clone().unwrap_or_else(|| vm.spec.hardware());
     hardware.apply_change(change);
+
     let mut changed = vm.clone();
     changed.spec.revert_to(&hardware);
     let machine = machine::without_storage(node, state, key, &changed)?;

@@ -43,21 +43,25 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
     let changes = pending_changes(runtime, &wanted)?;
     runtime.refused.retain(|refused| changes.iter().any(|item| item.device() == refused.device));
     record_failed_disks(view, runtime, &changes);
+
     let rollback = rollback_change(view, runtime);
     if let Some((disk, Duration::ZERO)) = rollback {
         return Some(LiveChange::Detach(disk.clone()));
     }
+
     let attaching = runtime.plugging.clone().map(LiveChange::Attach);
     let is_allowed = |change: &LiveChange| {
         // Disks are attached one at a time.
-        let blocked = matches!(change, LiveChange::Attach(_))
-            && (rollback.is_some()
-                || attaching.as_ref().is_some_and(|attaching| attaching != change));
+        let other_disk_pending =
+            rollback.is_some() || attaching.as_ref().is_some_and(|attaching| attaching != change);
+        let blocked = matches!(change, LiveChange::Attach(_)) && other_disk_pending;
         !blocked
             && disk_readiness(view, change) == &Disks::Ready
             && backoff(view, runtime, change).is_none()
     };
     let change = changes.into_iter().find(is_allowed)?;
+
+    // This is reported before the change, so that the next daemon knows what may be half done.
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
     }
@@ -76,14 +80,17 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
 /// rollback completes.
 fn rollback_change<'a>(view: &View<'_>, runtime: &'a Runtime) -> Option<(&'a Disk, Duration)> {
     let disk = runtime.plugging.as_ref()?;
-    runtime.refused.iter().find(|refused| refused.device == disk.name.as_str())?;
-    let tried = view
-        .local_state
-        .refused
-        .get(disk.name.as_str())
-        .and_then(|previous| previous.rolled_back_at);
-    let since = tried.map(|tried| view.uptime.saturating_sub(tried));
-    Some((disk, since.map_or(Duration::ZERO, |since| RETRY_DELAY.saturating_sub(since))))
+    let device = disk.name.as_str();
+    if !runtime.refused.iter().any(|refused| refused.device == device) {
+        return None;
+    }
+
+    let refusals = view.local_state.refused.get(device);
+    let delay = match refusals.and_then(|refusals| refusals.rolled_back_at) {
+        Some(tried_at) => RETRY_DELAY.saturating_sub(view.uptime.saturating_sub(tried_at)),
+        None => Duration::ZERO,
+    };
+    Some((disk, delay))
 }
 
 /// The pending changes. A disk that may have been attached and is no longer wanted counts as
@@ -98,6 +105,7 @@ fn pending_changes(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveC
     if changes.contains(&attach) {
         return Some(changes);
     }
+
     hardware.apply_change(&attach);
     runtime.plugging = None;
     Some(hardware.live_changes_after(begun, wanted))
@@ -107,8 +115,7 @@ fn pending_changes(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveC
 fn record_failed_disks(view: &View<'_>, runtime: &mut Runtime, changes: &[LiveChange]) {
     for change in changes {
         if let Disks::Failed(reason) = disk_readiness(view, change) {
-            let (device, error) = (change.device(), Error::conflict(reason.clone()));
-            refuse(view, runtime, device, error);
+            refuse(view, runtime, change.device(), Error::conflict(reason.clone()));
         }
     }
 }
@@ -150,6 +157,7 @@ fn backoff(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Du
     if refused.error.code == Code::Unsupported {
         return Some(Duration::MAX);
     }
+
     let RejectedChanges { count, last, .. } = view.local_state.refused.get(&device)?;
     let since = view.uptime.saturating_sub(*last);
     Some(BACKOFF.delay_after(*count).saturating_sub(since)).filter(|left| !left.is_zero())
@@ -163,49 +171,78 @@ pub fn record_result(
     change: &LiveChange,
     error: Option<&Error>,
 ) {
-    let device = change.device();
-    // The error of a failed attach is kept after its rollback.
     let rolls_back =
         matches!(change, LiveChange::Detach(disk) if runtime.plugging.as_ref() == Some(disk));
     match error {
-        _ if rolls_back => {
-            let refused = RejectedChanges { count: 1, last: view.uptime, rolled_back_at: None };
-            local_state.refused.entry(device).or_insert(refused).rolled_back_at = Some(view.uptime);
-            if error.is_none() {
-                runtime.plugging = None;
-                if let Some(layout) = layout_mut(runtime) {
-                    layout.release_slot(&change.device());
-                }
-            }
+        _ if rolls_back => record_rollback(view, runtime, local_state, change, error),
+        Some(error) => record_refusal(view, runtime, local_state, change, error),
+        None => record_success(runtime, local_state, change),
+    }
+}
+
+/// Records an attempt to undo a failed attach. The error of that attach is kept.
+fn record_rollback(
+    view: &View<'_>,
+    runtime: &mut Runtime,
+    local_state: &mut ActorState,
+    change: &LiveChange,
+    error: Option<&Error>,
+) {
+    let first = RejectedChanges { count: 1, last: view.uptime, rolled_back_at: None };
+    let refusals = local_state.refused.entry(change.device()).or_insert(first);
+    refusals.rolled_back_at = Some(view.uptime);
+
+    // Until the detach succeeds, the guest may have the volume open.
+    if error.is_none() {
+        runtime.plugging = None;
+        if let Some(layout) = layout_mut(runtime) {
+            layout.release_slot(&change.device());
         }
-        Some(error) => {
-            // The driver has changed nothing, and will not before the next start.
-            if let Some(layout) = layout_mut(runtime).filter(|_| error.code == Code::Unsupported) {
-                layout.changing.retain(|changing| *changing != device);
-            }
-            let before = runtime.refused.iter().find(|refused| refused.device == device);
-            let again = before.is_some_and(|refused| refused.generation == view.vm.meta.generation);
-            let count = local_state
-                .refused
-                .get(&device)
-                .filter(|_| again)
-                .map_or(0, |previous| previous.count);
-            let refusals =
-                RejectedChanges { count: count + 1, last: view.uptime, rolled_back_at: None };
-            local_state.refused.insert(device.clone(), refusals);
-            refuse(view, runtime, device, error.clone());
-        }
-        None => {
-            if matches!(change, LiveChange::Attach(_)) {
-                runtime.plugging = None;
-            }
-            runtime.begun.retain(|begun| begun.device() != device);
-            runtime.refused.retain(|refused| refused.device != device);
-            // This change may have freed resources for the refused ones.
-            local_state.refused.clear();
-            if let Some(hardware) = &mut runtime.hardware {
-                hardware.apply_change(change);
-            }
-        }
+    }
+}
+
+/// Records a failed change, and counts it for the back-off.
+fn record_refusal(
+    view: &View<'_>,
+    runtime: &mut Runtime,
+    local_state: &mut ActorState,
+    change: &LiveChange,
+    error: &Error,
+) {
+    let device = change.device();
+    // The driver has changed nothing, and will not before the next start.
+    if error.code == Code::Unsupported
+        && let Some(layout) = layout_mut(runtime)
+    {
+        layout.changing.retain(|changing| *changing != device);
+    }
+
+    // An edit of the spec starts the back-off again.
+    let reported = runtime.refused.iter().find(|refused| refused.device == device);
+    let is_same_spec =
+        reported.is_some_and(|refused| refused.generation == view.vm.meta.generation);
+    let count = match local_state.refused.get(&device) {
+        Some(previous) if is_same_spec => previous.count + 1,
+        _ => 1,
+    };
+
+    let refusals = RejectedChanges { count, last: view.uptime, rolled_back_at: None };
+    local_state.refused.insert(device.clone(), refusals);
+    refuse(view, runtime, device, error.clone());
+}
+
+fn record_success(runtime: &mut Runtime, local_state: &mut ActorState, change: &LiveChange) {
+    let device = change.device();
+    if matches!(change, LiveChange::Attach(_)) {
+        runtime.plugging = None;
+    }
+    runtime.begun.retain(|begun| begun.device() != device);
+    runtime.refused.retain(|refused| refused.device != device);
+
+    // This change may have freed resources for the refused ones.
+    local_state.refused.clear();
+
+    if let Some(hardware) = &mut runtime.hardware {
+        hardware.apply_change(change);
     }
 }

@@ -338,30 +338,7 @@ impl fmt::Display for Effect {
                 f.write_str("release the process from the node's lease")
             }
             Self::AttachNics => f.write_str("plug NICs into their bridges"),
-            Self::Hotplug(LiveChange::Attach(disk)) => write!(f, "attach disk {}", disk.name),
-            Self::Hotplug(LiveChange::Detach(disk)) => write!(f, "detach disk {}", disk.name),
-            Self::Hotplug(LiveChange::Medium(cdrom)) => match &cdrom.image {
-                Some(image) => write!(f, "put {image} into drive {}", cdrom.name),
-                None => write!(f, "empty drive {}", cdrom.name),
-            },
-            Self::Hotplug(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
-            Self::Hotplug(LiveChange::PortSettings { nic, .. }) => {
-                write!(f, "change settings of NIC {nic}")
-            }
-            Self::Hotplug(LiveChange::Link { nic, is_down }) => {
-                write!(f, "{} NIC {nic}", if *is_down { "disconnect" } else { "connect" })
-            }
-            Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {}", count(*cpus, "CPU")),
-            Self::Hotplug(LiveChange::Size { cpus, memory }) => {
-                write!(f, "change to {} and {memory}", count(*cpus, "CPU"))
-            }
-            Self::Hotplug(LiveChange::Memory(dimms)) => {
-                write!(f, "change to {}", count(dimms.len(), "memory module"))
-            }
-            Self::Hotplug(LiveChange::Nics(nics)) => {
-                write!(f, "change to {}", count(nics.len(), "NIC"))
-            }
-            Self::Hotplug(LiveChange::HostDevices(_)) => f.write_str("change host devices"),
+            Self::Hotplug(change) => describe_change(change, f),
             Self::CleanUp | Self::CleanUpSource => f.write_str("clean up local state"),
             Self::StartIncoming => f.write_str("wait for the guest from another node"),
             Self::MeasureMigration => f.write_str("measure dirty rate and link throughput"),
@@ -377,5 +354,34 @@ impl fmt::Display for Effect {
                 None => write!(f, "report migration state ({:?})", report.state),
             },
         }
+    }
+}
+
+fn describe_change(change: &LiveChange, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match change {
+        LiveChange::Attach(disk) => write!(f, "attach disk {}", disk.name),
+        LiveChange::Detach(disk) => write!(f, "detach disk {}", disk.name),
+        LiveChange::Medium(cdrom) => match &cdrom.image {
+            Some(image) => write!(f, "put {image} into drive {}", cdrom.name),
+            None => write!(f, "empty drive {}", cdrom.name),
+        },
+        LiveChange::Ports { nic, .. } => write!(f, "change ports of NIC {nic}"),
+        LiveChange::PortSettings { nic, .. } => {
+            write!(f, "change settings of NIC {nic}")
+        }
+        LiveChange::Link { nic, is_down } => {
+            write!(f, "{} NIC {nic}", if *is_down { "disconnect" } else { "connect" })
+        }
+        LiveChange::Cpus(cpus) => write!(f, "change to {}", count(*cpus, "CPU")),
+        LiveChange::Size { cpus, memory } => {
+            write!(f, "change to {} and {memory}", count(*cpus, "CPU"))
+        }
+        LiveChange::Memory(dimms) => {
+            write!(f, "change to {}", count(dimms.len(), "memory module"))
+        }
+        LiveChange::Nics(nics) => {
+            write!(f, "change to {}", count(nics.len(), "NIC"))
+        }
+        LiveChange::HostDevices(_) => f.write_str("change host devices"),
     }
 }
