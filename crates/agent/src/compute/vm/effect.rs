@@ -56,12 +56,14 @@ pub(super) async fn perform_traced(
 
 /// Executes the effect and returns the handle of the process that it started, if any.
 async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
-    let (volume_locks, volumes) = (&context.node.volume_locks, affected_volumes(context, effect)?);
+    let volume_locks = &context.node.volume_locks;
+    let volumes = affected_volumes(context, effect)?;
     // With a live guest, wait only briefly: a stop request may arrive meanwhile.
     let _locks = match context.handle {
         Some(_) => volume_locks.try_lock_briefly(volumes).await?,
         None => volume_locks.lock(volumes).await,
     };
+
     let result = match effect {
         Effect::Start { paused } => {
             let mode = if *paused { StartMode::Paused } else { StartMode::Running };
@@ -82,7 +84,7 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
         Effect::RegisterWithWatchdog => register_with_watchdog(context).await,
         Effect::UnregisterFromWatchdog => context.node.leases.release(live_handle(context)?).await,
         Effect::Reset => control(context)?.reset(live_handle(context)?).await,
-        Effect::AttachNics => plug(context).await,
+        Effect::AttachNics => attach_nics(context).await,
         Effect::Hotplug(change) => hotplug::perform(context, change).await,
         Effect::MeasureMigration => migration_effects::measure(context).await,
         Effect::SendGuest => migration_effects::send(context).await,
@@ -103,9 +105,9 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
 fn affected_volumes(context: EffectContext<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     match effect {
         Effect::Start { .. } | Effect::Restore { .. } | Effect::RestoreMemory { .. } => {
-            uids(context, &context.vm.spec.disks)
+            volume_uids(context, &context.vm.spec.disks)
         }
-        Effect::Snapshot(_) => uids(context, &snapshot::disks(context)),
+        Effect::Snapshot(_) => volume_uids(context, &snapshot::disks(context)),
         Effect::Hotplug(change) => Ok(hotplug::volume(context, change).into_iter().collect()),
         Effect::CleanUpSource => {
             let files = context.vm.status.left.iter().flat_map(|left| &left.files);
@@ -115,7 +117,7 @@ fn affected_volumes(context: EffectContext<'_>, effect: &Effect) -> Result<Vec<U
     }
 }
 
-fn uids(context: EffectContext<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
+fn volume_uids(context: EffectContext<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
     let volumes = machine::volumes(context.state, context.key, disks)?;
     Ok(volumes.iter().map(|volume| volume.meta.uid).collect())
 }
@@ -136,7 +138,8 @@ pub(super) fn control(context: EffectContext<'_>) -> Result<&dyn Control> {
 /// Kills the process and unregisters it from the fencing watchdogs. No report names an incoming
 /// process, so nothing else would unregister it.
 async fn destroy(context: EffectContext<'_>) -> Result<()> {
-    let (node, guest) = (context.node, live_handle(context)?);
+    let node = context.node;
+    let guest = live_handle(context)?;
     node.driver(context.vm).destroy(guest).await?;
     if node.leases.guards(guest) { node.leases.release(guest).await } else { Ok(()) }
 }
@@ -144,7 +147,10 @@ async fn destroy(context: EffectContext<'_>) -> Result<()> {
 async fn press_power_button(context: EffectContext<'_>, how: Stop) -> Result<()> {
     let hypervisor = context.node.driver(context.vm);
     let pressed = hypervisor.stop(live_handle(context)?, how).await;
-    if pressed.is_err() && how == Stop::Agent {
+    if how == Stop::Agent
+        && let Err(error) = &pressed
+    {
+        tracing::debug!(%error, "the guest agent has failed; pressing the power button");
         return hypervisor.stop(live_handle(context)?, Stop::PowerButton).await;
     }
     pressed
@@ -158,23 +164,34 @@ pub(super) enum StartMode {
     Incoming,
 }
 
+/// Prepares the VM's network, disks and firmware on this node, and starts its process.
 pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result<Handle> {
     let paused = mode != StartMode::Running;
     let EffectContext { node, key, vm, lease, runtime, .. } = context;
     let shutting_down = || Error::unavailable("the agent is shutting down");
+
     // A container may wait long for its registry, so its driver limits its starts itself.
     let is_container = vm.spec.driver.is_container();
     let permit = node.starts.acquire().await.map_err(|_| shutting_down())?;
-    let _permit = (!is_container).then_some(permit);
+    let _permit = if is_container {
+        drop(permit);
+        None
+    } else {
+        Some(permit)
+    };
+
+    // The vCPUs must not run before the watchdog knows the process and `link_down` is applied.
+    let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
+
     // A volume's limits may have changed while this actor waited for its lock.
     let state = &node.store.snapshot();
-    let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
-    let machine = machine::build(node, state, key, vm, paused || needs_preparation).await?;
-    let machine = Machine { cpu: machine::cpu(runtime), ..machine };
-    let machine = Machine { incoming: mode == StartMode::Incoming, ..machine };
-    let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
-    let machine = machine::with_slots(machine, runtime.hardware.as_ref());
-    let mut machine = machine::for_import(machine, state, key, vm)?;
+    let mut machine = machine::build(node, state, key, vm, paused || needs_preparation).await?;
+    machine.cpu = machine::cpu(runtime);
+    machine.incoming = mode == StartMode::Incoming;
+    machine.platform = super::platform::recorded(runtime);
+    machine = machine::with_slots(machine, runtime.hardware.as_ref());
+    machine = machine::for_import(machine, state, key, vm)?;
+
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
@@ -182,22 +199,28 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     if !node.config.host.simulated {
         check_ports(&machine)?;
     }
+
+    // The claim fails on a node that has lost the VM, before it can evict its successor's guest.
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
     claim::evict_earlier_guests(node, state, key, vm).await?;
+
     if vm.spec.driver.is_qemu() {
         machine.cdroms.extend(super::unattend::drive(context, runtime.hardware.as_ref()).await?);
         context.firmware().seed_from_image().await?;
         machine.uefi_loader = Box::pin(super::boot_loader::find(node, &machine)).await;
     }
+
     let handle = tokio::select! {
         biased;
         handle = node.driver(vm).ensure(&machine) => handle?,
         () = node.shutdown.cancelled(), if is_container => return Err(shutting_down()),
     };
+
     if needs_preparation
         && let Err(error) =
             register_and_resume(EffectContext { handle: Some(&handle), ..context }, paused).await
     {
+        tracing::warn!(%error, "killing a new guest that could not be prepared to run");
         node.driver(vm).destroy(&handle).await?;
         return Err(error);
     }
@@ -220,17 +243,19 @@ async fn register_and_resume(context: EffectContext<'_>, paused: bool) -> Result
     if paused { Ok(()) } else { resume(context).await }
 }
 
+/// Lets the vCPUs run. If the guest needs a lease, the one that this pass has read must be valid.
 pub(super) async fn resume(context: EffectContext<'_>) -> Result<()> {
     if context.lease.needed {
         context.node.leases.check(context.lease.held.ok_or_else(lease_lost)?)?;
     }
+
     // Here and not at the start, so that a guest that a crashed daemon left paused gets it too.
     let nics = context.runtime.hardware.as_ref().map_or(&[][..], |hardware| &hardware.nics);
     hotplug::disconnect_nics(context, nics).await?;
     control(context)?.resume(live_handle(context)?).await
 }
 
-async fn plug(context: EffectContext<'_>) -> Result<()> {
+async fn attach_nics(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let nics = bridges::ports(state, key, vm)?;
     match node.driver(vm).bridges() {
@@ -270,6 +295,7 @@ fn port_error(address: IpAddr, port: u16, error: &std::io::Error) -> Error {
     }
 }
 
+/// Removes the local remains of a deleted VM, and then reports that.
 async fn clean_up(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     node.driver(vm).forget(vm.meta.uid).await?;
@@ -278,26 +304,33 @@ async fn clean_up(context: EffectContext<'_>) -> Result<()> {
     for work in observe::snapshots(state, key, vm)? {
         node.progress.clear(work.uid);
     }
+
     node.commit(report::cleaned(node, state, key, vm.meta.uid, "runtime")?).await.map_err(|error| {
         report::warn(key, &error);
         Error::unavailable(error.to_string())
     })
 }
 
+/// Returns the disks and the firmware state of a stopped VM to a snapshot.
 pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
     let disks = snapshot::covered_disks(vm, &snapshot);
+
+    // The ID changes first, so that no guest sees restored disks under the old one.
     super::generation_id::renew(context).await?;
-    SnapshotDisks::of(context, &disks).await?.restore(snapshot.meta.uid).await?;
+    SnapshotDisks::resolve(context, &disks).await?.restore(snapshot.meta.uid).await?;
     context.firmware().restore(name).await?;
+
     // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(state, key, &disks)? {
         let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-        let (spec, key) =
-            (&volume.spec, crate::storage::volume_key::open(node, key, &volume).await?);
+        let spec = &volume.spec;
+        let key = crate::storage::volume_key::open(node, key, &volume).await?;
         pool.volumes().grow_volume(volume.meta.uid, spec.format, spec.size, key.as_ref()).await?;
     }
+
+    tracing::info!(snapshot = name, "restored the disks");
     Ok(())
 }
 

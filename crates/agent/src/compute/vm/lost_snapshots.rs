@@ -58,12 +58,14 @@ async fn check(node: &Node, key: &Key) -> Result<()> {
 
     for volume in machine::volumes(&state, key, &snapshot::covered_disks(&vm, &snapshot))? {
         if is_lost(node, &state, &volume, &snapshot).await? {
-            return mark(node, &state, key, &snapshot, &volume).await;
+            return mark_lost(node, &state, key, &snapshot, &volume).await;
         }
     }
     Ok(())
 }
 
+/// Whether a volume in a directory pool of this node lacks the snapshot. Fails if that cannot be
+/// told now, so that the check is repeated.
 async fn is_lost(
     node: &Node,
     state: &Snapshot,
@@ -76,10 +78,11 @@ async fn is_lost(
     if !is_here || object::expect::<Pool>(state, None, pool)?.spec.kind != PoolKind::Dir {
         return Ok(false);
     }
-    if status.state != VolumeState::Ready
+
+    let is_busy = status.state != VolumeState::Ready
         || status.moving.is_some()
-        || status.search_requested_at.is_some()
-    {
+        || status.search_requested_at.is_some();
+    if is_busy {
         return Err(Error::unavailable("its volume is busy"));
     }
 
@@ -90,7 +93,7 @@ async fn is_lost(
     Ok(!info.snapshots.contains(&snapshot.meta.uid))
 }
 
-async fn mark(
+async fn mark_lost(
     node: &Node,
     state: &Snapshot,
     key: &Key,

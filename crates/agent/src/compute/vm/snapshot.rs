@@ -20,7 +20,7 @@ use crate::report;
 use crate::storage::volume_key;
 
 /// A snapshot that was taken.
-struct Taken {
+struct TakenSnapshot {
     /// Whether all file systems were consistent.
     consistent: Result<()>,
     size: Option<Bytes>,
@@ -34,6 +34,7 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     let snapshot_key = Key::from(key::object::<VmSnapshot>(Some(project_of(key)?), &work.name));
     let step = if work.delete { step::DELETE_SNAPSHOT } else { step::TAKE_SNAPSHOT };
     node.progress.step(work.uid, step);
+
     let txn = if work.delete {
         if let Err(error) = delete(context, work.uid).await {
             node.progress.write(work.uid, error.to_string());
@@ -43,7 +44,10 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         report::cleaned(node, state, &snapshot_key, work.uid, "data")?
     } else {
         let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), &work.name)?;
-        let data = data(context, take(context, work.uid, snapshot.spec.memory_volume).await);
+        let result = take(context, work.uid, snapshot.spec.memory_volume).await;
+        let data = snapshot_data(context, result);
+        log_result(&work.name, &data);
+
         let mut txn = report::section(state, &snapshot_key, "data", &data)?;
         if data.error.is_none() {
             txn.merge(context.firmware().for_snapshot(&snapshot_key).await?);
@@ -51,24 +55,37 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         report::add_log(&mut txn, node, state, &snapshot_key, work.uid)?;
         txn
     };
+
     node.progress.pause(work.uid);
     node.commit(txn).await.map_err(|error| {
         report::warn(&snapshot_key, &error);
         Error::unavailable(error.to_string())
     })?;
     node.progress.clear(work.uid);
+
     // A replicated device must grow ahead of the image, which the snapshot lets grow.
     for name in disks(context).iter().filter_map(|disk| disk.volume.as_ref()) {
-        node.replicas
-            .wake(&Key::from(key::object::<Volume>(Some(project_of(key)?), name.as_str())));
+        let volume_key = key::object::<Volume>(Some(project_of(key)?), name.as_str());
+        node.replicas.wake(&Key::from(volume_key));
     }
     Ok(())
+}
+
+fn log_result(snapshot: &str, data: &SnapshotData) {
+    if let Some(error) = &data.error {
+        tracing::warn!(snapshot, %error, "cannot take the snapshot");
+    } else {
+        let not_quiesced = data.crash_reason.as_deref();
+        tracing::info!(snapshot, not_quiesced, "took the snapshot");
+    }
 }
 
 /// The disks that a snapshot covers: those in the spec, except any that a live guest does not have.
 pub(super) fn disks(context: EffectContext<'_>) -> Vec<Disk> {
     let mut disks = context.vm.spec.disks.clone();
-    if let Some(hardware) = context.runtime.hardware.as_ref().filter(|_| context.handle.is_some()) {
+    if context.handle.is_some()
+        && let Some(hardware) = &context.runtime.hardware
+    {
         disks.retain(|disk| hardware.disks.iter().any(|attached| attached.volume == disk.volume));
     }
     disks
@@ -110,7 +127,7 @@ pub(super) async fn check_restore(context: EffectContext<'_>) -> Result<()> {
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
 
     let disks = covered_disks(vm, &snapshot);
-    SnapshotDisks::of(context, &disks).await?.check_present(snapshot.meta.uid).await?;
+    SnapshotDisks::resolve(context, &disks).await?.check_present(snapshot.meta.uid).await?;
     for volume in machine::volumes(state, key, &disks)? {
         volume_key::verify(node, key, &volume).await?;
     }
@@ -129,13 +146,17 @@ async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
         disks.retain(|disk| disk.name != name);
     }
 
-    SnapshotDisks::of(context, &disks).await?.delete(tag).await
+    SnapshotDisks::resolve(context, &disks).await?.delete(tag).await
 }
 
-async fn take(context: EffectContext<'_>, tag: Uuid, memory_volume: Option<Uuid>) -> Result<Taken> {
+async fn take(
+    context: EffectContext<'_>,
+    tag: Uuid,
+    memory_volume: Option<Uuid>,
+) -> Result<TakenSnapshot> {
     check_disks_usable(context)?;
 
-    let covered = SnapshotDisks::of(context, &disks(context)).await?;
+    let covered = SnapshotDisks::resolve(context, &disks(context)).await?;
     let mut memory = None;
     let consistent = if let Some(volume) = memory_volume {
         memory = Some(Box::pin(snapshot_memory::take(context, &covered, tag, volume)).await?);
@@ -147,13 +168,15 @@ async fn take(context: EffectContext<'_>, tag: Uuid, memory_volume: Option<Uuid>
         covered.take(tag).await?;
         check_clean_shutdown(&context.vm.status.runtime.clone().unwrap_or_default())
     };
+
     let size = covered.size(tag).await;
     if let Err(error) = &size {
         context.node.progress.write(tag, format!("not measured: {error}"));
     }
-    Ok(Taken { consistent, size: size.ok(), memory })
+    Ok(TakenSnapshot { consistent, size: size.ok(), memory })
 }
 
+/// Takes a snapshot with the guest's file systems frozen. The inner result says whether they were.
 async fn take_live(
     context: EffectContext<'_>,
     handle: &Handle,
@@ -162,11 +185,14 @@ async fn take_live(
 ) -> Result<Result<()>> {
     // A snapshot left by a crashed daemon may not have the consistency that this one reports.
     covered.delete(tag).await?;
+
+    tracing::info!("freezing the guest's file systems for a snapshot");
     let take = covered.take(tag);
     let time_limit = context.vm.spec.effective_freeze_timeout();
     let (taken, consistent) =
         while_frozen(&**context.node.driver(context.vm), handle, time_limit, take).await;
     taken?;
+
     if let Err(error) = &consistent {
         context.node.progress.write(tag, format!("not frozen: {error}"));
     }
@@ -190,16 +216,19 @@ pub(crate) fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
 }
 
 fn hardware(context: EffectContext<'_>) -> Option<Hardware> {
-    let live = context.runtime.hardware.clone().filter(|_| context.handle.is_some());
-    let hardware = live.unwrap_or_else(|| context.vm.spec.hardware());
+    let hardware = match &context.runtime.hardware {
+        Some(live) if context.handle.is_some() => live.clone(),
+        _ => context.vm.spec.hardware(),
+    };
     context.node.has_version(SNAPSHOT_MEMORY).then_some(hardware)
 }
 
-fn data(context: EffectContext<'_>, result: Result<Taken>) -> SnapshotData {
+fn snapshot_data(context: EffectContext<'_>, result: Result<TakenSnapshot>) -> SnapshotData {
     let volumes = disks(context).into_iter().filter_map(|disk| disk.volume);
     let mut data = SnapshotData { volumes: volumes.collect(), ..SnapshotData::default() };
+
     match result {
-        Ok(Taken { consistent, size, memory }) => {
+        Ok(TakenSnapshot { consistent, size, memory }) => {
             data.memory = memory;
             data.hardware = hardware(context).map(Box::new);
             data.taken = Some(context.node.now());

@@ -33,10 +33,12 @@ impl PoolDisk {
 }
 
 impl<'a> SnapshotDisks<'a> {
-    pub async fn of(context: EffectContext<'a>, disks: &[Disk]) -> Result<Self> {
+    pub async fn resolve(context: EffectContext<'a>, disks: &[Disk]) -> Result<Self> {
         let EffectContext { node, state, key, vm, .. } = context;
         let snapshots = node.driver(vm).snapshots().ok_or_else(no_snapshots)?;
-        let (mut in_driver, mut in_pools) = (Vec::new(), Vec::new());
+
+        let mut in_driver = Vec::new();
+        let mut in_pools = Vec::new();
         let drives = machine::drives(node, state, key, vm, disks).await?;
         for (drive, volume) in drives.into_iter().zip(machine::volumes(state, key, disks)?) {
             let pool = node.pool(state, volume.spec.pool.as_str()).await?;
@@ -54,19 +56,28 @@ impl<'a> SnapshotDisks<'a> {
     pub async fn take(&self, tag: Uuid) -> Result<()> {
         let context = self.context;
         let commands = self.in_pools.len() + usize::from(!self.in_driver.is_empty());
-        if let Some(last) = self.in_pools.last().filter(|_| commands > 1) {
+        if commands <= 1 {
+            return self.take_each(tag).await;
+        }
+
+        if let Some(last) = self.in_pools.last() {
+            // The disks are taken in order, so an attempt that reached the last one was complete.
             if last.snapshots()?.has_snapshot(last.uid, tag).await? {
                 return Ok(());
             }
             // The snapshots of an interrupted attempt are from an earlier instant.
             self.delete(tag).await?;
         }
-        let Some(handle) = context.handle.filter(|_| commands > 1) else {
+
+        let Some(handle) = context.handle else {
             return self.take_each(tag).await;
         };
         if context.node.driver(context.vm).observe(handle).await?.phase != Phase::Running {
             return self.take_each(tag).await;
         }
+
+        // The guest resumes even if a snapshot fails.
+        tracing::info!("pausing the guest to snapshot its disks at one instant");
         effect::control(context)?.pause(handle).await?;
         let taken = self.take_each(tag).await;
         effect::resume(context).await?;

@@ -29,28 +29,33 @@ pub(super) struct MemoryVolume {
 }
 
 impl MemoryVolume {
+    /// Waits for the volume's creation, and locks it.
     async fn open(context: EffectContext<'_>, uid: Uuid) -> Result<Self> {
         let node = context.node;
         let deadline = Instant::now() + CREATION_TIMEOUT;
-        while find(context, uid)?.status.state == VolumeState::Creating && Instant::now() < deadline
+        while find_volume(context, uid)?.status.state == VolumeState::Creating
+            && Instant::now() < deadline
         {
             sleep(POLL_INTERVAL).await;
         }
+
+        // The volume is read again under the lock, because a VM may have attached it meanwhile.
         let lock = node.volume_locks.try_lock_briefly(vec![uid]).await?;
-        let volume = find(context, uid)?;
+        let volume = find_volume(context, uid)?;
         check_settled(&volume)?;
         if volume.status.state != VolumeState::Ready || volume.status.attachment.is_some() {
             let reason = volume.status.reason.as_deref().unwrap_or("it is in use or not ready");
             let message = format!("volume \"{}\" cannot hold the memory: {reason}", volume.name());
             return Err(Error::conflict(message));
         }
+
         let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
         let source = pool.volumes().source(uid, volume.spec.format).await?;
         Ok(Self { source, capacity: volume.spec.size, _lock: lock })
     }
 }
 
-fn find(context: EffectContext<'_>, uid: Uuid) -> Result<Object<Volume>> {
+fn find_volume(context: EffectContext<'_>, uid: Uuid) -> Result<Object<Volume>> {
     let state = context.node.store.snapshot();
     let volumes = object::list::<Volume>(&state, Some(project_of(context.key)?));
     let found = volumes.into_iter().find(|volume| volume.meta.uid == uid);
@@ -75,14 +80,17 @@ pub(super) async fn take(
     let driver = driver(context)?;
     let volume = MemoryVolume::open(context, volume).await?;
     disks.delete(tag).await?;
+
     let was_running =
         context.node.driver(context.vm).observe(handle).await?.phase == Phase::Running;
+    tracing::info!("pausing the guest to save its memory");
     effect::control(context)?.pause(handle).await?;
     let saved = async {
         disks.take(tag).await?;
         driver.save(handle, &volume.source, volume.capacity, was_running).await
     };
     let saved = saved.await;
+
     if was_running && let Err(error) = effect::resume(context).await {
         // The actor tries again.
         tracing::warn!(vm = %context.key, %error, "cannot resume the guest after a snapshot");
@@ -117,26 +125,31 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Ha
     let Some(hardware) = &runtime.hardware else {
         return Err(Error::conflict(format!("snapshot \"{name}\" has no memory")));
     };
+
     // The node reserves, and the network connects, what the spec asks for.
     let spec = &vm.spec;
-    if (hardware.cpus, hardware.memory, &hardware.disks) != (spec.cpus, spec.memory, &spec.disks)
-        || hardware.nics != spec.hardware().nics
-    {
+    let matches_spec = hardware.cpus == spec.cpus
+        && hardware.memory == spec.memory
+        && hardware.disks == spec.disks
+        && hardware.nics == spec.hardware().nics;
+    if !matches_spec {
         return Err(Error::conflict("the VM has changed since the restore was requested"));
     }
     let driver = driver(context)?;
 
-    // Before anything changes, and before a hypervisor parses it.
+    // The memory is verified before any disk changes, and before a hypervisor parses it.
     let (volume, saved) = open_verified(context, &snapshot).await?;
     effect::restore(context, name).await?;
 
     let mut as_saved = vm.clone();
     as_saved.spec.cdroms.clone_from(&hardware.cdroms);
     as_saved.spec.revert_to(hardware);
+
     let load = async {
         let context = EffectContext { vm: &as_saved, ..context };
         let handle = effect::start(context, StartMode::Incoming).await?;
         if let Err(error) = driver.load(&handle, &volume.source, saved).await {
+            tracing::warn!(%error, "killing a guest whose memory could not be loaded");
             node.driver(vm).destroy(&handle).await?;
             return Err(error);
         }
