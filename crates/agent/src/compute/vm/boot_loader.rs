@@ -31,20 +31,28 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn find(node: &Node, machine: &Machine) -> Option<String> {
     let driver = &node.config.hypervisor;
     let boots_uefi = machine.firmware != Firmware::Bios && machine.boot == Boot::Firmware;
-    if !boots_uefi
-        || machine.incoming
-        || driver.firmware_state()?.read(machine.uid).await.ok()?.is_some()
-    {
+    if !boots_uefi || machine.incoming {
         return None;
     }
-    let search = tokio::time::timeout(TIMEOUT, search(node, machine)).await.ok()?;
-    search.inspect_err(|error| tracing::warn!(%error, "cannot look for a boot loader")).ok()?
+
+    let variables = driver.firmware_state()?.read(machine.uid).await.ok()?;
+    if variables.is_some() {
+        return None;
+    }
+
+    let Ok(found) = tokio::time::timeout(TIMEOUT, search(node, machine)).await else {
+        tracing::warn!("the search for a boot loader has timed out");
+        return None;
+    };
+    found.inspect_err(|error| tracing::warn!(%error, "cannot look for a boot loader")).ok()?
 }
 
+/// Searches the disks in boot order, and returns the first loader's path on its partition.
 async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
     let Some(disks) = node.config.hypervisor.offline_disks() else { return Ok(None) };
     let mut drives: Vec<_> = machine.drives.iter().collect();
     drives.sort_by_key(|drive| drive.boot_index);
+
     for drive in drives.into_iter().take(CANDIDATES_MAX) {
         let layers = DiskLayers {
             source: drive.source.clone(),
@@ -52,11 +60,13 @@ async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
             backing: drive.backing.clone(),
             key: drive.key.clone(),
         };
-        let disk = Arc::new(Disk(disks.open(machine.uid, &layers, false).await?));
+        let writable = false;
+        let disk = Arc::new(Disk(disks.open(machine.uid, &layers, writable).await?));
         let found = if disk.size() > 0 { disk.find_loader().await } else { None };
         if let Some(Disk(disk)) = Arc::into_inner(disk) {
             disk.close().await;
         }
+
         match found {
             Some(Loader::Fallback) => return Ok(None),
             Some(Loader::At(path)) => return Ok(Some(format!("\\{}", path[2..].join("\\")))),
@@ -75,26 +85,31 @@ enum Loader {
 struct Disk(Box<dyn OpenDisk>);
 
 impl Disk {
+    /// Searches the `EFI` directory of each FAT partition: for the fallback loader, then for a
+    /// vendor's, then for that of Windows.
     async fn find_loader(self: &Arc<Self>) -> Option<Loader> {
         let root = vec!["disk".to_owned()];
         let is_fat = |entry: &FileEntry| {
             entry.file_system.as_ref().is_some_and(|name| name.to_ascii_lowercase().contains("fat"))
         };
+
         for partition in self.list(&root).await.into_iter().filter(is_fat).take(CANDIDATES_MAX) {
             let partition = [root.clone(), vec![partition.name]].concat();
             let Some(efi) = self.resolve(&partition, &["efi"]).await else { continue };
             if self.resolve(&efi, &FALLBACK).await.is_some() {
                 return Some(Loader::Fallback);
             }
+
             let vendors =
                 self.list(&efi).await.into_iter().filter(|entry| entry.kind == FileKind::Directory);
             for vendor in vendors.take(CANDIDATES_MAX) {
                 let directory = [efi.clone(), vec![vendor.name]].concat();
                 let files = self.list(&directory).await;
-                if let Some(file) = LOADERS.iter().find_map(|loader| named(&files, loader)) {
+                if let Some(file) = LOADERS.iter().find_map(|loader| find_name(&files, loader)) {
                     return Some(Loader::At([directory, vec![file]].concat()));
                 }
             }
+
             if let Some(path) = self.resolve(&efi, &WINDOWS).await {
                 return Some(Loader::At(path));
             }
@@ -110,18 +125,19 @@ impl Disk {
     ) -> Option<Vec<String>> {
         let mut path = directory.to_vec();
         for name in names {
-            path.push(named(&self.list(&path).await, name)?);
+            path.push(find_name(&self.list(&path).await, name)?);
         }
         Some(path)
     }
 
     async fn list(self: &Arc<Self>, path: &[String]) -> Vec<FileEntry> {
-        let listing = async { Reader::spawn(self.clone(), path, false).await?.listing().await };
+        let download = false;
+        let listing = async { Reader::spawn(self.clone(), path, download).await?.listing().await };
         listing.await.map(|listing| listing.entries).unwrap_or_default()
     }
 }
 
-fn named(entries: &[FileEntry], name: &str) -> Option<String> {
+fn find_name(entries: &[FileEntry], name: &str) -> Option<String> {
     entries
         .iter()
         .find(|entry| entry.name.eq_ignore_ascii_case(name))

@@ -22,6 +22,7 @@ pub(super) async fn build(
         Some(name) => imported_image(node, state, key, name.as_str()).await?,
         None => registry_image(node, key, spec).await?,
     };
+
     let mounts = spec.mounts.iter().map(|mount| (mount.disk.to_string(), mount.path.clone()));
     Ok(Some(Container {
         image,
@@ -64,16 +65,17 @@ async fn registry_image(node: &Node, key: &Key, spec: &ContainerSpec) -> Result<
 fn addresses(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<BTreeMap<usize, NicAddress>> {
     let mut all = BTreeMap::new();
     for port in object::indexed::<Port>(state, PORT_VM_INDEX, &vm.meta.uid.to_string()) {
-        let (name, port) = (port.spec.network.clone(), port.spec);
+        let port = port.spec;
+        let name = &port.network;
         let network = object::expect::<Network>(state, Some(project_of(key)?), name.as_str())?;
-        if let (Some(ipv4), Some(subnet), Ok(nic)) =
-            (port.ipv4, network.spec.subnet, usize::try_from(port.nic))
-        {
-            let mtu = network.status.effective_mtu(&network.spec);
-            let search = network.spec.search_list(name.as_str());
-            let dns_servers = network.spec.dns_servers;
-            all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, dns_servers, search });
-        }
+        let Some(ipv4) = port.ipv4 else { continue };
+        let Some(subnet) = network.spec.subnet else { continue };
+        let Ok(nic) = usize::try_from(port.nic) else { continue };
+
+        let mtu = network.status.effective_mtu(&network.spec);
+        let search = network.spec.search_list(name.as_str());
+        let dns_servers = network.spec.dns_servers;
+        all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, dns_servers, search });
     }
     Ok(all)
 }

@@ -39,21 +39,24 @@ impl Firmware<'_> {
     /// Brings files and copy together, for a VM that is placed here. Without a guest this must
     /// succeed before the VM starts or is reported as stopped. With one, it happens once `due`.
     pub async fn sync(self, guest: Option<&Guest>, due: &mut Instant) -> Result<()> {
-        let (vm, status) = (self.vm, &self.vm.status);
+        let vm = self.vm;
         if !vm.spec.has_firmware_state() || vm.meta.deleting.is_some() {
             return Ok(());
         }
+
         let saved = self.saved(self.key.as_str())?;
-        let inherited = saved.as_ref().filter(|saved| !self.owns(saved.epoch));
+        let is_inherited = saved.as_ref().is_some_and(|saved| !self.owns_epoch(saved.epoch));
         let Some(guest) = guest else {
-            if inherited.is_some() || self.read_files().await?.is_none() {
+            if is_inherited || self.read_files().await?.is_none() {
                 self.install(saved.as_ref()).await?;
             }
             return self.save().await.map(drop);
         };
-        let leaves = status.migration.as_ref().is_some_and(|it| it.from == self.node.config.node);
-        let is_due = inherited.is_some() || Instant::now() >= *due;
-        if is_due && !leaves && self.owns(guest.handle.epoch) {
+
+        let migration = vm.status.migration.as_ref();
+        let is_leaving = migration.is_some_and(|migration| migration.from == self.node.config.node);
+        let is_due = is_inherited || Instant::now() >= *due;
+        if is_due && !is_leaving && self.owns_epoch(guest.handle.epoch) {
             let written = self.save().await.unwrap_or_else(|error| {
                 tracing::warn!(vm = %self.key, %error, "cannot save the firmware state");
                 0
@@ -73,8 +76,11 @@ impl Firmware<'_> {
     pub async fn seed_from_image(self) -> Result<()> {
         let Self { node, state, key, vm } = self;
         let Some(driver) = node.config.hypervisor.firmware_state() else { return Ok(()) };
-        let name = vm.spec.image.as_ref().filter(|_| vm.spec.has_firmware_state());
-        let Some(name) = name else { return Ok(()) };
+        let Some(name) = &vm.spec.image else { return Ok(()) };
+        if !vm.spec.has_firmware_state() {
+            return Ok(());
+        }
+
         let image = object::get::<Image>(state, Some(project_of(key)?), name.as_str())?;
         let is_whole_vm = |image: &Object<Image>| {
             image.status.content.as_ref().is_some_and(|content| content.machine.is_some())
@@ -83,6 +89,7 @@ impl Firmware<'_> {
         if self.read_files().await?.is_some() {
             return Ok(());
         }
+
         let pool = node.pool(state, image.spec.pool.as_str()).await?;
         let Some(file) = pool.require_images()?.image(image.meta.uid).await?.firmware else {
             return Ok(());
@@ -115,7 +122,7 @@ impl Firmware<'_> {
         self.state.read(&key::section(object_key, SECTION))
     }
 
-    fn owns(self, epoch: u64) -> bool {
+    fn owns_epoch(self, epoch: u64) -> bool {
         self.vm.status.placement.as_ref().is_some_and(|placement| placement.owns_epoch(epoch))
     }
 
@@ -127,9 +134,8 @@ impl Firmware<'_> {
     }
 
     async fn install(self, saved: Option<&SavedFirmware>) -> Result<()> {
-        let Some((driver, saved)) = self.node.config.hypervisor.firmware_state().zip(saved) else {
-            return Ok(());
-        };
+        let Some(driver) = self.node.config.hypervisor.firmware_state() else { return Ok(()) };
+        let Some(saved) = saved else { return Ok(()) };
         driver.write(self.vm.meta.uid, &self.open(saved).await?).await
     }
 
@@ -137,8 +143,10 @@ impl Firmware<'_> {
     async fn save(self) -> Result<u64> {
         let Some(archive) = self.read_files().await? else { return Ok(0) };
         let saved = self.saved(self.key.as_str())?;
-        let is_saved =
-            saved.is_some_and(|saved| self.owns(saved.epoch) && saved.digest == digest(&archive));
+        let is_saved = saved
+            .is_some_and(|saved| self.owns_epoch(saved.epoch) && saved.digest == digest(&archive));
+
+        // Unchanged files are saved again if the status lacks their Secure Boot certificates.
         let lists_certificates =
             self.vm.spec.firmware == UefiSecure && self.node.has_version(WINDOWS_GUESTS);
         let lacks_list = lists_certificates && self.vm.status.secure_boot_certificates.is_none();
@@ -187,10 +195,11 @@ pub(crate) async fn for_export(
     if !vm.spec.has_firmware_state() {
         return Ok(None);
     }
+
     let firmware = Firmware { node, state, key, vm };
     let saved = match snapshot {
         Some(snapshot) => firmware.of_snapshot(snapshot.name())?,
-        None => firmware.saved(key.as_str())?.filter(|saved| !firmware.owns(saved.epoch)),
+        None => firmware.saved(key.as_str())?.filter(|saved| !firmware.owns_epoch(saved.epoch)),
     };
     match saved {
         Some(saved) => firmware.open(&saved).await.map(Some),

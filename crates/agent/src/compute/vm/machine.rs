@@ -30,17 +30,22 @@ use crate::storage::{replica, volume_clone};
 /// Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do not
 /// use it, so a directly booted kernel is configured to reserve 4 MiB.
 const SMALL_BOUNCE_BUFFER: &str = "swiotlb=2048";
+/// The length of a virtio or ATA disk's serial number.
+const SERIAL_LENGTH_MAX: usize = 20;
 
 /// The disks of a VM that are not ready here, in their order.
 pub(crate) fn unready(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Vec<Unready> {
-    let unready = |disk: &Disk| {
+    let mut unready = Vec::new();
+    for disk in &vm.spec.disks {
         let disk_state = match volume_of(state, key, disk) {
             Err(error) => Disks::Failed(error.message),
             Ok(volume) => readiness(node, state, key, vm, &volume),
         };
-        (disk_state != Disks::Ready).then(|| Unready { disk: disk.name.clone(), state: disk_state })
-    };
-    vm.spec.disks.iter().filter_map(unready).collect()
+        if disk_state != Disks::Ready {
+            unready.push(Unready { disk: disk.name.clone(), state: disk_state });
+        }
+    }
+    unready
 }
 
 /// The replicated disks that the target of a migration does not have yet. For a running guest the
@@ -54,9 +59,13 @@ pub(crate) fn unready_copies(
     let is_live = vm.status.migration.as_ref().is_some_and(|migration| !migration.still);
     let unready = |disk: &Disk| {
         let volume = volume_of(state, key, disk).ok()?;
-        let is_current = volume.status.replication()?.1.contains(&node.config.node);
-        let reason =
-            replica::readiness::blocker(node, &volume).filter(|_| is_live || !is_current)?;
+        let (_, replica_set) = volume.status.replication()?;
+        let reason = replica::readiness::blocker(node, &volume)?;
+
+        // Without a guest, a current copy is enough.
+        if !is_live && replica_set.contains(&node.config.node) {
+            return None;
+        }
         Some(Unready { disk: disk.name.clone(), state: Disks::Waiting(reason) })
     };
     vm.spec.disks.iter().filter_map(unready).collect()
@@ -77,6 +86,7 @@ pub(crate) fn without_image(vm: &Object<Vm>, missing: replicate::Missing) -> Res
     Ok(Unready { disk, state: Disks::Waiting(missing.reason) })
 }
 
+/// Whether the VM's guest can open a volume on this node, or else the first reason against it.
 fn readiness(
     node: &Node,
     state: &Snapshot,
@@ -86,24 +96,28 @@ fn readiness(
 ) -> Disks {
     let name = volume.name();
     let status = &volume.status;
+
     if status.attachment.as_ref().is_none_or(|attachment| attachment.vm_uid != vm.meta.uid) {
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
     }
     if let Some(reason) = replica::readiness::blocker(node, volume) {
         return Disks::Waiting(reason);
     }
+
     if let Some(error) = status.search_error() {
         return Disks::Failed(format!("volume \"{name}\": {error}"));
     }
     if status.is_being_searched() {
         return Disks::Waiting(format!("looking for volume \"{name}\" after a state restore"));
     }
+
     if let Some(archive) = status.blocking_archive() {
         let reason = format!("volume \"{name}\" must be recalled from the archive");
         // If it was archived from another VM, attaching it to this one has started the recall.
         let is_own = archive.vm_uid == Some(vm.meta.uid);
         return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }
+
     let Some(data) = &status.data else {
         let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();
         let waiting = || format!("waiting for volume \"{name}\"");
@@ -115,6 +129,8 @@ fn readiness(
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
+
+    // A guest must not write while a restore, a move or a clone depends on the volume's content.
     if status.unfinished_restore().is_some() && status.served_restore().is_none() {
         return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
     }
@@ -215,21 +231,29 @@ pub(super) fn for_import(
     vm: &Object<Vm>,
 ) -> Result<Machine> {
     let Some(lock) = &vm.status.import else { return Ok(machine) };
+
     match lock.boot {
         ImportBoot::Normal => return Ok(machine),
         ImportBoot::Never => {
-            let (name, plan) = (vm.name(), &lock.plan);
+            let name = vm.name();
+            let plan = &lock.plan;
             return Err(Error::conflict(format!("VM \"{name}\" is being imported by \"{plan}\"")));
         }
         ImportBoot::Test => {}
+        // Before its conversion, the guest may lack virtio drivers.
         ImportBoot::TestUnconverted => {
             machine.drives.iter_mut().for_each(|drive| drive.bus = DiskBus::Sata);
             machine.nics.iter_mut().for_each(|nic| nic.model = NicModel::E1000e);
         }
     }
+
+    // The source may still run with the same addresses, so a test is on no network.
     for nic in &mut machine.nics {
-        (nic.bridge, nic.namespace, nic.forwards) = (None, None, Vec::new());
+        nic.bridge = None;
+        nic.namespace = None;
+        nic.forwards = Vec::new();
     }
+
     let disk_sizes =
         volumes(state, key, &vm.spec.disks)?.iter().map(|volume| volume.spec.size).collect();
     Ok(Machine { test_boot: Some(TestBoot { disk_sizes }), devices: Vec::new(), ..machine })
@@ -239,22 +263,32 @@ pub(super) fn for_import(
 pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> Machine {
     let Some(hardware) = hardware else { return machine };
     let Some(layout) = hardware.layout.clone() else { return machine };
-    (machine.cpus, machine.memory) = (layout.boot_cpus, layout.boot_memory);
+
+    machine.cpus = layout.boot_cpus;
+    machine.memory = layout.boot_memory;
     if let [only] = &mut machine.cells[..] {
-        (only.cpus, only.memory) = (layout.boot_cpus, layout.boot_memory);
+        only.cpus = layout.boot_cpus;
+        only.memory = layout.boot_memory;
     }
-    if let Some(count) = layout.numa_nodes.filter(|_| machine.cells.len() < 2) {
+    if let Some(count) = layout.numa_nodes
+        && machine.cells.len() < 2
+    {
         machine.cells = affinity::unbound_cells(count, layout.boot_cpus, layout.boot_memory);
     }
 
-    let max_cpus = hardware.max_cpus.filter(|_| !layout.fixed_size).unwrap_or(machine.cpus);
-    let max_memory = hardware.max_memory.filter(|_| !layout.fixed_size).unwrap_or(machine.memory);
+    let mut max_cpus = machine.cpus;
+    let mut max_memory = machine.memory;
+    if !layout.fixed_size {
+        max_cpus = hardware.max_cpus.unwrap_or(max_cpus);
+        max_memory = hardware.max_memory.unwrap_or(max_memory);
+    }
     if let Boot::Kernel { cmdline, .. } = &mut machine.boot
         && max_memory > machine.memory
     {
         // First, so that the image's own setting overrides it.
         *cmdline = format!("{SMALL_BOUNCE_BUFFER} {cmdline}");
     }
+
     machine.slots = Some(HotplugSlots { cpus: hardware.cpus, max_cpus, max_memory, layout });
     machine
 }
@@ -319,6 +353,7 @@ pub(crate) async fn drives(
     Ok(drives)
 }
 
+/// Resolves a disk to its file or device on this node, with its backing image and its key.
 pub(super) async fn drive(
     node: &Node,
     state: &Snapshot,
@@ -328,8 +363,11 @@ pub(super) async fn drive(
 ) -> Result<Drive> {
     let mut volume = volume_of(state, key, disk)?;
     check_settled(&volume)?;
+
+    // The target of a migration may keep the volume in another pool than the spec names.
     volume.spec.pool = storage_migration::pool_here(node, vm, &volume);
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
+
     let format = volume.spec.format;
     let backing = match backing(node, state, key, &volume.spec).await? {
         Some(image) => Some((DiskSource::File(image.path), image.format)),
@@ -337,8 +375,9 @@ pub(super) async fn drive(
     };
     let stored_pool = object::get::<novacron_model::Pool>(state, None, volume.spec.pool.as_str())?;
     let shared = stored_pool.is_some_and(|pool| pool.spec.shared);
+
     Ok(Drive {
-        serial: disk.name.as_str().chars().take(20).collect(),
+        serial: disk.name.as_str().chars().take(SERIAL_LENGTH_MAX).collect(),
         bus: disk.bus.unwrap_or_else(|| vm.spec.preset.disk_bus()),
         boot_index: boot_index(&vm.spec, disk.name.as_str()),
         source: pool.volumes().source(volume.meta.uid, format).await?,
@@ -377,10 +416,12 @@ pub(crate) async fn boot(
     if image.status.content.as_ref().is_none_or(|content| content.kind != ImageKind::Bundle) {
         return Ok(Boot::Firmware);
     }
+
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
     Ok(pool.require_images()?.image(image.meta.uid).await?.boot)
 }
 
+/// Writes the VM's cloud-init disk and returns its path; `None` if the VM does not use cloud-init.
 async fn cidata(
     node: &Node,
     state: &Snapshot,
@@ -388,6 +429,7 @@ async fn cidata(
     vm: &Object<Vm>,
 ) -> Result<Option<PathBuf>> {
     let Some(mut cloud_init) = vm.spec.cloud_init.clone() else { return Ok(None) };
+
     if cloud_init.network_config.is_none() {
         let specs = vm.spec.nics.as_deref().unwrap_or_default();
         let project = Some(project_of(key)?);
@@ -399,11 +441,14 @@ async fn cidata(
         cloud_init.network_config =
             guest_network::config(&nics(state, key, vm, specs)?, is_managed);
     }
+
     let password = match &cloud_init.password {
         Some(secret) => Some(node.config.secrets.open(key, secret).await?),
         None => None,
     };
-    let (uid, name) = (vm.meta.uid, vm.meta.name.clone());
+
+    let uid = vm.meta.uid;
+    let name = vm.meta.name.clone();
     let instance_id = vm.spec.smbios_uuid.unwrap_or(uid);
     let request = CidataRequest { uid, instance_id, name, cloud_init, password };
     node.config.cidata.build(&request).await.map(Some)

@@ -28,6 +28,7 @@ pub(super) fn for_incoming(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Op
     let from = &vm.status.migration.as_ref()?.from;
     let source = object::get::<NodeKind>(state, None, from.as_str()).ok().flatten();
     let drivers = source.and_then(|source| source.status.report).map(|report| report.hypervisors);
+
     let local = node.config.hypervisor.capabilities().driver;
     let recorded = vm.status.runtime.as_ref().and_then(recorded);
     match drivers.iter().flatten().find(|driver| driver.driver == local) {
@@ -39,15 +40,21 @@ pub(super) fn for_incoming(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Op
 /// Records the platform that the process reports, because the version that started the guest may
 /// not have recorded one. Returns `false` if it must be asked again later.
 pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) -> bool {
-    let responds = matches!(guest.observed.phase, Phase::Running | Phase::Paused);
-    let Some(hardware) = runtime.hardware.as_mut().filter(|_| responds) else { return false };
+    if !matches!(guest.observed.phase, Phase::Running | Phase::Paused) {
+        return false;
+    }
+    let Some(hardware) = &mut runtime.hardware else { return false };
     let Ok(platform) = node.drivers.of_handle(&guest.handle).platform(&guest.handle).await else {
         return false;
     };
+
+    // Fields that the cluster's version lacks are left out.
     if let Some(mut platform) = platform {
         let count = if node.has_version(NETWORK_SETTINGS) { hardware.nics.len() } else { 0 };
         platform.nic_mtus.resize(count, ETHERNET_MTU);
-        platform.address_bits = platform.address_bits.filter(|_| node.has_version(LARGE_GUESTS));
+        if !node.has_version(LARGE_GUESTS) {
+            platform.address_bits = None;
+        }
         hardware.platform = Some(platform);
     }
     true
@@ -56,9 +63,6 @@ pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) ->
 /// Whether the record of the NICs' MTUs is missing, as it is after a change of the NICs.
 pub(super) fn lacks_mtus(node: &Node, runtime: &Runtime) -> bool {
     let Some(hardware) = &runtime.hardware else { return false };
-    hardware
-        .platform
-        .as_ref()
-        .is_some_and(|platform| platform.nic_mtus.len() != hardware.nics.len())
-        && node.has_version(NETWORK_SETTINGS)
+    let Some(platform) = &hardware.platform else { return false };
+    platform.nic_mtus.len() != hardware.nics.len() && node.has_version(NETWORK_SETTINGS)
 }

@@ -17,23 +17,33 @@ pub(super) async fn record(
     guest: &Guest,
     runtime: &mut Runtime,
 ) -> bool {
-    let Some(tuning) = runtime.hardware.as_ref().and_then(|it| it.tuning) else { return true };
+    let Some(tuning) = runtime.hardware.as_ref().and_then(|hardware| hardware.tuning) else {
+        return true;
+    };
     let Ok(mut states) = node.driver(vm).tuning(&guest.handle).await else { return false };
+
+    // An option has a reason only if it is not in effect.
     if tuning.pinned || vm.spec.pinned {
-        let reason = (!vm.spec.pinned).then_some(OVERRIDDEN);
+        let reason = if vm.spec.pinned { None } else { Some(OVERRIDDEN) };
         states.push(TuningState::new("pinned", "pinned CPUs", reason));
     }
+
     let policy = match tuning.numa {
         NumaPolicy::Preferred => None,
         NumaPolicy::Strict => Some("strict NUMA placement"),
         NumaPolicy::Interleave => Some("interleaved NUMA placement"),
     };
-    let reason = if vm.spec.numa == tuning.numa {
-        (node.config.host.cells.len() < 2).then_some("the node has one NUMA cell")
-    } else {
-        Some(OVERRIDDEN)
-    };
-    states.extend(policy.map(|text| TuningState::new("numa", text, reason)));
+    if let Some(text) = policy {
+        let reason = if vm.spec.numa != tuning.numa {
+            Some(OVERRIDDEN)
+        } else if node.config.host.cells.len() < 2 {
+            Some("the node has one NUMA cell")
+        } else {
+            None
+        };
+        states.push(TuningState::new("numa", text, reason));
+    }
+
     runtime.tuning = states;
     true
 }

@@ -18,9 +18,9 @@ pub(super) async fn drive(
 ) -> Result<Option<CdromDrive>> {
     let EffectContext { node, key, vm, .. } = context;
     let has_drive = hardware.is_some_and(|hardware| hardware.has_unattend);
-    let file = match vm.spec.unattend.as_ref().filter(|_| has_drive) {
-        Some(secret) => Some(node.config.secrets.open(key, secret).await?),
-        None => None,
+    let file = match &vm.spec.unattend {
+        Some(secret) if has_drive => Some(node.config.secrets.open(key, secret).await?),
+        _ => None,
     };
 
     let medium = node.config.cidata.build_unattend(vm.meta.uid, file.as_deref()).await?;
