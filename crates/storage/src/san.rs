@@ -168,11 +168,14 @@ impl SanPool {
         let SanConfig { uid, state_dir, qemu_img, coordinator, .. } = config;
         let holder = coordinator.holder();
         let staging = Staging::clear(&state_dir).await?;
+
         // The other nodes must not wait for a login that fails here.
         group::release_stale_lock(&state_dir, &*coordinator).await?;
         let lun = Lun::connect(config.connection).await?;
+
         let prefix = format!("{}_{}", volume_prefix(uid), holder.node);
         mapping::hide_from_udev().await?;
+
         let group = VolumeGroup::new(uid, lun.device(), &state_dir, coordinator.clone());
         group.ensure(lun.size()?, config.initialization).await?;
 
@@ -181,6 +184,7 @@ impl SanPool {
             tracing::warn!(%error, "cannot remove a former partition of a SAN pool's LUN");
         }
 
+        tracing::debug!(pool = %uid, lun = lun.display_name(), "opened a SAN pool");
         let volumes = Mutex::default();
         Ok(Self { lun, group, holder, coordinator, prefix, state_dir, staging, qemu_img, volumes })
     }
@@ -196,8 +200,9 @@ impl SanPool {
     /// Removes what this node has of a deleted pool. The sessions stay, since others may use them.
     pub async fn close(&self) -> Result<()> {
         for mapping in Mapping::list(&self.prefix)? {
-            mapping.remove().await?;
+            mapping.remove("the pool was deleted").await?;
         }
+
         let removed = tokio::fs::remove_dir_all(&self.state_dir).await;
         removed.map_err(io_error::at(&self.state_dir, "remove"))
     }
@@ -220,14 +225,23 @@ impl SanPool {
     /// Without a path, a command would wait for the LUN and could not be killed.
     async fn require_path(&self) -> Result<()> {
         let has_path = self.paths().await.iter().any(|path| path.error.is_none());
-        has_path.then_some(()).ok_or_else(|| Error::unavailable("all paths to the LUN are down"))
+        if !has_path {
+            return Err(Error::unavailable("all paths to the LUN are down"));
+        }
+        Ok(())
     }
 
     /// Applies changed portals or credentials from the next [`Self::reconnect`] on. Returns `false`
     /// if nothing is mapped and only opening the pool again would make it use other portals.
     pub fn set_connection(&self, connection: Connection) -> bool {
         self.lun.set_connection(connection);
-        self.lun.takes_new_paths() || !Mapping::list(&self.prefix).is_ok_and(|all| all.is_empty())
+        if self.lun.takes_new_paths() {
+            return true;
+        }
+
+        // Mappings refer to the current device, so the pool stays open while it may have any.
+        let is_unused = Mapping::list(&self.prefix).is_ok_and(|mappings| mappings.is_empty());
+        !is_unused
     }
 
     /// Logs in through the portals that have no session.
@@ -238,17 +252,26 @@ impl SanPool {
     /// Takes the space of an enlarged LUN, and finishes what crashes and absent nodes have left.
     pub async fn maintain(&self) -> Result<()> {
         self.require_path().await?;
-        let enlarged = async {
-            self.lun.rescan().await?;
-            self.group.enlarge(self.lun.size()?).await
-        };
-        let enlarged = enlarged.await;
-        let reclaimed = self.reclaim().await;
-        enlarged.and(reclaimed).and(self.forget_unmapped_volumes())
+
+        // The steps are independent, so each runs even if an earlier one has failed.
+        let enlarge_result = self.enlarge_group().await;
+        let reclaim_result = self.reclaim().await;
+        let forget_result = self.forget_unmapped_volumes();
+        enlarge_result.and(reclaim_result).and(forget_result)
+    }
+
+    async fn enlarge_group(&self) -> Result<()> {
+        self.lun.rescan().await?;
+        self.group.enlarge(self.lun.size()?).await
     }
 
     async fn lock_volume(&self, uid: Uuid) -> OwnedMutexGuard<LocalVolume> {
         self.volume_state(uid).lock_owned().await
+    }
+
+    /// Locks the volume, unless another operation has locked it.
+    fn try_lock_volume(&self, uid: Uuid) -> Option<OwnedMutexGuard<LocalVolume>> {
+        self.volume_state(uid).try_lock_owned().ok()
     }
 
     fn volume_state(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<LocalVolume>> {
@@ -259,13 +282,16 @@ impl SanPool {
             checked_at_sectors: None,
             grow_at: now,
         };
+
         let mut volumes = self.volumes.lock();
         volumes.entry(uid).or_insert_with(|| Arc::new(new().into())).clone()
     }
 
     fn forget_unmapped_volumes(&self) -> Result<()> {
         let mapped: Vec<Uuid> =
-            Mapping::list(&self.prefix)?.iter().map(|found| found.volume).collect();
+            Mapping::list(&self.prefix)?.iter().map(|mapping| mapping.volume).collect();
+
+        // An entry that a task refers to must stay, or the volume could get a second lock.
         let mut volumes = self.volumes.lock();
         volumes.retain(|uid, state| Arc::strong_count(state) > 1 || mapped.contains(uid));
         Ok(())

@@ -29,7 +29,7 @@ pub(super) fn missing(volume: Uuid) -> Error {
         .hint("check that it was not removed or renamed")
 }
 
-/// Whether that holder's boot has ended.
+/// Whether the boot of `other` has ended. This node knows that of its own earlier boots.
 pub(super) fn is_gone(coordinator: &dyn Coordinator, own: &Holder, other: &Holder) -> bool {
     if other.node == own.node { other != own } else { coordinator.is_gone(other) }
 }
@@ -44,22 +44,29 @@ fn plan_hold(
 ) -> Result<Option<Change>> {
     let unassigned = || Error::unavailable("the volume is not assigned to this node");
     let assignment = coordinator.assignment(volume.volume).ok_or_else(unassigned)?;
+
     let holders = volume.nodes(HOLDER);
     let mut remove = vec![format!("{EVICTED}{own}")];
     let mut add = vec![format!("{HOLDER}{own}")];
     for other in holders.iter().filter(|other| *other != own) {
-        if !is_gone(coordinator, own, other) {
-            match &assignment {
-                Assignment::Migrating { peer } if *peer == other.node => continue,
-                // Two holders remain from a migration, and the guest has ended up on this node.
-                Assignment::Owner if is_open && holders.contains(own) => {
-                    add.push(format!("{EVICTED}{other}"));
-                }
-                _ => return Err(held_by(other)),
-            }
+        if is_gone(coordinator, own, other) {
+            remove.push(format!("{HOLDER}{other}"));
+            continue;
         }
-        remove.push(format!("{HOLDER}{other}"));
+
+        match &assignment {
+            // Both nodes of a live migration map the volume.
+            Assignment::Migrating { peer } if *peer == other.node => {}
+            // Two holders remain from a migration, and the guest has ended up on this node. The
+            // other node may still map the extents, so it keeps a tag that protects them.
+            Assignment::Owner if is_open && holders.contains(own) => {
+                remove.push(format!("{HOLDER}{other}"));
+                add.push(format!("{EVICTED}{other}"));
+            }
+            _ => return Err(held_by(other)),
+        }
     }
+
     Ok(Change::retag(volume, remove, add))
 }
 
@@ -77,19 +84,22 @@ impl SanPool {
     pub async fn refresh(&self, uid: Uuid) -> Result<()> {
         let _local = self.lock_volume(uid).await;
         let layout = self.group.read_pinned().await?;
-        self.map(layout.ready(uid).ok_or_else(|| missing(uid))?).await.map(drop)
+        let volume = layout.ready(uid).ok_or_else(|| missing(uid))?;
+        self.map(volume).await.map(drop)
     }
 
     pub(super) fn mapping(&self, uid: Uuid) -> Result<Option<Mapping>> {
-        Mapping::find(&self.prefix, &mapping::name(&self.prefix, uid, true))
+        Mapping::find(&self.prefix, &mapping::ready_name(&self.prefix, uid))
     }
 
-    /// The caller has locked the volume.
+    /// Makes this node a holder of the volume and maps it, waiting up to [`RELEASE_TIMEOUT`] for
+    /// its previous node to release it. The caller has locked the volume.
     pub(super) async fn hold(&self, uid: Uuid) -> Result<Mapping> {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         loop {
             match self.try_hold(uid).await {
                 Err(error) if error.code == Code::Conflict && Instant::now() < deadline => {
+                    tracing::debug!(volume = %uid, %error, "waiting for the volume's release");
                     sleep(RELEASE_POLL_INTERVAL).await;
                 }
                 // Callers do not retry a conflict, but this one is temporary.
@@ -103,7 +113,9 @@ impl SanPool {
 
     /// Like [`Self::hold`], without waiting for another holder.
     pub(super) async fn try_hold(&self, uid: Uuid) -> Result<Mapping> {
+        // With an outdated assignment, this node could take a volume that has moved away.
         self.coordinator.catch_up().await?;
+
         let is_open = match self.mapping(uid)? {
             Some(mapping) => mapping.is_open().await?,
             None => false,
@@ -111,43 +123,63 @@ impl SanPool {
         let coordinator = self.coordinator.clone();
         let own = self.holder.clone();
         let plan = move |layout: &Layout| {
-            plan_hold(&*coordinator, &own, layout.ready(uid).ok_or_else(|| missing(uid))?, is_open)
+            let volume = layout.ready(uid).ok_or_else(|| missing(uid))?;
+            plan_hold(&*coordinator, &own, volume, is_open)
         };
+
         let mut layout = self.group.read_pinned().await?;
         if plan(&layout)?.is_some() {
+            // A change waits for every pinned layout, including this one.
             drop(layout);
             self.group.change(plan).await?;
             layout = self.group.read_pinned().await?;
         }
-        self.map(layout.ready(uid).ok_or_else(|| missing(uid))?).await
+
+        let volume = layout.ready(uid).ok_or_else(|| missing(uid))?;
+        self.map(volume).await
     }
 
     /// Maps all of a logical volume that this node holds.
     pub(super) async fn map(&self, volume: &LogicalVolume) -> Result<Mapping> {
+        // Only the tag keeps other nodes from writing to the extents, or from freeing them.
         if !volume.nodes(HOLDER).contains(&self.holder) {
             return Err(Error::unavailable("another node has taken the volume over"));
         }
-        let name = mapping::name(&self.prefix, volume.volume, volume.is_ready());
-        // Removes an older logical volume's device with this name, and this one's `_new` device.
-        for other in Mapping::list(&self.prefix)? {
-            if (other.name == name) != (other.id == volume.id) {
-                other.remove().await?;
-            }
-        }
+
+        let name = mapping::device_name(&self.prefix, volume);
+        self.remove_conflicting_mappings(&name, &volume.id).await?;
+
         let is_new = Mapping::find(&self.prefix, &name)?.is_none();
         if is_new {
             let table = self.table(volume, volume.size()).await?;
             Mapping::create(&name, &volume.id, &self.holder.node, &table).await?;
+            tracing::info!(volume = %volume.volume, device = name, "mapped a SAN volume");
         }
         let vanished = || Error::unavailable(format!("the device {name} has disappeared"));
         let mapping = Mapping::find(&self.prefix, &name)?.ok_or_else(vanished)?;
-        // A partial volume may have no image yet, but the header of a deleted one.
+
+        // The threshold is derived from the image. A partial volume may have none yet, and still
+        // show the header of a deleted one.
         if is_new && volume.is_ready() {
             self.set_threshold(&mapping).await?;
         } else if mapping.size() != volume.size() {
             self.load(&mapping, volume, volume.size()).await?;
         }
+
         Ok(mapping)
+    }
+
+    /// Removes the devices that keep the logical volume `id` from being mapped as `name`: an older
+    /// logical volume's with that name, and its own under the name that it had while being filled.
+    async fn remove_conflicting_mappings(&self, name: &str, id: &str) -> Result<()> {
+        for mapping in Mapping::list(&self.prefix)? {
+            let has_name = mapping.name == name;
+            let has_id = mapping.id == id;
+            if has_name != has_id {
+                mapping.remove("replaced by a new device").await?;
+            }
+        }
+        Ok(())
     }
 
     /// Gives the device this size, and a new threshold.
@@ -167,6 +199,7 @@ impl SanPool {
             // Another node has noticed first that the LUN was enlarged.
             self.lun.rescan().await?;
         }
+
         Table::write(volume, size, self.lun.device(), self.staging.work_dir()?)
     }
 }

@@ -72,6 +72,11 @@ impl LogicalVolume {
         self.has(READY) && !self.has(DELETED)
     }
 
+    /// Whether the logical volume is ready, and that node is one of its holders.
+    pub fn is_usable_by(&self, node: &Holder) -> bool {
+        self.is_ready() && self.nodes(HOLDER).contains(node)
+    }
+
     /// The whole tags that start with `prefix`.
     pub fn tags_with(&self, prefix: &str) -> Vec<String> {
         self.tags.iter().filter(|tag| tag.starts_with(prefix)).cloned().collect()
@@ -91,10 +96,14 @@ impl LogicalVolume {
         self.tags.iter().filter_map(parse).collect()
     }
 
+    /// Joins the parts of the volume's record, up to the first that is missing or unreadable.
     pub fn record(&self) -> Option<String> {
-        let part =
-            |index: usize| URL_SAFE_NO_PAD.decode(self.value(&format!("{RECORD}{index}="))?).ok();
-        let bytes: Vec<u8> = (0..).map_while(part).flatten().collect();
+        let decode_part = |index: usize| {
+            let encoded = self.value(&format!("{RECORD}{index}="))?;
+            URL_SAFE_NO_PAD.decode(encoded).ok()
+        };
+
+        let bytes: Vec<u8> = (0..).map_while(decode_part).flatten().collect();
         String::from_utf8(bytes).ok().filter(|text| !text.is_empty())
     }
 }
@@ -109,8 +118,10 @@ pub(super) fn new_name(volume: Uuid) -> String {
     format!("v_{}_{:08x}", volume.simple(), Uuid::now_v7().as_u128() & 0xffff_ffff)
 }
 
-fn volume_of(name: &str) -> Option<Uuid> {
-    name.strip_prefix("v_")?.split_once('_')?.0.parse().ok()
+/// The volume's UID in the name of a logical volume; `None` if NovaCron did not create it.
+pub(super) fn volume_of(name: &str) -> Option<Uuid> {
+    let (volume, _random) = name.strip_prefix("v_")?.split_once('_')?;
+    volume.parse().ok()
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,9 +135,12 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Fails unless the report is that of a volume group named `group` on exactly one device.
+    /// Parses a report with one row for each segment of the LUN. Fails unless it is that of a
+    /// volume group named `group` on exactly one device.
     pub fn parse(report: &str, group: &str) -> Result<Self> {
         let mut layout = Self::default();
+
+        // The rows need not be in a volume's order, so its segments are keyed by their start in it.
         let mut volumes: BTreeMap<&str, (LogicalVolume, BTreeMap<u64, Range<u64>>)> =
             BTreeMap::new();
         for line in report.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -136,28 +150,35 @@ impl Layout {
             if row.kind == "free" {
                 layout.free.0 += row.range.end - row.range.start;
             }
+
             let Some(volume) = volume_of(row.name) else { continue };
+
+            // Nodes build their own device-mapper tables, and only linear ones.
             if row.kind != "linear" {
                 let message = format!("{group}/{} is not a linear volume", row.name);
                 return Err(Error::unavailable(message));
             }
-            let new = || LogicalVolume {
+
+            let new_volume = || LogicalVolume {
                 name: row.name.to_owned(),
                 id: row.id.replace('-', ""),
                 volume,
                 tags: row.tags.split_terminator(',').map(str::to_owned).collect(),
                 segments: Vec::new(),
             };
-            let (_, segments) = volumes.entry(row.name).or_insert_with(|| (new(), BTreeMap::new()));
+            let (_, segments) =
+                volumes.entry(row.name).or_insert_with(|| (new_volume(), BTreeMap::new()));
             segments.insert(row.logical_start, row.range);
         }
+
+        // An empty report must not pass for a pool without volumes.
         if layout.data.is_empty() {
             return Err(not_ours(group));
         }
-        for (volume, segments) in volumes.into_values() {
-            layout
-                .volumes
-                .push(LogicalVolume { segments: segments.into_values().collect(), ..volume });
+
+        for (mut volume, segments) in volumes.into_values() {
+            volume.segments = segments.into_values().collect();
+            layout.volumes.push(volume);
         }
         Ok(layout)
     }
@@ -181,39 +202,49 @@ fn not_ours(group: &str) -> Error {
 
 /// One segment of the LUN.
 struct Row<'a> {
+    /// The offset of the LUN's first extent, in bytes.
     data_start: u64,
     extent: u64,
+    /// The segment's bytes on the LUN.
     range: Range<u64>,
     kind: &'a str,
     name: &'a str,
     id: &'a str,
+    /// The segment's start in its logical volume, in extents.
     logical_start: u64,
     tags: &'a str,
 }
 
 impl<'a> Row<'a> {
+    /// Parses one line with the [`COLUMNS`], which must belong to the volume group `group`.
     fn parse(line: &'a str, group: &str) -> Result<Self> {
         let unreadable =
             || Error::internal(format!("the output of `pvs` is not understood: {line}"));
         let number = |text: &str| text.parse::<u64>().map_err(|_| unreadable());
+
         let fields: Vec<&str> = line.split('|').collect();
         let [owner, devices, start, extent, first, count, kind, name, id, logical, tags] =
             fields[..]
         else {
             return Err(unreadable());
         };
+
         if owner != group {
             return Err(not_ours(group));
         }
+        // Mappings can refer only to the pool's one LUN.
         if devices != "1" {
             return Err(Error::unavailable(format!(
                 "the volume group {group} has several devices"
             )));
         }
+
         let data_start = number(start)?;
         let extent = number(extent)?;
         let offset = data_start + number(first)? * extent;
         let range = offset..offset + number(count)? * extent;
+
+        // A free segment belongs to no logical volume.
         let logical_start = if name.is_empty() { 0 } else { number(logical)? };
         Ok(Self { data_start, extent, range, kind, name, id, logical_start, tags })
     }

@@ -36,15 +36,20 @@ const UDEV_RULE: &str = "SUBSYSTEM==\"block\", ATTR{dm/uuid}==\"NOVACRON-*\", \
     ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}=\"1\", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}=\"1\", \
     ENV{SYSTEMD_READY}=\"0\", OPTIONS:=\"nowatch\"\n";
 
+/// Installs the rule that keeps udev from probing the pools' devices, if udev runs.
 pub(super) async fn hide_from_udev() -> Result<()> {
     let path = Path::new(UDEV_RULES);
     let is_running = Path::new("/run/udev/control").exists();
     if !is_running || fs::read_to_string(path).is_ok_and(|text| text == UDEV_RULE) {
         return Ok(());
     }
-    let written = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let written = written.and_then(|()| AtomicFile::new(path).write(UDEV_RULE));
-    written.map_err(io_error::at(path, "write"))?;
+
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory).map_err(io_error::at(path, "write"))?;
+    }
+    AtomicFile::new(path).write(UDEV_RULE).map_err(io_error::at(path, "write"))?;
+    tracing::info!(path = UDEV_RULES, "installed the udev rule for SAN volumes");
+
     let mut reload = Command::new("udevadm");
     reload.args(["control", "--reload"]);
     tool::run(reload, "udevadm control", "udev", TIMEOUT).await?.text().map(drop)
@@ -58,9 +63,16 @@ pub(super) async fn dmsetup(args: &[&str]) -> Result<String> {
     tool::run_to_completion(command, &operation, "dmsetup", TIMEOUT).await?.text()
 }
 
-/// The device's name. That of a volume which is being filled differs, so that nothing else opens it.
-pub(super) fn name(prefix: &str, volume: Uuid, is_ready: bool) -> String {
-    format!("{prefix}_{}{}", volume.simple(), if is_ready { "" } else { PARTIAL_SUFFIX })
+/// The name of a complete volume's device.
+pub(super) fn ready_name(prefix: &str, volume: Uuid) -> String {
+    format!("{prefix}_{}", volume.simple())
+}
+
+/// The name of a logical volume's device. It differs while the volume is being filled, so that
+/// nothing else opens it.
+pub(super) fn device_name(prefix: &str, volume: &LogicalVolume) -> String {
+    let suffix = if volume.is_ready() { "" } else { PARTIAL_SUFFIX };
+    format!("{}{suffix}", ready_name(prefix, volume.volume))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,6 +118,11 @@ impl Mapping {
         Ok(Self::list(prefix)?.into_iter().find(|mapping| mapping.name == name))
     }
 
+    /// The device of the logical volume with this identifier.
+    pub fn find_by_id(prefix: &str, id: &str) -> Result<Option<Self>> {
+        Ok(Self::list(prefix)?.into_iter().find(|mapping| mapping.id == id))
+    }
+
     pub async fn create(name: &str, id: &str, node: &str, table: &Table) -> Result<()> {
         let uuid = format!("{UUID_PREFIX}{id}-{node}");
         dmsetup(&["create", name, "--uuid", &uuid, &table.path()]).await.map(drop)
@@ -119,17 +136,18 @@ impl Mapping {
         Path::new("/dev/mapper").join(&self.name)
     }
 
-    fn number(&self, attribute: &str, field: usize) -> u64 {
+    /// One field of a sysfs attribute; zero if it cannot be read.
+    fn read_number(&self, attribute: &str, field: usize) -> u64 {
         let text = fs::read_to_string(self.sysfs.join(attribute)).unwrap_or_default();
         text.split_whitespace().nth(field).and_then(|word| word.parse().ok()).unwrap_or(0)
     }
 
     pub fn size(&self) -> Bytes {
-        Bytes(self.number("size", 0) * SECTOR)
+        Bytes(self.read_number("size", 0) * SECTOR)
     }
 
     pub fn sectors_written(&self) -> u64 {
-        self.number("stat", SECTORS_WRITTEN_FIELD)
+        self.read_number("stat", SECTORS_WRITTEN_FIELD)
     }
 
     pub async fn is_open(&self) -> Result<bool> {
@@ -144,9 +162,11 @@ impl Mapping {
         dmsetup(&["resume", "--nolockfs", &self.name]).await.map(drop)
     }
 
-    /// Fails while the device is open.
-    pub async fn remove(&self) -> Result<()> {
-        dmsetup(&["remove", &self.name]).await.map(drop)
+    /// Removes the device, and logs the reason. Fails while the device is open.
+    pub async fn remove(&self, reason: &str) -> Result<()> {
+        dmsetup(&["remove", &self.name]).await?;
+        tracing::info!(volume = %self.volume, reason, "unmapped a SAN volume");
+        Ok(())
     }
 
     pub async fn clear_threshold(&self) -> Result<()> {
@@ -196,6 +216,7 @@ pub(super) struct Threshold {
 }
 
 impl Threshold {
+    /// Reads `START+LENGTH COUNTER...`, where the range is in sectors.
     fn parse(text: &str) -> Option<Self> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let (start, length) = fields.first()?.split_once('+')?;
@@ -221,15 +242,17 @@ impl Table {
     }
 }
 
+/// Formats one line for each segment within the first `size` bytes of the logical volume.
 fn table(volume: &LogicalVolume, size: Bytes, lun: &Path) -> String {
     let mut table = String::new();
     let mut mapped = 0;
     for segment in &volume.segments {
         let length = (segment.end - segment.start).min(size.0 - mapped);
         if length > 0 {
-            let [start, length, offset] =
-                [mapped, length, segment.start].map(|bytes| bytes / SECTOR);
-            let _ = writeln!(table, "{start} {length} linear {} {offset}", lun.display());
+            let start = mapped / SECTOR;
+            let sectors = length / SECTOR;
+            let lun_offset = segment.start / SECTOR;
+            let _ = writeln!(table, "{start} {sectors} linear {} {lun_offset}", lun.display());
         }
         mapped += length;
     }
