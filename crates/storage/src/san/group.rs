@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::Coordinator;
-use super::layout::{COLUMNS, Layout, LogicalVolume};
+use super::layout::{COLUMNS, DELETED, EVICTED, HOLDER, Layout, LogicalVolume, volume_of};
 use super::lun::partitions;
 use crate::block::{lvm_errors, tool, volume_prefix};
 use crate::dir::blocking;
@@ -51,10 +51,17 @@ pub enum Initialization {
 
 /// Whose data a LUN holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Signature {
-    None,
+pub(super) enum LunContent {
+    Empty,
     Own,
     Foreign,
+}
+
+/// A file system, partition table or RAID member that `wipefs` has found on the LUN.
+struct DiskSignature {
+    kind: String,
+    /// Empty if it has none.
+    uuid: String,
 }
 
 /// A change of the metadata. Each is one LVM command, and so atomic.
@@ -88,7 +95,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// `None` if nothing would change.
+    /// Plans to remove and add tags; a tag in both lists is added. `None` if nothing would change.
     pub fn retag(
         volume: &LogicalVolume,
         mut remove: Vec<String>,
@@ -96,9 +103,49 @@ impl Change {
     ) -> Option<Self> {
         remove.retain(|tag| volume.has(tag) && !add.contains(tag));
         add.retain(|tag| !volume.has(tag));
-        let is_empty = remove.is_empty() && add.is_empty();
-        (!is_empty).then(|| Self::Retag { name: volume.name.clone(), remove, add })
+        if remove.is_empty() && add.is_empty() {
+            return None;
+        }
+
+        Some(Self::Retag { name: volume.name.clone(), remove, add })
     }
+
+    /// Logs a change that has been made.
+    fn log(&self, pool: Uuid) {
+        let uid = |name: &str| volume_of(name).unwrap_or_default();
+        match self {
+            Self::Create { name, size: Bytes(bytes), .. } => {
+                tracing::info!(%pool, volume = %uid(name), bytes, "created a logical volume");
+            }
+            Self::Retag { name, remove, add } => {
+                let removed = access_tags(remove);
+                let added = access_tags(add);
+                if !removed.is_empty() || !added.is_empty() {
+                    let volume = uid(name);
+                    tracing::info!(%pool, %volume, ?removed, ?added, "retagged a logical volume");
+                }
+            }
+            Self::Extend { name, size: Bytes(bytes) } => {
+                tracing::info!(%pool, volume = %uid(name), bytes, "extended a logical volume");
+            }
+            Self::Reduce { name, size: Bytes(bytes) } => {
+                tracing::info!(%pool, volume = %uid(name), bytes, "trimmed a logical volume");
+            }
+            Self::Remove { name } => {
+                let volume = uid(name);
+                tracing::info!(%pool, %volume, "freed a deleted or unfinished logical volume");
+            }
+            Self::Enlarge { usable } => {
+                tracing::info!(%pool, bytes = usable, "added the space of an enlarged LUN");
+            }
+        }
+    }
+}
+
+/// The tags that decide which nodes may map a volume. Claims and records stay out of the log.
+fn access_tags(tags: &[String]) -> Vec<&String> {
+    let prefixes = [HOLDER, EVICTED, DELETED];
+    tags.iter().filter(|tag| prefixes.iter().any(|prefix| tag.starts_with(*prefix))).collect()
 }
 
 #[derive(Clone)]
@@ -129,6 +176,7 @@ impl Deref for PinnedLayout {
     }
 }
 
+/// Locks the [`LOCK_FILE`], which waits for the commands that a crashed daemon has left running.
 async fn wait_for_earlier_commands(state_dir: &Path) -> Result<File> {
     let path = state_dir.join(LOCK_FILE);
     blocking(move || {
@@ -146,6 +194,7 @@ pub(super) async fn release_stale_lock(
     if coordinator.owns_lock() {
         let _lock = wait_for_earlier_commands(state_dir).await?;
         coordinator.unlock().await?;
+        tracing::info!(path = %state_dir.display(), "released a stale lock of a SAN pool");
     }
     Ok(())
 }
@@ -168,6 +217,7 @@ impl VolumeGroup {
         }
     }
 
+    /// An `lvm` command that sees only the pool's LUN, has its system ID and activates nothing.
     fn lvm(&self, args: &[&str]) -> Command {
         let filter = format!(r#"["a|^{}$|","r|.*|"]"#, self.device);
         let config = format!(
@@ -177,6 +227,7 @@ impl VolumeGroup {
              local {{ system_id=\"{}\" }} backup {{ archive=0 }} log {{ report_command_log=0 }}",
             self.name
         );
+
         let mut command = Command::new("lvm");
         command.env("LVM_SUPPRESS_FD_WARNINGS", "1").args(args).args(["--config", &config]);
         command
@@ -194,9 +245,13 @@ impl VolumeGroup {
         for _ in 1..READ_ATTEMPTS {
             match self.read_once().await {
                 Ok(layout) => return Ok(layout),
-                Err(_) => sleep(READ_RETRY_DELAY).await,
+                Err(error) => {
+                    tracing::debug!(pool = %self.pool, %error, "cannot read metadata; retrying");
+                    sleep(READ_RETRY_DELAY).await;
+                }
             }
         }
+
         self.read_once().await
     }
 
@@ -214,50 +269,71 @@ impl VolumeGroup {
         if decide(&self.read().await?)?.is_none() {
             return Ok(());
         }
-        self.exclusively(|group, lock| async move {
-            let pinned = |_| Error::unavailable(format!("{} is not responding", group.device));
-            let _changing = timeout(PIN_TIMEOUT, group.changing.write()).await.map_err(pinned)?;
-            match decide(&group.read_once().await?)? {
-                Some(change) => group.apply(&change, &lock).await,
-                None => Ok(()),
-            }
+
+        self.with_cluster_lock(|group, lock| async move {
+            let timed_out = |_| Error::unavailable(format!("{} is not responding", group.device));
+            let _changing =
+                timeout(PIN_TIMEOUT, group.changing.write()).await.map_err(timed_out)?;
+
+            // Another node may have changed the metadata before this one got the lock.
+            let Some(change) = decide(&group.read_once().await?)? else { return Ok(()) };
+            group.apply(&change, &lock).await?;
+            change.log(group.pool);
+            Ok(())
         })
         .await
     }
 
     /// Runs `work` under the cluster's lock. It continues if the caller gives up, because the lock
     /// must not be released while a command may still write.
-    async fn exclusively<F: Future<Output = Result<()>> + Send>(
+    async fn with_cluster_lock<F: Future<Output = Result<()>> + Send>(
         &self,
         work: impl FnOnce(Self, File) -> F + Send + 'static,
     ) -> Result<()> {
+        let pool = self.pool;
         let group = self.clone();
-        let locked = async move {
+        let queue_and_run = async move {
+            // This wait is outside the task, so a caller that gives up here leaves no work queued.
             let busy = group.busy.clone().lock_owned().await;
-            let run = async move {
+
+            let task = tokio::spawn(async move {
                 let _busy = busy;
+
+                // The commands inherit a duplicate of the lock file. The original is kept until the
+                // unlock, in case the pool has been opened again.
                 let lock = wait_for_earlier_commands(&group.state_dir).await?;
-                // The original is kept until the unlock, in case the pool has been opened again.
                 let inherited = lock.try_clone().map_err(io_error::at(&group.state_dir, "lock"))?;
+
                 let coordinator = group.coordinator.clone();
+                tracing::debug!(%pool, "waiting for the lock of a SAN pool");
                 coordinator.lock().await?;
+                tracing::debug!(%pool, "took the lock of a SAN pool");
+
                 let result = work(group, inherited).await;
+
+                // The result stands even if this fails; `release_stale_lock` tries again.
                 if let Err(error) = coordinator.unlock().await {
-                    tracing::warn!(%error, "cannot release the lock of a SAN pool; retrying later");
+                    tracing::warn!(
+                        %pool,
+                        %error,
+                        "cannot release the lock of a SAN pool; retrying later"
+                    );
                 }
                 result
-            };
-            tokio::spawn(run).await.map_err(|error| Error::internal(error.to_string()))?
+            });
+            task.await.map_err(|error| Error::internal(error.to_string()))?
         };
-        let waited = |_| {
+
+        let timed_out = |_| {
             Error::unavailable(format!("the metadata of {} cannot be changed now", self.device))
                 .hint("the LUN is not responding, or another node holds the pool's lock")
         };
-        timeout(TIMEOUT, locked).await.map_err(waited)?
+        timeout(TIMEOUT, queue_and_run).await.map_err(timed_out)?
     }
 
     /// See [`release_stale_lock`].
     pub async fn release_stale_lock(&self) -> Result<()> {
+        // The lock is not stale while a change is in progress.
         let Ok(_busy) = self.busy.try_lock() else { return Ok(()) };
         release_stale_lock(&self.state_dir, &*self.coordinator).await
     }
@@ -272,11 +348,14 @@ impl VolumeGroup {
         tool::run_holding(self.lvm(args), lock, operation, "lvm2").await
     }
 
+    /// Runs the LVM command for a change. The caller owns the cluster's lock.
     async fn apply(&self, change: &Change, lock: &File) -> Result<()> {
         let path = |name: &str| format!("{}/{name}", self.name);
         let bytes = |size: &Bytes| format!("{}b", size.0);
+
         match change {
             Change::Create { name, size, tags } => {
+                // LVM never activates the volume, so it cannot zero or wipe it either.
                 let size = bytes(size);
                 let mut args = vec!["lvcreate", "--activate", "n", "--zero", "n", "--size", &size];
                 args.extend(["--wipesignatures", "n", "--name", name, &self.name]);
@@ -294,10 +373,11 @@ impl VolumeGroup {
                 self.write(&["lvextend", "--size", &bytes(size), &path(name)], lock).await
             }
             Change::Reduce { name, size } => {
-                // LVM 2.03.17 added the option, and refuses an inactive volume without it.
+                // LVM 2.03.17 added `--fs`, and refuses an inactive volume without it.
                 let args = ["lvreduce", "--force", "--size", &bytes(size), &path(name)];
                 let with_option = [&args[..], &["--fs", "ignore"]].concat();
                 let output = self.run_locked(&with_option, lock).await?;
+
                 if lvm_errors::is_unknown_option(&output) {
                     return self.write(&args, lock).await;
                 }
@@ -314,19 +394,27 @@ impl VolumeGroup {
     /// Adds extents if the LUN has room for more.
     pub async fn enlarge(&self, lun: Bytes) -> Result<()> {
         let usable = lun.0.saturating_sub(UNUSED_END);
-        let has_room = move |layout: &Layout| usable >= layout.data.end + layout.extent.0;
-        self.change(move |layout| Ok(has_room(layout).then_some(Change::Enlarge { usable }))).await
+        let plan = move |layout: &Layout| {
+            if usable < layout.data.end + layout.extent.0 {
+                return Ok(None);
+            }
+            Ok(Some(Change::Enlarge { usable }))
+        };
+        self.change(plan).await
     }
 
     /// Checks that the LUN has the pool's volume group, and otherwise creates it if that is allowed.
     pub async fn ensure(&self, lun: Bytes, initialization: Initialization) -> Result<()> {
         drop(wait_for_earlier_commands(&self.state_dir).await?);
+
         let Err(error) = self.read().await else { return Ok(()) };
         if initialization == Initialization::Never {
             let message = format!("the pool's volume group is not on the LUN: {}", error.message);
             return Err(Error::unavailable(message));
         }
-        self.exclusively(move |group, lock| async move {
+
+        self.with_cluster_lock(move |group, lock| async move {
+            // Another node may have created the group before this one got the lock.
             if group.read_once().await.is_ok() {
                 return Ok(());
             }
@@ -335,81 +423,99 @@ impl VolumeGroup {
         .await
     }
 
-    /// Fails if the LUN must not be initialized. `pools` are the pools whose LUNs are never erased.
+    /// Finds out whose data the LUN holds, and fails if it must not be initialized. `pools` are the
+    /// pools whose LUNs are never erased.
     pub async fn check_vacant(
         &self,
         lun: Bytes,
         initialization: Initialization,
         pools: &[Uuid],
-    ) -> Result<Signature> {
+    ) -> Result<LunContent> {
         if lun < LUN_MIN {
             return Err(Error::unavailable(format!("the LUN has {lun}; a pool needs {LUN_MIN}")));
         }
+
         let signatures = self.signatures().await?;
-        let is_of = |pool: &Uuid| {
-            let id = pool.simple().to_string();
-            signatures.iter().any(|(_, uuid)| uuid.replace('-', "") == id)
+        let Some(DiskSignature { kind, .. }) = signatures.first() else {
+            return Ok(LunContent::Empty);
         };
-        match signatures.first() {
-            None => Ok(Signature::None),
-            Some(_) if is_of(&self.pool) => Ok(Signature::Own),
-            Some(_) if pools.iter().any(is_of) => {
-                Err(Error::conflict(format!("{} belongs to another pool", self.device)))
-            }
-            Some(_) if initialization == Initialization::Wipe => Ok(Signature::Foreign),
-            Some((kind, _)) if kind == "LVM2_member" => {
-                let message = format!("{} has an LVM volume group", self.device);
-                Err(Error::conflict(message).hint(
-                    "it may hold an earlier pool's volumes; `novacron pool set POOL --wipe` \
-                     erases them",
-                ))
-            }
-            Some((kind, _)) => {
-                let message = format!("{} has a signature of the type {kind}", self.device);
-                Err(Error::conflict(message)
-                    .hint("choose an empty LUN, or erase it: `novacron pool set POOL --wipe`"))
-            }
+
+        // A pool's physical volume has the pool's UID. This check comes before that for a wipe,
+        // which must not erase a pool of this cluster.
+        let belongs_to = |pool: &Uuid| {
+            let id = pool.simple().to_string();
+            signatures.iter().any(|signature| signature.uuid.replace('-', "") == id)
+        };
+        if belongs_to(&self.pool) {
+            return Ok(LunContent::Own);
         }
+        if pools.iter().any(belongs_to) {
+            return Err(Error::conflict(format!("{} belongs to another pool", self.device)));
+        }
+
+        if initialization == Initialization::Wipe {
+            return Ok(LunContent::Foreign);
+        }
+
+        if kind == "LVM2_member" {
+            let message = format!("{} has an LVM volume group", self.device);
+            return Err(Error::conflict(message).hint(
+                "it may hold an earlier pool's volumes; `novacron pool set POOL --wipe` \
+                 erases them",
+            ));
+        }
+
+        let message = format!("{} has a signature of the type {kind}", self.device);
+        Err(Error::conflict(message)
+            .hint("choose an empty LUN, or erase it: `novacron pool set POOL --wipe`"))
     }
 
-    /// The physical volume gets the pool's uid, so a repetition recognizes its own signature.
+    /// Creates the physical volume and the volume group, after a wipe if that is allowed.
     async fn create(&self, lun: Bytes, initialization: Initialization, lock: &File) -> Result<()> {
-        let signature = self.check_vacant(lun, initialization, &[]).await?;
-        if signature == Signature::Foreign {
+        let content = self.check_vacant(lun, initialization, &[]).await?;
+        if content == LunContent::Foreign {
             partitions::unmap(Path::new(&self.device)).await?;
 
             // Without `--force`, it refuses a LUN that is mounted or otherwise claimed.
             let mut wipe = Command::new("wipefs");
             wipe.args(["--all", &self.device]);
             tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;
+            tracing::info!(pool = %self.pool, lun = self.device, "erased the LUN's signatures");
         }
-        if signature != Signature::Own {
+
+        // The physical volume gets the pool's UID, so a retry recognizes its own signature.
+        if content != LunContent::Own {
             let id = self.pool.simple().to_string();
             let size = format!("--setphysicalvolumesize={}b", lun.0 - UNUSED_END);
             let create = ["pvcreate", "--yes", "--norestorefile", "--uuid", &id, &size];
             self.write(&[&create[..], &["--metadatasize", METADATA, &self.device]].concat(), lock)
                 .await?;
         }
+
         let name = self.name.as_str();
-        self.write(&["vgcreate", "--physicalextentsize", EXTENT, name, &self.device], lock).await
+        self.write(&["vgcreate", "--physicalextentsize", EXTENT, name, &self.device], lock).await?;
+        tracing::info!(pool = %self.pool, lun = self.device, "created the pool's volume group");
+        Ok(())
     }
 
-    /// The type and the UUID of each file system, partition table or RAID member on the LUN.
-    async fn signatures(&self) -> Result<Vec<(String, String)>> {
+    /// Lists the signatures on the LUN. Fails if it cannot be read.
+    async fn signatures(&self) -> Result<Vec<DiskSignature>> {
+        // This read drops the page cache, since another host may have written the LUN. It also
+        // detects an unreadable LUN, which `wipefs` would report as empty.
         let device = PathBuf::from(&self.device);
-        // Another host may have written the LUN. And `wipefs` reports no error for one that it
-        // cannot read.
         blocking(move || {
             let read = crate::qcow2::device::virtual_size(&device);
             read.map_err(io_error::at(&device, "read"))
         })
         .await?;
+
         let mut list = Command::new("wipefs");
         list.args(["--no-act", "--noheadings", "--output", "TYPE,UUID", &self.device]);
         let text = tool::run(list, "wipefs", "util-linux", TIMEOUT).await?.text()?;
+
         let parse = |line: &str| {
             let mut words = line.split_whitespace().map(str::to_owned);
-            Some((words.next()?, words.next().unwrap_or_default()))
+            Some(DiskSignature { kind: words.next()?, uuid: words.next().unwrap_or_default() })
         };
         Ok(text.lines().filter_map(parse).collect())
     }
