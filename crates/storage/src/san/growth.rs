@@ -35,6 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a volume must have been closed before it is trimmed.
 pub(super) const TRIM_DELAY: Duration = Duration::from_mins(1);
 
+/// The room that a writer has left when its volume begins to grow.
 fn margin(geometry: Geometry) -> Bytes {
     let limit = MARGIN_MAX.max(Bytes(MARGIN_CLUSTERS * geometry.cluster_size.0));
     Bytes(geometry.size.0 / MARGIN_DIVISOR).clamp(MARGIN_MIN, limit)
@@ -48,15 +49,16 @@ pub(super) fn resting_size(image_end: Bytes, geometry: Geometry) -> Bytes {
 /// The size with room for `wanted` more bytes. It takes at most half of the free space, which
 /// running guests need too; a writer that needs more makes the volume grow as a guest does.
 pub(super) fn reserved_size(current: Bytes, wanted: Bytes, layout: &Layout) -> Bytes {
-    let limit = (current.0 + layout.free.0 / 2) / layout.extent.0 * layout.extent.0;
-    Bytes(wanted.round_up(layout.extent.0).0.min(limit)).max(current)
+    let available = current.0 + layout.free.0 / 2;
+    let limit = Bytes(available / layout.extent.0 * layout.extent.0);
+    wanted.round_up(layout.extent.0).min(limit).max(current)
 }
 
-pub(super) fn full() -> Error {
+pub(super) fn pool_full() -> Error {
     Error::new(Code::StorageFull, "the SAN pool is full").hint("enlarge the LUN, or delete volumes")
 }
 
-fn held<'a>(layout: &'a Layout, id: &str, own: &Holder) -> Result<&'a LogicalVolume> {
+fn find_held<'a>(layout: &'a Layout, id: &str, own: &Holder) -> Result<&'a LogicalVolume> {
     let volume = layout.with_id(id).filter(|volume| volume.nodes(HOLDER).contains(own));
     volume.ok_or_else(|| {
         Error::unavailable("the volume was deleted, or another node has taken it over")
@@ -69,14 +71,17 @@ pub(super) async fn geometry(device: &Path) -> Result<Geometry> {
 }
 
 impl SanPool {
-    /// An image that reaches into the margin gets no threshold, which counts as a crossed one.
+    /// Replaces the device's threshold with one over its last margin. An image that already reaches
+    /// into the margin gets none, which counts as a crossed one.
     pub(super) async fn set_threshold(&self, mapping: &Mapping) -> Result<()> {
         mapping.clear_threshold().await?;
+
         let margin = margin(geometry(&mapping.path()).await?);
         let end = on_device(&mapping.path(), device::image_end).await?;
         if end.0 + margin.0 > mapping.size().0 {
             return Ok(());
         }
+
         mapping.set_threshold(margin).await
     }
 
@@ -85,18 +90,30 @@ impl SanPool {
     pub async fn grow_ahead(&self) -> Result<()> {
         let mut result = Ok(());
         for mapping in Mapping::list(&self.prefix)? {
-            let state = self.volume_state(mapping.volume);
-            let Ok(mut local) = state.try_lock() else { continue };
+            // Waiting for another operation on this volume would keep the others from growing.
+            let Some(mut local) = self.try_lock_volume(mapping.volume) else { continue };
+
+            // Reading the threshold runs `dmsetup`, whereas this counter is cheap.
             let written = mapping.sectors_written();
-            let is_due = |last: u64| written.abs_diff(last) >= CHECK_INTERVAL.0 / SECTOR;
-            if Instant::now() < local.grow_at || !local.checked_at_sectors.is_none_or(is_due) {
+            let is_check_due = local
+                .checked_at_sectors
+                .is_none_or(|checked| written.abs_diff(checked) >= CHECK_INTERVAL.0 / SECTOR);
+            let is_backing_off = Instant::now() < local.grow_at;
+            if is_backing_off || !is_check_due {
                 continue;
             }
+
+            // A paused guest writes nothing. So after a growth or a failure, the next check must
+            // not wait for more writes.
             local.checked_at_sectors = None;
             match self.grow_if_crossed(&mapping).await {
-                Ok(false) => local.checked_at_sectors = Some(written),
-                Ok(true) => {}
+                Ok(has_grown) => {
+                    if !has_grown {
+                        local.checked_at_sectors = Some(written);
+                    }
+                }
                 Err(error) => {
+                    tracing::debug!(volume = %mapping.volume, %error, "cannot grow a SAN volume");
                     local.grow_at = Instant::now() + RETRY_DELAY;
                     result = result.and(Err(error));
                 }
@@ -108,47 +125,67 @@ impl SanPool {
     /// The device's size, if a guest that an I/O error has paused can continue with it. If it lacks
     /// room, the next [`Self::grow_ahead`] grows it.
     pub async fn writable_size(&self, uid: Uuid) -> Option<Bytes> {
-        let mapping = self.mapping(uid).ok()??;
-        let has_room = mapping.current_threshold().await.is_some_and(|found| !found.is_crossed);
-        if !has_room && let Ok(mut local) = self.volume_state(uid).try_lock() {
-            local.checked_at_sectors = None;
+        let Ok(Some(mapping)) = self.mapping(uid) else { return None };
+
+        let threshold = mapping.current_threshold().await;
+        if threshold.is_none_or(|threshold| threshold.is_crossed) {
+            // The paused guest makes no more writes that would trigger a check.
+            if let Some(mut local) = self.try_lock_volume(uid) {
+                local.checked_at_sectors = None;
+            }
+            return None;
         }
-        (has_room && self.require_path().await.is_ok()).then(|| mapping.size())
+
+        self.require_path().await.ok()?;
+        Some(mapping.size())
     }
 
-    /// Returns whether it has grown.
+    /// Grows the volume if its threshold is crossed or missing. Returns whether it has grown.
     async fn grow_if_crossed(&self, mapping: &Mapping) -> Result<bool> {
         let margin = match mapping.current_threshold().await {
             Some(threshold) if !threshold.is_crossed => return Ok(false),
             Some(threshold) => threshold.margin,
+            // Nothing is filling this volume any more.
             None if mapping.is_partial() && !mapping.is_open().await? => return Ok(false),
             None => margin(geometry(&mapping.path()).await?),
         };
+
         let mapped = mapping.size();
-        let wanted = Bytes(mapped.0 + margin.0.max(mapped.0 / GROWTH_DIVISOR));
-        let decide = move |current: Bytes, layout: &Layout| {
-            let size = wanted.round_up(layout.extent.0).min(Bytes(current.0 + layout.free.0));
-            if size > mapped { Ok(size) } else { Err(full()) }
+        let increment = margin.0.max(mapped.0 / GROWTH_DIVISOR);
+        let wanted = Bytes(mapped.0 + increment);
+
+        // A nearly full pool gives what it has left, since any room keeps the guest running.
+        let choose_size = move |current: Bytes, layout: &Layout| {
+            let available = Bytes(current.0 + layout.free.0);
+            let size = wanted.round_up(layout.extent.0).min(available);
+            if size > mapped { Ok(size) } else { Err(pool_full()) }
         };
-        self.extend(mapping, decide).await.map(|()| true)
+        self.extend(mapping, choose_size).await?;
+        Ok(true)
     }
 
-    /// Extends the logical volume to the size that `decide` derives from its current one.
+    /// Extends the logical volume to the size that `choose_size` derives from its current one.
     async fn extend(
         &self,
         mapping: &Mapping,
-        decide: impl Fn(Bytes, &Layout) -> Result<Bytes> + Send + Sync + 'static,
+        choose_size: impl Fn(Bytes, &Layout) -> Result<Bytes> + Send + Sync + 'static,
     ) -> Result<()> {
         let id = mapping.id.clone();
         let own = self.holder.clone();
         let plan = move |layout: &Layout| {
-            let volume = held(layout, &id, &own)?;
-            let size = decide(volume.size(), layout)?;
-            Ok((size > volume.size()).then(|| Change::Extend { name: volume.name.clone(), size }))
+            let volume = find_held(layout, &id, &own)?;
+            let size = choose_size(volume.size(), layout)?;
+            if size <= volume.size() {
+                return Ok(None);
+            }
+            Ok(Some(Change::Extend { name: volume.name.clone(), size }))
         };
         self.group.change(plan).await?;
+
+        // Even without a change, the logical volume may be larger than this node's device.
         let layout = self.group.read_pinned().await?;
-        self.map(held(&layout, &mapping.id, &self.holder)?).await.map(drop)
+        let volume = find_held(&layout, &mapping.id, &self.holder)?;
+        self.map(volume).await.map(drop)
     }
 
     /// Makes room for a writer that cannot pause, and writes at most `data` bytes of the disk, as far
@@ -167,8 +204,10 @@ impl SanPool {
         if wanted <= mapping.size() {
             return Ok(());
         }
-        self.extend(&mapping, move |current, layout| Ok(reserved_size(current, wanted, layout)))
-            .await
+
+        let choose_size =
+            move |current: Bytes, layout: &Layout| Ok(reserved_size(current, wanted, layout));
+        self.extend(&mapping, choose_size).await
     }
 
     /// Returns what a writer has left of its reservation, unless the volume is open.
@@ -183,32 +222,51 @@ impl SanPool {
     /// Shrinks a closed volume to its image and two margins. The caller has locked the volume.
     pub(super) async fn trim(&self, mapping: &Mapping) -> Result<()> {
         let layout = self.group.read_pinned().await?;
+        let Some(volume) = layout.with_id(&mapping.id).cloned() else { return Ok(()) };
+
         // Another node may be writing to the extents, or may still map them.
-        let is_alone = |volume: &&LogicalVolume| {
-            volume.nodes(HOLDER) == [self.holder.clone()] && volume.nodes(EVICTED).is_empty()
-        };
-        let Some(volume) = layout.with_id(&mapping.id).filter(is_alone).cloned() else {
+        let is_only_holder = volume.nodes(HOLDER) == [self.holder.clone()];
+        if !is_only_holder || !volume.nodes(EVICTED).is_empty() {
             return Ok(());
-        };
+        }
+
+        // The image is measured on a device that covers all of the logical volume. The layout is
+        // then unpinned, because the change below would wait for it.
         let mapping = self.map(&volume).await?;
         let extent = layout.extent;
         drop(layout);
-        let written = mapping.sectors_written();
+
+        // A device without an image would measure as empty, so `required_size` refuses it.
+        let written_before = mapping.sectors_written();
         device::required_size(&mapping.path()).await?;
         let geometry = geometry(&mapping.path()).await?;
-        let resting = resting_size(on_device(&mapping.path(), device::image_end).await?, geometry);
+        let image_end = on_device(&mapping.path(), device::image_end).await?;
+
+        // A surplus of up to one margin is not worth a change of the metadata.
+        let resting = resting_size(image_end, geometry);
         if volume.size().0 <= resting.0 + margin(geometry).0 {
             return Ok(());
         }
+
+        // The device shrinks first, so that it never maps extents that have been freed.
         let size = resting.round_up(extent.0);
         self.load(&mapping, &volume, size).await?;
-        if mapping.sectors_written() != written {
+
+        // A write since the measurement may have gone beyond the new end.
+        if mapping.sectors_written() != written_before {
+            tracing::debug!(volume = %mapping.volume, "a write has cancelled the trim");
             return self.load(&mapping, &volume, volume.size()).await;
         }
+
+        // By the time that this node has the metadata lock, the volume may have another holder, or
+        // its device may have grown again.
         let plan = move |layout: &Layout| {
             let is_unchanged =
                 layout.with_id(&volume.id) == Some(&volume) && mapping.size() == size;
-            Ok(is_unchanged.then(|| Change::Reduce { name: volume.name.clone(), size }))
+            if !is_unchanged {
+                return Ok(None);
+            }
+            Ok(Some(Change::Reduce { name: volume.name.clone(), size }))
         };
         self.group.change(plan).await
     }

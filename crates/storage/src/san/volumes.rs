@@ -16,10 +16,11 @@ use uuid::Uuid;
 use super::SanPool;
 use super::access::missing;
 use super::group::Change;
-use super::growth::{full, geometry, reserved_size, resting_size};
+use super::growth::{geometry, pool_full, reserved_size, resting_size};
 use super::layout::{self, CLAIM, DELETED, HOLDER, INCOMING, Layout, READY, RECORD};
 use super::mapping::Mapping;
 use crate::dir::{migration_owner, records, volume_size};
+use crate::qcow2::Geometry;
 use crate::qcow2::device::{self, on_device};
 use crate::qemu_img::{Copy, DiskCopy};
 use crate::{Claim, CopySource, ExportRequest, Exported, Percent, VolumeRequest};
@@ -33,7 +34,7 @@ struct PartialVolume {
 
 /// How much will be written to a new volume.
 #[derive(Clone, Copy)]
-enum Content {
+enum DataEstimate {
     /// Usually far less.
     AtMost(Bytes),
     About(Bytes),
@@ -58,15 +59,21 @@ impl SanPool {
         if wanted.format != Qcow2 {
             return Err(Error::unsupported("volumes in a SAN pool are qcow2"));
         }
+
         let size = volume_size(wanted)?;
-        let of_base = |_| volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() });
-        let data = wanted.base.as_ref().map(of_base).transpose()?.map(full_image_size);
-        let Some(partial) =
-            self.begin(wanted, size, Content::AtMost(data.unwrap_or_default())).await?
-        else {
+        let base_data = if wanted.base.is_some() {
+            // A request without a size takes that of its base.
+            let base_size = volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() })?;
+            full_image_size(base_size)
+        } else {
+            Bytes(0)
+        };
+        let estimate = DataEstimate::AtMost(base_data);
+        let Some(partial) = self.begin_creation(wanted, size, estimate).await? else {
             return Ok(());
         };
-        let filled = async {
+
+        let copy_base = async {
             let Some(base) = &wanted.base else { return Ok(()) };
             let from = base.layers();
             let source = DiskSource::Block(partial.mapping.path());
@@ -74,8 +81,8 @@ impl SanPool {
             let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
             self.qemu_img.write_disk(copy, &mut |_| ()).await
         };
-        let filled = filled.await;
-        self.finish(partial, filled).await
+        let fill_result = copy_base.await;
+        self.finish_creation(partial, fill_result).await
     }
 
     /// Creates the volume as a full copy of another one on this node, unless it exists.
@@ -88,27 +95,30 @@ impl SanPool {
         if self.exists(wanted.uid).await? {
             return Ok(());
         }
+
         let (from, _open) = self.open_device(original.uid).await?;
         let size = wanted.size.max(device::required_size(&from).await?);
         let data = on_device(&from, device::image_end).await?;
 
         // With larger clusters, scattered data takes more space than in the original.
-        let content =
-            match wanted.geometry(size).cluster_size.0 / geometry(&from).await?.cluster_size.0 {
-                0 | 1 => Content::About(data),
-                growth => Content::AtMost(Bytes(data.0 * growth).min(full_image_size(size))),
-            };
-        let Some(partial) = self.begin(wanted, size, content).await? else {
+        let original_cluster = geometry(&from).await?.cluster_size;
+        let estimate = match wanted.geometry(size).cluster_size.0 / original_cluster.0 {
+            0 | 1 => DataEstimate::About(data),
+            ratio => DataEstimate::AtMost(Bytes(data.0 * ratio).min(full_image_size(size))),
+        };
+        let Some(partial) = self.begin_creation(wanted, size, estimate).await? else {
             return Ok(());
         };
+
         let to = partial.mapping.path();
-        let (snapshot, keys) = (original.snapshot, [original.key.as_ref(), wanted.key.as_ref()]);
+        let snapshot = original.snapshot;
+        let keys = [original.key.as_ref(), wanted.key.as_ref()];
         let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size, keys };
-        let filled = self.qemu_img.copy(&copy, progress).await;
-        self.finish(partial, filled).await
+        let fill_result = self.qemu_img.copy(&copy, progress).await;
+        self.finish_creation(partial, fill_result).await
     }
 
-    /// The volume is neither released nor trimmed while the file is open.
+    /// Opens the volume's device. It is neither released nor trimmed while the file is open.
     async fn open_device(&self, uid: Uuid) -> Result<(PathBuf, File)> {
         let path = self.device(uid).await?;
         let file = on_device(&path, |path| File::open(path)).await?;
@@ -116,85 +126,104 @@ impl SanPool {
     }
 
     /// Returns a new logical volume with an empty image; `None` if the volume exists.
-    async fn begin(
+    async fn begin_creation(
         &self,
         wanted: &VolumeRequest,
         size: Bytes,
-        content: Content,
+        estimate: DataEstimate,
     ) -> Result<Option<PartialVolume>> {
-        let (uid, key) = (wanted.uid, wanted.key.clone());
+        let uid = wanted.uid;
         let _local = self.lock_volume(uid).await;
         let layout = self.group.read().await?;
         if layout.ready(uid).is_some() {
             return Ok(None);
         }
+
+        // Interrupted attempts may occupy the space that this one needs.
         for earlier in layout.volumes.iter().filter(|volume| volume.volume == uid) {
             self.reclaim_volume(earlier).await?;
         }
-        let name = layout::new_name(uid);
+
+        // Without a holder from the start, another node would reclaim the unfinished volume.
         let mut tags = vec![format!("{HOLDER}{}", self.holder)];
-        tags.extend(
-            migration_owner::read(&self.state_dir, uid)?.map(|task| format!("{INCOMING}{task}")),
-        );
+        if let Some(task) = migration_owner::read(&self.state_dir, uid)? {
+            tags.push(format!("{INCOMING}{task}"));
+        }
+
+        let name = layout::new_name(uid);
         let new_name = name.clone();
         let geometry = wanted.geometry(size);
         let plan = move |layout: &Layout| {
-            let least = resting_size(Bytes(0), geometry).round_up(layout.extent.0);
-            if layout.free < least {
-                return Err(full());
-            }
-            let size = match content {
-                Content::AtMost(data) => reserved_size(Bytes(0), Bytes(least.0 + data.0), layout),
-                Content::About(data) => Bytes(least.0 + data.0).min(layout.free),
-            };
-            Ok(Some(Change::Create {
-                name: new_name.clone(),
-                size: size.max(least),
-                tags: tags.clone(),
-            }))
+            let size = initial_size(layout, geometry, estimate)?;
+            Ok(Some(Change::Create { name: new_name.clone(), size, tags: tags.clone() }))
         };
         self.group.change(plan).await?;
+
         let layout = self.group.read().await?;
         let volume = layout.volumes.iter().find(|volume| volume.name == name);
         let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
+
+        // The image is marked complete at once: here, the tag `ready` says that it has been filled.
+        let key = wanted.key.clone();
         let path = mapping.path();
         let file = on_device(&path, move |path| {
             device::create_incomplete(path, geometry, key.as_ref())?;
             device::mark_complete(path)?;
             File::open(path)
-        });
-        let file = file.await?;
+        })
+        .await?;
+
         self.set_threshold(&mapping).await?;
         Ok(Some(PartialVolume { mapping, file }))
     }
 
     /// Tags the logical volume `ready`, or removes it if filling failed or another node was faster.
-    async fn finish(&self, partial: PartialVolume, filled: Result<()>) -> Result<()> {
+    async fn finish_creation(&self, partial: PartialVolume, fill_result: Result<()>) -> Result<()> {
         let PartialVolume { mapping, file } = partial;
         let mut local = self.lock_volume(mapping.volume).await;
-        let synced = on_device(&mapping.path(), move |_| file.sync_all()).await;
-        let completed = async {
-            filled.and(synced)?;
-            self.trim(&mapping).await?;
-            let id = mapping.id.clone();
-            let plan = move |layout: &Layout| {
-                let deleted =
-                    || Error::unavailable("the volume was deleted while it was being created");
-                let own = layout.with_id(&id).filter(|volume| !volume.has(DELETED));
-                let own = own.ok_or_else(deleted)?;
-                let tag = if layout.ready(own.volume).is_some() { DELETED } else { READY };
-                Ok(Change::retag(own, Vec::new(), vec![tag.to_owned()]))
-            };
-            self.group.change(plan).await
+
+        // The data must be durable before the tag declares it complete. This also closes the file,
+        // so that the mapping can be replaced or removed below.
+        let sync_result = on_device(&mapping.path(), move |_| file.sync_all()).await;
+        let commit_result = match fill_result.and(sync_result) {
+            Ok(()) => self.commit_partial(&mapping).await,
+            Err(error) => Err(error),
         };
-        let completed = completed.await;
+
         // The change may have been made despite an error, so the metadata decides.
         let layout = self.group.read().await?;
         match layout.with_id(&mapping.id) {
-            Some(volume) if volume.is_ready() => self.map(volume).await.map(|_| local.touch()),
-            Some(volume) => completed.and(self.reclaim_volume(volume).await),
-            None => completed,
+            Some(volume) if volume.is_ready() => {
+                // The device gets its final name.
+                self.map(volume).await?;
+                local.touch();
+                Ok(())
+            }
+            Some(volume) => {
+                let reclaim_result = self.reclaim_volume(volume).await;
+                commit_result.and(reclaim_result)
+            }
+            None => commit_result,
         }
+    }
+
+    /// Trims a filled logical volume and tags it `ready`. The caller has locked the volume.
+    async fn commit_partial(&self, mapping: &Mapping) -> Result<()> {
+        self.trim(mapping).await?;
+
+        let id = mapping.id.clone();
+        let plan = move |layout: &Layout| {
+            let Some(own) = layout.with_id(&id).filter(|volume| !volume.has(DELETED)) else {
+                return Err(Error::unavailable(
+                    "the volume was deleted while it was being created",
+                ));
+            };
+
+            // If two nodes create the volume, the first wins: a guest may be using its copy.
+            let tag = if layout.ready(own.volume).is_some() { DELETED } else { READY };
+            Ok(Change::retag(own, Vec::new(), vec![tag.to_owned()]))
+        };
+        self.group.change(plan).await
     }
 
     /// Grows a volume that no guest uses to at least `size`, and returns its size.
@@ -209,8 +238,10 @@ impl SanPool {
         if current >= size {
             return Ok(current);
         }
+
         self.qemu_img.grow(&path, size, key).await?;
-        on_device(&path, move |_| file.sync_all()).await.map(|()| size)
+        on_device(&path, move |_| file.sync_all()).await?;
+        Ok(size)
     }
 
     /// See [`crate::DirPool::export_volume`].
@@ -241,40 +272,60 @@ impl SanPool {
     pub async fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
         let tags = text.map(layout::record_tags).unwrap_or_default();
         let plan = move |layout: &Layout| {
-            Ok(layout
-                .ready(uid)
-                .and_then(|volume| Change::retag(volume, volume.tags_with(RECORD), tags.clone())))
+            let Some(volume) = layout.ready(uid) else { return Ok(None) };
+            Ok(Change::retag(volume, volume.tags_with(RECORD), tags.clone()))
         };
         self.group.change(plan).await?;
+
         records::write(&self.state_dir, uid, text)
     }
 
     /// See [`crate::DirPool::prepare_incoming`].
     pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
         self.discard_incoming(uid, task).await?;
+
         if self.exists(uid).await? {
             return Err(Error::conflict("the SAN pool has a copy of the volume already")
                 .hint("keep it until you know that it holds no newer data"));
         }
+
         migration_owner::expect(&self.state_dir, uid, &[], task)
     }
 
     /// Removes what this task has created of the volume, on any node.
     pub async fn discard_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
         let _local = self.lock_volume(uid).await;
+
         let tag = format!("{INCOMING}{task}");
         let layout = self.group.read().await?;
-        for volume in
-            layout.volumes.iter().filter(|volume| volume.volume == uid && volume.has(&tag))
-        {
-            self.delete_logical_volume(&volume.id).await?;
+        for volume in &layout.volumes {
+            if volume.volume == uid && volume.has(&tag) {
+                self.delete_logical_volume(&volume.id).await?;
+            }
         }
+
         migration_owner::forget(&self.state_dir, uid)
     }
 }
 
+/// The size of a new logical volume. Fails if the pool has no room even for an empty image.
+fn initial_size(layout: &Layout, geometry: Geometry, estimate: DataEstimate) -> Result<Bytes> {
+    let minimum = resting_size(Bytes(0), geometry).round_up(layout.extent.0);
+    if layout.free < minimum {
+        return Err(pool_full());
+    }
+
+    let size = match estimate {
+        DataEstimate::AtMost(data) => reserved_size(Bytes(0), Bytes(minimum.0 + data.0), layout),
+        DataEstimate::About(data) => Bytes(minimum.0 + data.0).min(layout.free),
+    };
+    Ok(size.max(minimum))
+}
+
+/// Plans to replace the volume's claim. Fails if the same VM has claimed it with a later epoch.
 fn plan_claim(layout: &Layout, uid: Uuid, claim: &Claim) -> Result<Option<Change>> {
     let volume = layout.ready(uid).ok_or_else(|| missing(uid))?;
+
     let same_vm = format!("{CLAIM}{}.", claim.vm);
     let stored = volume.value(&same_vm).and_then(|epoch| epoch.parse::<u64>().ok());
     if stored.is_some_and(|epoch| epoch > claim.epoch) {
@@ -282,5 +333,6 @@ fn plan_claim(layout: &Layout, uid: Uuid, claim: &Claim) -> Result<Option<Change
             "the VM has been started elsewhere since: its disk was opened under a later epoch",
         ));
     }
+
     Ok(Change::retag(volume, volume.tags_with(CLAIM), vec![format!("{same_vm}{}", claim.epoch)]))
 }
