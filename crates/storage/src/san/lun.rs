@@ -70,11 +70,16 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-/// The sorted entries of a directory whose names start with `prefix`.
+/// The sorted entries of a directory whose names start with `prefix`; empty if it cannot be read.
 fn entries(directory: &Path, prefix: &str) -> Vec<PathBuf> {
-    let all = fs::read_dir(directory).into_iter().flatten().flatten();
-    let matching = all.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
-    let mut paths: Vec<PathBuf> = matching.map(|entry| entry.path()).collect();
+    let Ok(listing) = fs::read_dir(directory) else { return Vec::new() };
+
+    let mut paths = Vec::new();
+    for entry in listing.flatten() {
+        if entry.file_name().to_string_lossy().starts_with(prefix) {
+            paths.push(entry.path());
+        }
+    }
     paths.sort();
     paths
 }
@@ -102,17 +107,20 @@ pub(super) struct Lun {
 }
 
 impl Lun {
-    /// Succeeds if at least one path works.
+    /// Logs in and waits for the LUN's device. Succeeds if at least one path works.
     pub async fn connect(connection: Connection) -> Result<Self> {
         let _sessions = SESSION_LOCK.read().await;
-        let logged_in = log_in(&connection).await;
+        let login_result = log_in(&connection).await;
+
         let deadline = Instant::now() + SCAN_TIMEOUT;
         let disk = loop {
-            if let Some(disk) = find(&connection).await? {
+            if let Some(disk) = find_disk(&connection).await? {
                 break disk;
             }
+
+            // A failed login matters only if no other portal can provide the device.
             if !has_session(&connection) {
-                logged_in.clone()?;
+                login_result.clone()?;
             }
             if Instant::now() > deadline {
                 return Err(Error::unavailable("the target does not offer the LUN to this node")
@@ -120,6 +128,7 @@ impl Lun {
             }
             sleep(SCAN_POLL_INTERVAL).await;
         };
+
         Ok(Self { connection: connection.into(), device: disk.node(), disk })
     }
 
@@ -154,32 +163,45 @@ impl Lun {
     }
 
     pub fn size(&self) -> Result<Bytes> {
-        let gone = || Error::unavailable(format!("{} has disappeared", self.device.display()));
-        Some(self.disk.size()).filter(|size| size.0 > 0).ok_or_else(gone)
+        let size = self.disk.size();
+        if size == Bytes(0) {
+            return Err(Error::unavailable(format!("{} has disappeared", self.device.display())));
+        }
+        Ok(size)
     }
 
+    /// The state of each configured portal, or of each path of a device that the host provides.
     pub async fn paths(&self) -> Vec<SanPath> {
         let failed = multipath::failed_paths(&self.disk).await;
-        let state = |name: String, disk: Option<&Disk>| {
-            let error = match disk {
-                None => Some("not connected".to_owned()),
-                Some(disk) if !self.members().contains(disk) => Some("not in use".to_owned()),
-                Some(disk) => scsi_problem(disk)
-                    .or_else(|| failed.contains(disk).then(|| "failed".to_owned())),
-            };
-            SanPath { name, error }
+        let path_state = |name: String, disk: Option<&Disk>| SanPath {
+            name,
+            error: self.path_problem(disk, &failed),
         };
+
         match &self.connection() {
             Connection::Iscsi { paths, lun, .. } => paths
                 .iter()
-                .map(|path| state(path.portal.to_string(), iscsi::disk(path, *lun).as_ref()))
+                .map(|path| path_state(path.portal.to_string(), iscsi::disk(path, *lun).as_ref()))
                 .collect(),
             Connection::NvmeTcp { portals, subsystem, .. } => {
                 portals.iter().map(|portal| nvme::path_state(*portal, subsystem)).collect()
             }
             Connection::Device(_) => {
-                self.members().iter().map(|disk| state(disk.0.clone(), Some(disk))).collect()
+                self.members().iter().map(|disk| path_state(disk.0.clone(), Some(disk))).collect()
             }
+        }
+    }
+
+    /// Why no I/O goes through the path with this device. `failed` are multipath's failed paths.
+    fn path_problem(&self, disk: Option<&Disk>, failed: &[Disk]) -> Option<String> {
+        let Some(disk) = disk else { return Some("not connected".to_owned()) };
+        if !self.members().contains(disk) {
+            return Some("not in use".to_owned());
+        }
+
+        match scsi_problem(disk) {
+            None if failed.contains(disk) => Some("failed".to_owned()),
+            problem => problem,
         }
     }
 
@@ -195,19 +217,21 @@ impl Lun {
     /// Makes the kernel read the LUN's size again. A namespace announces a change by itself.
     pub async fn rescan(&self) -> Result<()> {
         let failed = multipath::failed_paths(&self.disk).await;
-        let mut members = self.members();
-        members.retain(|disk| scsi_problem(disk).is_none() && !failed.contains(disk));
-        for disk in &members {
+        let mut working_paths = self.members();
+        working_paths.retain(|disk| scsi_problem(disk).is_none() && !failed.contains(disk));
+
+        for disk in &working_paths {
             let trigger = disk.sysfs().join("device/rescan");
             if trigger.exists() {
                 tokio::fs::write(&trigger, "1").await.map_err(io_error::at(&trigger, "write"))?;
             }
         }
+
         // multipathd refuses while the paths differ, so a failed one delays this.
         let is_larger = |disk: &Disk| disk.size() > self.disk.size();
         if multipath::is_map(&self.disk)
             && self.members().iter().all(is_larger)
-            && !members.is_empty()
+            && !working_paths.is_empty()
         {
             multipath::resize(&self.disk).await?;
         }
@@ -215,17 +239,22 @@ impl Lun {
     }
 }
 
+/// The kernel's state of a device, if it has one and that is not a working state.
 fn scsi_problem(disk: &Disk) -> Option<String> {
-    Some(disk.attribute("device/state"))
-        .filter(|state| !matches!(state.as_str(), "" | "running" | "live"))
+    let state = disk.attribute("device/state");
+    match state.as_str() {
+        "" | "running" | "live" => None,
+        _ => Some(state),
+    }
 }
 
 /// Tries all portals at once, and returns the first error.
 async fn log_in(connection: &Connection) -> Result<()> {
     match connection {
         Connection::Iscsi { paths, lun, chap } => {
-            let scanned = iscsi::scan(paths, *lun).await;
-            iscsi::log_in(paths, chap.as_ref()).await.and(scanned)
+            let scan_result = iscsi::scan(paths, *lun).await;
+            let login_result = iscsi::log_in(paths, chap.as_ref()).await;
+            login_result.and(scan_result)
         }
         Connection::NvmeTcp { portals, subsystem, .. } => nvme::connect(portals, subsystem).await,
         Connection::Device(_) => Ok(()),
@@ -242,8 +271,9 @@ fn has_session(connection: &Connection) -> bool {
     }
 }
 
-/// `None` while the kernel has no device for the LUN.
-async fn find(connection: &Connection) -> Result<Option<Disk>> {
+/// Finds the LUN's device, which is a multipath map if it has several SCSI paths. `None` while the
+/// kernel has none.
+async fn find_disk(connection: &Connection) -> Result<Option<Disk>> {
     match connection {
         Connection::Iscsi { paths, lun, .. } => {
             let disks: Vec<Disk> =
@@ -252,16 +282,20 @@ async fn find(connection: &Connection) -> Result<Option<Disk>> {
             if disks.iter().any(|disk| multipath::wwid(disk) != multipath::wwid(first)) {
                 return Err(Error::unavailable("the portals lead to different LUNs"));
             }
-            multipath::resolve(first, paths.len() > 1).await.map(Some)
+
+            let needs_map = paths.len() > 1;
+            multipath::resolve(first, needs_map).await.map(Some)
         }
         Connection::NvmeTcp { subsystem, namespace, .. } => nvme::disk(subsystem, *namespace),
         Connection::Device(path) => {
-            let disk =
-                Disk::from_path(&fs::canonicalize(path).map_err(io_error::at(path, "find"))?);
+            let device = fs::canonicalize(path).map_err(io_error::at(path, "find"))?;
+            let disk = Disk::from_path(&device);
             if !disk.sysfs().exists() {
                 return Err(Error::unavailable(format!("{} is not a whole disk", path.display())));
             }
-            multipath::resolve(&disk, multipath::has_other_paths(&disk)).await.map(Some)
+
+            let needs_map = multipath::has_other_paths(&disk);
+            multipath::resolve(&disk, needs_map).await.map(Some)
         }
     }
 }

@@ -34,16 +34,20 @@ pub(super) fn session(path: &IscsiPath) -> Option<PathBuf> {
         read(&attributes.join("persistent_address")).parse() == Ok(path.portal.ip())
             && read(&attributes.join("persistent_port")).parse() == Ok(path.portal.port())
     };
+
     entries(Path::new("/sys/class/iscsi_session"), "session").into_iter().find(|session| {
         read(&session.join("targetname")) == path.target
             && entries(&session.join("device"), "connection").iter().any(has_portal)
     })
 }
 
+/// The LUN's device on this path, once it exists in `/dev`.
 pub(super) fn disk(path: &IscsiPath, lun: u16) -> Option<Disk> {
+    // The directory of each logical unit is named `HOST:BUS:TARGET:LUN`.
     let targets = entries(&session(path)?.join("device"), "target");
     let mut units = targets.iter().flat_map(|target| entries(target, ""));
     let unit = units.find(|unit| unit.to_string_lossy().ends_with(&format!(":{lun}")))?;
+
     let disk = Disk::from_path(entries(&unit.join("block"), "").first()?);
     disk.node().exists().then_some(disk)
 }
@@ -51,21 +55,37 @@ pub(super) fn disk(path: &IscsiPath, lun: u16) -> Option<Disk> {
 /// Whether the session has failed and has other credentials, with which `iscsid` would keep trying.
 fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
     let attribute = |name: &str| read(&session.join(name)).replace("(null)", "");
-    let wanted = chap.map_or(["", ""], |chap| [chap.user.as_str(), chap.password.as_str()]);
-    attribute("state") != "LOGGED_IN" && ["username", "password"].map(attribute) != wanted
+    if attribute("state") == "LOGGED_IN" {
+        return false;
+    }
+
+    let credentials = match chap {
+        Some(chap) => [chap.user.as_str(), chap.password.as_str()],
+        None => ["", ""],
+    };
+    ["username", "password"].map(attribute) != credentials
 }
 
+/// Logs in through each path that has no session, or a failed one with outdated credentials.
 /// Leaves working sessions alone, also those of the operator.
 pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<()> {
     for path in paths {
         if session(path).is_some_and(|session| is_outdated(&session, chap)) {
             iscsiadm(path, &["--logout"]).await?;
+            tracing::info!(
+                portal = %path.portal,
+                iqn = path.target,
+                "ended a failed iSCSI session with outdated credentials"
+            );
         }
     }
+
     let missing: Vec<&IscsiPath> = paths.iter().filter(|path| session(path).is_none()).collect();
     for path in &missing {
         configure(path, chap).await?;
     }
+
+    // The logins run concurrently, so that a portal that is down does not delay the others.
     let mut logins = Vec::new();
     for path in missing {
         logins.push(start_session(path));
@@ -75,11 +95,13 @@ pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<(
 
 /// Logs in with the settings in open-iscsi's record.
 async fn start_session(path: &IscsiPath) -> Result<()> {
-    let result = iscsiadm(path, &["--login"]).await;
-    result.map_err(|error| Error {
-        message: format!("portal {}: {}", path.portal, error.message),
-        ..error
-    })
+    if let Err(error) = iscsiadm(path, &["--login"]).await {
+        let message = format!("portal {}: {}", path.portal, error.message);
+        return Err(Error { message, ..error });
+    }
+
+    tracing::info!(portal = %path.portal, iqn = path.target, "logged in to an iSCSI target");
+    Ok(())
 }
 
 /// Finds a LUN that the array has mapped since the login.
@@ -121,8 +143,10 @@ async fn iscsiadm_output(path: &IscsiPath, args: &[&str]) -> Result<ToolOutput> 
     capture(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await
 }
 
+/// Writes open-iscsi's record for the path, with our settings and the credentials.
 async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
-    // `iscsiadm` takes a password only on its command line, which every user can read.
+    // `iscsiadm` takes a password only on its command line, which every user can read. So it gets a
+    // placeholder, which is then replaced in the record's file.
     let placeholder = Uuid::now_v7().simple().to_string();
     let mut settings = SETTINGS.to_vec();
     settings.push(("node.session.auth.authmethod", if chap.is_some() { "CHAP" } else { "None" }));
@@ -130,19 +154,26 @@ async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
         settings.push(("node.session.auth.username", &chap.user));
         settings.push(("node.session.auth.password", &placeholder));
     }
+
     let mut update = vec!["--op", "update"];
     update.extend(settings.iter().flat_map(|(name, value)| ["--name", name, "--value", value]));
     iscsiadm(path, &["--op", "new"]).await?;
     iscsiadm(path, &update).await?;
-    chap.map_or(Ok(()), |chap| store_password(&path.target, &placeholder, &chap.password))
+
+    if let Some(chap) = chap {
+        store_password(&path.target, &placeholder, &chap.password)?;
+    }
+    Ok(())
 }
 
-/// A record is a file, or a directory with one file for each interface. Only root can read it.
+/// Replaces the placeholder with the password in the target's records, which only root can read.
 fn store_password(target: &str, placeholder: &str, password: &str) -> Result<()> {
+    // A record is a file, or a directory with one file for each interface.
     let portals =
         DATABASES.iter().flat_map(|database| entries(&Path::new(database).join(target), ""));
     let files =
         portals.flat_map(|path| if path.is_dir() { entries(&path, "") } else { vec![path] });
+
     let mut is_stored = false;
     for file in files {
         let record = fs::read_to_string(&file).unwrap_or_default();
@@ -152,7 +183,10 @@ fn store_password(target: &str, placeholder: &str, password: &str) -> Result<()>
             is_stored = true;
         }
     }
-    let missing =
-        || Error::unavailable(format!("open-iscsi has no record in {}", DATABASES.join(" or ")));
-    is_stored.then_some(()).ok_or_else(missing)
+
+    if !is_stored {
+        let message = format!("open-iscsi has no record in {}", DATABASES.join(" or "));
+        return Err(Error::unavailable(message));
+    }
+    Ok(())
 }

@@ -25,25 +25,35 @@ pub(super) fn has_other_paths(disk: &Disk) -> bool {
     !own.is_empty() && others.iter().map(|path| Disk::from_path(path)).any(is_same)
 }
 
-/// The map that contains this path, or else the path itself. With `is_required`, the map is created.
-pub(super) async fn resolve(path: &Disk, is_required: bool) -> Result<Disk> {
-    let find = || path.related("holders").into_iter().find(is_map);
-    if let Some(map) = find() {
+/// The map that contains this path, or else the path itself. With `needs_map`, the map is created.
+pub(super) async fn resolve(path: &Disk, needs_map: bool) -> Result<Disk> {
+    let find_map = || path.related("holders").into_iter().find(is_map);
+    if let Some(map) = find_map() {
         return Ok(map);
     }
-    if !is_required {
+    if !needs_map {
         return Ok(path.clone());
     }
+
     let node = path.node().display().to_string();
     settle_udev().await?;
+
     // Debian's multipathd takes only the LUNs that have been registered.
     run(PACKAGE, &["multipath", "-a", &node]).await?;
-    let created = run(PACKAGE, &["multipath", &node]).await;
-    find().ok_or_else(|| {
-        let reason = created.err().map(|error| format!(": {}", error.message)).unwrap_or_default();
-        Error::unavailable(format!("multipath has created no device for {node}{reason}"))
-            .hint("check that multipathd runs, and that its blacklist allows the LUN")
-    })
+    let create_result = run(PACKAGE, &["multipath", &node]).await;
+
+    // The map counts even if the command has failed, because multipathd creates maps too.
+    if let Some(map) = find_map() {
+        tracing::info!(path = node, map = map.0, "registered a LUN with multipath");
+        return Ok(map);
+    }
+
+    let reason = match create_result {
+        Ok(_) => String::new(),
+        Err(error) => format!(": {}", error.message),
+    };
+    Err(Error::unavailable(format!("multipath has created no device for {node}{reason}"))
+        .hint("check that multipathd runs, and that its blacklist allows the LUN"))
 }
 
 /// The paths of a map through which the kernel sends no I/O.
@@ -51,6 +61,8 @@ pub(super) async fn failed_paths(map: &Disk) -> Vec<Disk> {
     if !is_map(map) {
         return Vec::new();
     }
+
+    // The status has `MAJOR:MINOR F` for each failed path.
     let status =
         dmsetup(&["status", "--noflush", &map.attribute("dm/name")]).await.unwrap_or_default();
     let words: Vec<&str> = status.split_whitespace().collect();

@@ -21,12 +21,16 @@ pub(super) fn controller(portal: SocketAddr, subsystem: &str) -> Option<PathBuf>
 }
 
 pub(super) fn path_state(portal: SocketAddr, subsystem: &str) -> SanPath {
-    let state = controller(portal, subsystem).map(|controller| read(&controller.join("state")));
-    let error =
-        Some(state.unwrap_or_else(|| "not connected".to_owned())).filter(|state| state != "live");
+    let state = match controller(portal, subsystem) {
+        Some(controller) => read(&controller.join("state")),
+        None => "not connected".to_owned(),
+    };
+
+    let error = if state == "live" { None } else { Some(state) };
     SanPath { name: portal.to_string(), error }
 }
 
+/// Connects concurrently through the portals that have no controller, and returns the first error.
 pub(super) async fn connect(portals: &[SocketAddr], subsystem: &str) -> Result<()> {
     if !Path::new("/sys/module/nvme_tcp").exists() {
         run("kmod", &["modprobe", "nvme-tcp"]).await?;
@@ -35,30 +39,40 @@ pub(super) async fn connect(portals: &[SocketAddr], subsystem: &str) -> Result<(
         return Err(Error::unsupported("the kernel's multipath for NVMe is off")
             .hint("boot with nvme_core.multipath=Y"));
     }
-    let missing = portals.iter().filter(|portal| controller(**portal, subsystem).is_none());
-    let connections = missing.map(|portal| async move {
-        let address = format!("--traddr={}", portal.ip());
-        let port = format!("--trsvcid={}", portal.port());
-        // By default, the kernel gives up after ten minutes and removes the device.
-        let args = ["nvme", "connect", "--transport=tcp", "--ctrl-loss-tmo=-1", &address, &port];
-        let result = run("nvme-cli", &[&args[..], &["--nqn", subsystem]].concat()).await;
-        let with_portal = |error: Error| Error {
-            message: format!("portal {portal}: {}", error.message),
-            ..error
-        };
-        result.map(drop).map_err(with_portal)
-    });
+
+    let mut connections = Vec::new();
+    for &portal in portals {
+        if controller(portal, subsystem).is_none() {
+            connections.push(connect_portal(portal, subsystem));
+        }
+    }
     join_all(connections).await.into_iter().collect()
+}
+
+async fn connect_portal(portal: SocketAddr, subsystem: &str) -> Result<()> {
+    let address = format!("--traddr={}", portal.ip());
+    let port = format!("--trsvcid={}", portal.port());
+
+    // By default, the kernel gives up after ten minutes and removes the device.
+    let args = ["nvme", "connect", "--transport=tcp", "--ctrl-loss-tmo=-1", &address, &port];
+    if let Err(error) = run("nvme-cli", &[&args[..], &["--nqn", subsystem]].concat()).await {
+        let message = format!("portal {portal}: {}", error.message);
+        return Err(Error { message, ..error });
+    }
+
+    tracing::info!(%portal, subsystem, "connected to an NVMe subsystem");
+    Ok(())
 }
 
 /// `None` while the kernel has no device for the namespace.
 pub(super) fn disk(subsystem: &str, namespace: u32) -> Result<Option<Disk>> {
     let mut subsystems = entries(Path::new("/sys/class/nvme-subsystem"), "");
     subsystems.retain(|path| read(&path.join("subsysnqn")) == subsystem);
-    let mut children = subsystems.iter().flat_map(|path| entries(path, "nvme"));
-    let found = children.find(|child| read(&child.join("nsid")).parse() == Ok(namespace));
     if subsystems.len() > 1 {
         return Err(Error::unavailable("the portals lead to different subsystems"));
     }
+
+    let mut children = subsystems.iter().flat_map(|path| entries(path, "nvme"));
+    let found = children.find(|child| read(&child.join("nsid")).parse() == Ok(namespace));
     Ok(found.map(|path| Disk::from_path(&path)).filter(|disk| disk.node().exists()))
 }

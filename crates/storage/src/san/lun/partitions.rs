@@ -30,6 +30,7 @@ pub(in crate::san) async fn unmap(device: &Path) -> Result<()> {
     // The kernel refuses to remove one that has been opened since.
     for name in &names {
         dmsetup(&["remove", name]).await?;
+        tracing::info!(device = name, "unmapped a partition of a SAN pool's LUN");
     }
     Ok(())
 }

@@ -80,7 +80,8 @@ fn parse_targets(listing: &str, portal: SocketAddr) -> Vec<IscsiPath> {
     targets.into_iter().map(|(target, _)| IscsiPath { portal, target }).collect()
 }
 
-/// Changes no existing session or record, which may be a pool's or the operator's.
+/// Adds the LUNs of one target to the discovery. Changes no existing session or record, which may
+/// be a pool's or the operator's.
 async fn scan_target(
     discovery: &mut SanDiscovery,
     path: &IscsiPath,
@@ -127,7 +128,8 @@ fn list_disks(directory: &Path) -> io::Result<Vec<Disk>> {
     Ok(disks)
 }
 
-/// `existing` are the host's block devices before the login.
+/// Ends a session that the discovery has started, and fails if the host has begun to use one of its
+/// disks. `existing` are the host's block devices before the login.
 async fn log_out_if_unused(path: &IscsiPath, existing: &[Disk]) -> Result<()> {
     // `iscsiadm` also matches a session that the operator has opened under the portal's host name.
     let session =
@@ -148,7 +150,9 @@ async fn log_out_if_unused(path: &IscsiPath, existing: &[Disk]) -> Result<()> {
         blocking(move || check_unclaimed(&disk.node())).await?;
     }
 
-    run_on_session(&session, "--logout").await
+    run_on_session(&session, "--logout").await?;
+    tracing::info!(portal = %path.portal, iqn = path.target, "logged out after an iSCSI discovery");
+    Ok(())
 }
 
 /// Fails if the disk or one of its partitions is mounted, or is part of another device.
@@ -192,13 +196,14 @@ async fn add_luns(discovery: &mut SanDiscovery, path: &IscsiPath) -> Result<()> 
     Ok(())
 }
 
-/// Paths belong together if they have the same WWID and LUN number.
+/// Adds a path to the LUN with the same WWID and number, or else as a new LUN.
 fn add_path(luns: &mut Vec<DiscoveredLun>, path: &IscsiPath, lun: u32, disk: &Disk) {
     let wwid = multipath::wwid(disk);
     let portal = path.portal.to_string();
-    let same =
+
+    let same_lun =
         luns.iter_mut().find(|known| !wwid.is_empty() && known.wwid == wwid && known.lun == lun);
-    let Some(known) = same else {
+    let Some(known) = same_lun else {
         let target = path.target.clone();
         luns.push(DiscoveredLun {
             wwid,
