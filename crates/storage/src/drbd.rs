@@ -56,9 +56,12 @@ impl DrbdPool {
         qemu_img: QemuImg,
     ) -> Result<Self> {
         setup::check_host().await?;
+
+        // The kernel forgets the helper when the module is loaded again.
         if !CopyDir::list(&root).is_empty() {
             helper::install(&root)?;
         }
+
         let backing = Backing::new(lvm, uid);
         let staging = Staging::clear(&state_dir).await?;
         Ok(Self { backing, root, state_dir, staging, qemu_img, events: Events::start() })
@@ -89,21 +92,29 @@ impl DrbdPool {
         CopyDir::new(&self.root, self.backing.name(uid))
     }
 
-    /// Runs no LVM command and does not open the device, so it works while I/O is held.
+    /// Reads the state of this node's copy. Runs no LVM command and does not open the device, so it
+    /// works while I/O is held.
     pub async fn observe(&self, uid: Uuid) -> Result<LocalCopy> {
         let dir = self.dir(uid);
         let Some(record) = dir.read()? else { return Ok(LocalCopy::default()) };
         let resource = status::read(record.minor, record.settings.clone()).await?;
+        let endpoint = record.endpoint()?;
+
+        // A crash right after a successful attach leaves `WasFailed` on a disk that works.
         let is_attached = resource.as_ref().is_some_and(|own| own.disk != DiskState::Diskless);
+        let has_failed = dir.has(Marker::Failed)? || (dir.has(Marker::WasFailed)? && !is_attached);
+
         Ok(LocalCopy {
-            endpoint: Some(record.endpoint()?),
+            endpoint: Some(endpoint),
             size: record.size,
-            has_failed: dir.has(Marker::Failed)? || dir.has(Marker::WasFailed)? && !is_attached,
+            has_failed,
             is_peer_fenced: dir.has(Marker::PeerFenced)?,
             resource,
         })
     }
 
+    /// Carries out one action on this node's copy. Sizes and settings also go into the copy's
+    /// record, where [`Self::observe`] reads them without running a command that could block.
     pub async fn apply(&self, uid: Uuid, action: &Action) -> Result<()> {
         let dir = self.dir(uid);
         let mut record = match dir.read()? {
@@ -111,6 +122,7 @@ impl DrbdPool {
             None if matches!(action, Action::Create { .. }) => dir.create()?,
             None => return Err(Error::unavailable("this node has no copy of the volume")),
         };
+
         let minor = record.minor;
         match action {
             Action::Create { size, content } => self.create(uid, record, *size, *content).await,
@@ -158,6 +170,8 @@ impl DrbdPool {
         self.dir(uid).write(&record)
     }
 
+    /// Gives the DRBD resource its local disk, and creates the resource if the kernel has none.
+    /// Does nothing if the disk is attached, and fails if `condition` does not hold.
     async fn attach(
         &self,
         uid: Uuid,
@@ -166,19 +180,26 @@ impl DrbdPool {
         condition: Option<AttachCondition>,
     ) -> Result<()> {
         let dir = self.dir(uid);
+
+        // From the attach on, the kernel reports a failing disk to the helper.
         helper::install(&self.root)?;
+
         let Some(devices) = self.backing.activate(uid).await? else {
             // The thin pool was replaced. The agent decides whether to create the copy again.
+            tracing::warn!(volume = %uid, "the thin pool no longer has the volume's copy");
             return dir.write(&Record { size: None, ..record });
         };
+
         match status::read(record.minor, Settings::default()).await? {
             Some(resource) if resource.disk != DiskState::Diskless => return Ok(()),
-            Some(_) => {}
+            Some(_diskless) => {}
             None => {
+                // The marker may be from before a boot, and the replica set may have changed since.
                 dir.set(Marker::PeerFenced, false)?;
                 setup::create_resource(dir.resource(), record.minor).await?;
             }
         }
+
         match condition {
             Some(AttachCondition::FreeSpace) => self.backing.require_space().await?,
             Some(AttachCondition::UnfinishedResync) => {
@@ -186,14 +207,18 @@ impl DrbdPool {
             }
             None => {}
         }
+
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;
-        // DRBD refuses a disk that has missed writes. That must still be known after a boot.
+
+        // DRBD refuses a disk that has missed writes. Its failure must then still be known after a
+        // boot, so `Failed` becomes `WasFailed`, which only a successful attach clears.
         dir.begin_repair()?;
         setup::attach(record.minor, &devices, resync_rate).await?;
         dir.set(Marker::WasFailed, false)
     }
 
+    /// Takes the resource down, and removes the copy's logical volumes and files.
     async fn delete(&self, uid: Uuid, record: Record) -> Result<()> {
         let dir = self.dir(uid);
         if let Some(resource) = status::read(record.minor, Settings::default()).await? {
@@ -202,24 +227,38 @@ impl DrbdPool {
             }
             setup::take_down(dir.resource()).await?;
         }
+
+        // The record outlives the data, so that an interrupted deletion is seen and repeated.
         self.backing.remove(uid).await?;
         self.forget_volume(uid)?;
         dir.remove(&record)?;
+
         helper::uninstall_if_unused(&self.root)
     }
 }
 
-async fn connect(dir: &CopyDir, mut record: Record, peer: &Peer, discards: bool) -> Result<()> {
+/// Configures the connection to the peer; see [`Action::Connect`].
+async fn connect(
+    dir: &CopyDir,
+    mut record: Record,
+    peer: &Peer,
+    discards_data: bool,
+) -> Result<()> {
     let local = setup::resolve(&peer.local_address, record.port()).await?;
-    let addresses = [local, setup::resolve(&peer.address, peer.endpoint.port).await?];
+    let remote = setup::resolve(&peer.address, peer.endpoint.port).await?;
+    let addresses = [local, remote];
     let secret = secret::shared(&record.private_key, &peer.endpoint.public_key)?;
+
+    // The record is written first, because a connection can be ended only by its addresses.
     record.settings.peer = Some(peer.clone());
     record.addresses = Some(addresses);
     dir.write(&record)?;
+
+    tracing::debug!(resource = dir.resource(), %local, %remote, "connecting a DRBD resource");
     let options = setup::ConnectOptions {
         secret: &secret,
         allows_two_primaries: record.settings.allows_two_primaries,
-        discards_data: discards,
+        discards_data,
     };
     setup::connect(dir.resource(), addresses, options).await
 }

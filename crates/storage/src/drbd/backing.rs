@@ -59,6 +59,7 @@ impl Backing {
         if self.usage().await?.free > Bytes(0) {
             return Ok(());
         }
+
         let message = format!("the thin pool {} is full", self.location());
         Err(Error::unavailable(message).hint("enlarge it with `lvextend`, or delete volumes"))
     }
@@ -69,7 +70,9 @@ impl Backing {
         if DEVICE_ALIGNMENT.is_multiple_of(extent.0) {
             return Ok(());
         }
-        let (location, limit) = (self.location(), Bytes(DEVICE_ALIGNMENT));
+
+        let location = self.location();
+        let limit = Bytes(DEVICE_ALIGNMENT);
         let message = format!("{location} has extents of {extent}, which do not divide {limit}");
         Err(Error::unsupported(message).hint("use a volume group with the default extent size"))
     }
@@ -86,22 +89,27 @@ impl Backing {
         format!("{}_md", self.name(uid))
     }
 
-    fn partial_name(&self, uid: Uuid) -> String {
+    fn partial_metadata_name(&self, uid: Uuid) -> String {
         format!("{}_md_new", self.name(uid))
     }
 
-    async fn path(&self, name: &str) -> Result<Option<String>> {
+    async fn activate_volume(&self, name: &str) -> Result<Option<String>> {
         Ok(self.thin.activate(name).await?.map(|source| source.to_string()))
     }
 
-    /// `None` if the thin pool works, but lacks the copy.
+    /// Activates both logical volumes. `None` if the thin pool works, but lacks the copy.
     pub async fn activate(&self, uid: Uuid) -> Result<Option<Devices>> {
-        let (data, metadata) = (self.name(uid), self.metadata_name(uid));
-        let paths = self.path(&data).await?.zip(self.path(&metadata).await?);
-        if paths.is_none() {
-            self.usage().await?;
+        let data = self.activate_volume(&self.name(uid)).await?;
+        let metadata = self.activate_volume(&self.metadata_name(uid)).await?;
+        if let Some(data) = data
+            && let Some(metadata) = metadata
+        {
+            return Ok(Some(Devices { data, metadata }));
         }
-        Ok(paths.map(|(data, metadata)| Devices { data, metadata }))
+
+        // Missing volumes prove nothing unless the thin pool works.
+        self.usage().await?;
+        Ok(None)
     }
 
     /// Creates the copy unless it exists, and returns its size.
@@ -112,56 +120,84 @@ impl Backing {
         size: Bytes,
         content: InitialContent,
     ) -> Result<Bytes> {
+        // Missing volumes prove nothing unless the thin pool works.
         self.usage().await?;
-        let (data, partial) = (self.name(uid), self.partial_name(uid));
-        let existing = self.thin.size(&data).await?;
-        if let Some(size) = existing
+
+        let data = self.name(uid);
+        let data_size = self.thin.size(&data).await?;
+        if let Some(size) = data_size
             && self.thin.size(&self.metadata_name(uid)).await?.is_some()
         {
             return Ok(size);
         }
-        let is_unfinished = self.thin.size(&partial).await?.is_some();
-        if content == InitialContent::Existing || existing.is_some() && !is_unfinished {
+
+        // Only the partial metadata volume proves that a creation was interrupted. Without it, the
+        // data may be a guest's, and must not be replaced.
+        let is_unfinished = self.thin.size(&self.partial_metadata_name(uid)).await?.is_some();
+        let has_lost_metadata = data_size.is_some() && !is_unfinished;
+        if content == InitialContent::Existing || has_lost_metadata {
             let message = format!("{data} or its metadata is missing from {}", self.location());
             return Err(
                 Error::unavailable(message).hint("check that it was not removed or renamed")
             );
         }
+
         if is_unfinished {
             self.remove(uid).await?;
+            tracing::info!(volume = %uid, "removed a copy whose creation was interrupted");
         }
+        self.create(uid, minor, size, content).await
+    }
+
+    /// Creates both logical volumes and DRBD's metadata. Returns the size, which LVM may round up.
+    async fn create(
+        &self,
+        uid: Uuid,
+        minor: u16,
+        size: Bytes,
+        content: InitialContent,
+    ) -> Result<Bytes> {
+        let data = self.name(uid);
+        let partial = self.partial_metadata_name(uid);
+
+        // The metadata volume comes first, because its name marks the data as unfinished.
         self.thin.create(&partial, metadata_size(size)).await?;
         self.thin.create(&data, size).await?;
+
         let missing = || Error::unavailable(format!("{partial} was removed during its creation"));
-        let metadata = self.path(&partial).await?.ok_or_else(missing)?;
+        let metadata = self.activate_volume(&partial).await?.ok_or_else(missing)?;
         let size = self.thin.size(&data).await?.ok_or_else(missing)?;
         match content {
             InitialContent::Zeros => write_initial_metadata(minor, &metadata, uid, size).await?,
             _ => setup::on_metadata(minor, &metadata, &["create-md"]).await?,
         }
+
+        // This is the commit point.
         self.thin.rename(&partial, &self.metadata_name(uid)).await?;
         Ok(size)
     }
 
-    /// Grows the metadata first, so that its bitmap always covers the data.
+    /// Grows the copy to at least `size`, and returns its size.
     pub async fn extend(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
-        let mut reached = size;
-        for (name, size) in [(self.metadata_name(uid), metadata_size(size)), (self.name(uid), size)]
-        {
-            let missing =
-                || Error::unavailable(format!("{name} is missing from {}", self.location()));
-            reached = self.thin.size(&name).await?.ok_or_else(missing)?;
-            if reached < size {
-                self.thin.grow(&name, size).await?;
-                reached = size;
-            }
+        // The metadata grows first, so that its bitmap always covers the data.
+        self.extend_volume(&self.metadata_name(uid), metadata_size(size)).await?;
+        self.extend_volume(&self.name(uid), size).await
+    }
+
+    async fn extend_volume(&self, name: &str, size: Bytes) -> Result<Bytes> {
+        let missing = || Error::unavailable(format!("{name} is missing from {}", self.location()));
+        let current = self.thin.size(name).await?.ok_or_else(missing)?;
+        if current >= size {
+            return Ok(current);
         }
-        Ok(reached)
+
+        self.thin.grow(name, size).await?;
+        Ok(size)
     }
 
     /// The data goes first, so that an interrupted removal leaves no data without metadata.
     pub async fn remove(&self, uid: Uuid) -> Result<()> {
-        for name in [self.name(uid), self.metadata_name(uid), self.partial_name(uid)] {
+        for name in [self.name(uid), self.metadata_name(uid), self.partial_metadata_name(uid)] {
             self.thin.remove(&name).await?;
         }
         Ok(())
@@ -172,8 +208,10 @@ impl Backing {
 /// from the volume. Two such copies are equal without a resync.
 async fn write_initial_metadata(minor: u16, device: &str, uid: Uuid, size: Bytes) -> Result<()> {
     // DRBD uses the lowest bit for the role, and small numbers for special states.
-    let generation = (uid.as_u64_pair().1 | 1 << 63) & !1;
-    let (zero, sectors) = ("0x0000000000000000", size.0 / 512);
+    let generation = (uid.as_u64_pair().1 | (1 << 63)) & !1;
+
+    let zero = "0x0000000000000000";
+    let sectors = size.0 / 512;
     let dump = format!(
         "version \"v08\";\n\
          uuid {{ 0x{generation:016X}; {zero}; {zero}; {zero}; flags 0x00000011; }}\n\
@@ -185,10 +223,13 @@ async fn write_initial_metadata(minor: u16, device: &str, uid: Uuid, size: Bytes
          al-stripe-size-4k 8;\n\
          bm {{ }}\n"
     );
+
+    // `drbdmeta` reads the dump from a path. A memfd leaves no file behind after a crash.
     let file = rustix::fs::memfd_create("drbd-metadata", rustix::fs::MemfdFlags::CLOEXEC);
     let file = file.map_err(|error| Error::internal(format!("cannot create a memfd: {error}")))?;
     let path =
         format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&file));
     fs::write(&path, dump).map_err(io_error::at(path.as_ref(), "write"))?;
+
     setup::on_metadata(minor, device, &["restore-md", &path]).await
 }

@@ -70,11 +70,15 @@ impl CopyDir {
 
     /// The copies of all pools, as far as this user can read them.
     pub fn list(root: &Path) -> Vec<Self> {
-        let entries = fs::read_dir(root.join(COPIES)).into_iter().flatten().flatten();
-        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        directories
-            .map(|entry| Self::new(root, entry.file_name().to_string_lossy().into()))
-            .collect()
+        let Ok(entries) = fs::read_dir(root.join(COPIES)) else { return Vec::new() };
+
+        let mut copies = Vec::new();
+        for entry in entries.flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                copies.push(Self::new(root, entry.file_name().to_string_lossy().into()));
+            }
+        }
+        copies
     }
 
     /// The name of the DRBD resource.
@@ -96,6 +100,7 @@ impl CopyDir {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             text => text.map_err(io_error::at(&path, "read"))?,
         };
+
         let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
@@ -112,6 +117,7 @@ impl CopyDir {
         let path = self.path();
         let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&path);
         made.map_err(io_error::at(&path, "create"))?;
+
         let record = Record {
             minor: self.reserve_minor()?,
             private_key: secret::generate()?,
@@ -119,24 +125,34 @@ impl CopyDir {
             settings: Settings::default(),
             addresses: None,
         };
+
+        // The link that reserves the minor must be durable before a record names that minor.
         sync_dir(&self.copies)?;
-        self.write(&record).map(|()| record)
+        self.write(&record)?;
+        tracing::info!(resource = self.resource, minor = record.minor, "reserved a DRBD device");
+        Ok(record)
     }
 
+    /// Reserves the first minor whose device and port are free, by creating its link.
     fn reserve_minor(&self) -> Result<u16> {
         for minor in PORTS {
             let link = self.link(minor);
             match fs::read_link(&link) {
+                // An interrupted attempt has reserved it.
                 Ok(target) if target == Path::new(&self.resource) => return Ok(minor),
                 Ok(_other_copy) => continue,
                 Err(_) if device_exists(minor) || !is_port_free(minor) => continue,
                 Err(_) => {}
             }
+
             match symlink(&self.resource, &link) {
+                Ok(()) => return Ok(minor),
+                // Another copy has just taken it.
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                made => return made.map(|()| minor).map_err(io_error::at(&link, "create")),
+                Err(error) => return Err(io_error::from_io(&link, "create", &error)),
             }
         }
+
         let message = format!("this node has no room for more than {} copies", PORTS.len());
         Err(Error::new(Code::Exhausted, message))
     }

@@ -21,9 +21,18 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
     if copies.is_empty() && tools.is_err() {
         return None;
     }
-    let mut problems = Vec::from_iter(tools.err());
+
+    let mut problems = Vec::new();
+    if let Err(error) = tools {
+        problems.push(error);
+    }
+
     if setup::is_loaded() {
-        problems.extend(setup::check_version().err());
+        if let Err(error) = setup::check_version() {
+            problems.push(error);
+        }
+
+        // Our helper is installed only while the node has copies.
         if !copies.is_empty() && helper::is_replaced(root) {
             let message =
                 "DRBD calls another helper than NovaCron's, so failed disks go unrecorded";
@@ -33,22 +42,26 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
         let error = Error::unsupported("this kernel has no module drbd");
         problems.push(error.hint("install the distribution's full kernel"));
     }
+
     if lvm_reads_copies().await {
         let message = "LVM reads DRBD devices, so its commands hang while one holds its I/O";
         let hint = format!("start LVM's global_filter with {LVM_FILTER}, and remove {ACCEPT_ALL}");
         problems.push(Error::conflict(message).hint(hint));
     }
-    let has_failed = |copy: &&CopyDir| {
-        [Marker::Failed, Marker::WasFailed].into_iter().any(|marker| copy.has(marker) == Ok(true))
-    };
-    for copy in copies.iter().filter(has_failed) {
+
+    for copy in copies.iter().filter(|copy| has_failed_disk(copy)) {
         let message = format!("the disk of the DRBD resource {} has failed", copy.resource());
         problems.push(Error::conflict(message).hint("check the thin pool with `lvs` and `dmesg`"));
     }
+
     Some(problems)
 }
 
-/// The daemon's own commands set their own filter; the operator's do not.
+fn has_failed_disk(copy: &CopyDir) -> bool {
+    copy.has(Marker::Failed) == Ok(true) || copy.has(Marker::WasFailed) == Ok(true)
+}
+
+/// Whether the operator's LVM commands read DRBD devices. The daemon's set their own filter.
 async fn lvm_reads_copies() -> bool {
     let args = ["lvmconfig", "--typeconfig", "full", "devices"];
     let settings = setup::run("lvm", &args).await.unwrap_or_default();
@@ -60,7 +73,8 @@ fn hides_copies(setting: &str) -> bool {
     match setting.split_once('=') {
         Some(("global_filter" | "filter", patterns)) => {
             let first = patterns.trim_start_matches('[').split(',').next().unwrap_or_default();
-            first.starts_with("\"r") && first.contains("drbd") && !patterns.contains(ACCEPT_ALL)
+            let rejects_drbd = first.starts_with("\"r") && first.contains("drbd");
+            rejects_drbd && !patterns.contains(ACCEPT_ALL)
         }
         _ => setting == "use_devicesfile=1",
     }

@@ -28,12 +28,13 @@ impl Events {
         let shared = watchers.clone();
         let reader = tokio::spawn(async move {
             loop {
-                if let Err(error) = follow(&shared).await {
+                if let Err(error) = forward_events(&shared).await {
                     tracing::warn!(%error, "cannot follow DRBD's events");
                 }
                 tokio::time::sleep(RESTART_DELAY).await;
             }
         });
+
         Self { watchers, _reader: AbortOnDropHandle::new(reader) }
     }
 
@@ -44,12 +45,14 @@ impl Events {
     }
 }
 
-/// The output begins with the state of every resource, so a restart misses nothing.
-async fn follow(watchers: &Watchers) -> std::io::Result<()> {
+/// Runs `drbdsetup events2` until it exits, and signals the watchers of each resource that it
+/// names. The output begins with the state of every resource, so a restart misses nothing.
+async fn forward_events(watchers: &Watchers) -> std::io::Result<()> {
     let mut command = Command::new("drbdsetup");
     command.args(["events2", "all"]).stdin(Stdio::null()).stdout(Stdio::piped());
     die_with_parent(command.kill_on_drop(true));
     let mut child = command.spawn()?;
+
     let stdout = child.stdout.take().ok_or(std::io::ErrorKind::BrokenPipe)?;
     let mut lines = BufReader::new(stdout).lines();
     while let Some(line) = lines.next_line().await? {

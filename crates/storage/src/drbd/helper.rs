@@ -22,15 +22,18 @@ const PREVIOUS: &str = "previous-helper";
 /// Keeps the deletion of the last copy from undoing the installation for a new one.
 static CHANGE: Mutex<()> = Mutex::new(());
 
-fn current() -> Result<String> {
+fn kernel_helper() -> Result<String> {
     let text = fs::read_to_string(PARAMETER).map_err(io_error::at(Path::new(PARAMETER), "read"))?;
     Ok(text.trim_end().to_owned())
 }
 
-fn set(helper: &str) -> Result<()> {
-    fs::write(PARAMETER, helper).map_err(io_error::at(Path::new(PARAMETER), "write"))
+fn set_kernel_helper(helper: &str) -> Result<()> {
+    fs::write(PARAMETER, helper).map_err(io_error::at(Path::new(PARAMETER), "write"))?;
+    tracing::info!(helper, "changed the host's DRBD helper");
+    Ok(())
 }
 
+/// Writes our script to `root`, and makes it the kernel's helper.
 pub(super) fn install(root: &Path) -> Result<()> {
     let _guard = CHANGE.lock();
     let path = root.join(HELPER);
@@ -38,6 +41,7 @@ pub(super) fn install(root: &Path) -> Result<()> {
         Error::unsupported(format!("the path {} is too long for DRBD", path.display()))
             .hint("use a data directory with a shorter path")
     })?;
+
     if fs::read_to_string(&path).ok().as_deref() != Some(SCRIPT) {
         let written = AtomicFile::new(&path).write_with(|file| {
             file.set_permissions(fs::Permissions::from_mode(0o700))?;
@@ -45,27 +49,32 @@ pub(super) fn install(root: &Path) -> Result<()> {
         });
         written.map_err(io_error::at(&path, "write"))?;
     }
-    let previous = current()?;
+
+    let previous = kernel_helper()?;
     if previous == name {
         return Ok(());
     }
+
+    // The script needs this file as soon as the kernel calls it for one of the operator's devices.
     let saved = root.join(PREVIOUS);
     AtomicFile::new(&saved).write(previous).map_err(io_error::at(&saved, "write"))?;
-    set(name)
+    set_kernel_helper(name)
 }
 
 /// Whether the kernel calls another program. The setting is lost when the module is loaded again.
 pub(super) fn is_replaced(root: &Path) -> bool {
-    current().is_ok_and(|helper| Path::new(&helper) != root.join(HELPER))
+    kernel_helper().is_ok_and(|helper| Path::new(&helper) != root.join(HELPER))
 }
 
+/// Restores the previous helper once no copy is left, unless someone else has replaced ours.
 pub(super) fn uninstall_if_unused(root: &Path) -> Result<()> {
     let _guard = CHANGE.lock();
     let copies = root.join(COPIES);
     let is_used = fs::read_dir(&copies).map_err(io_error::at(&copies, "read"))?.next().is_some();
-    if is_used || Path::new(&current()?) != root.join(HELPER) {
+    if is_used || Path::new(&kernel_helper()?) != root.join(HELPER) {
         return Ok(());
     }
+
     let saved = root.join(PREVIOUS);
-    set(&fs::read_to_string(&saved).map_err(io_error::at(&saved, "read"))?)
+    set_kernel_helper(&fs::read_to_string(&saved).map_err(io_error::at(&saved, "read"))?)
 }

@@ -26,7 +26,7 @@ pub(super) fn public_key(private_key: &str) -> Result<String> {
     Ok(BASE64.encode(parse(private_key)?.compute_public_key().map_err(invalid)?))
 }
 
-/// 43 characters; DRBD takes up to 63.
+/// Derives the secret that both copies share. It has 43 characters; DRBD takes up to 63.
 pub(super) fn shared(private_key: &str, peer_key: &str) -> Result<String> {
     let peer = UnparsedPublicKey::new(&X25519, BASE64.decode(peer_key).map_err(invalid)?);
     let derive = |material: &[u8]| Ok(BASE64.encode(Sha256::digest(material)));

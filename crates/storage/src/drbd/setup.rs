@@ -40,11 +40,15 @@ const DISK_OPTIONS: [&str; 4] = [
     "--rs-discard-granularity=65536",
 ];
 
+/// Runs a command with the time limit of its subcommand, and returns its output.
 pub(super) async fn run(program: &str, args: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(args);
+
+    // Errors and the log name only the subcommand, because the options may hold the shared secret.
     let subcommand = if program == "drbdsetup" { args.first() } else { args.last() };
     let operation = format!("{program} {}", subcommand.unwrap_or(&""));
+
     let suspends_io = matches!(subcommand, Some(&("resize" | "verify" | "disk-options")));
     let timeout = if suspends_io { SUSPENDING_TIMEOUT } else { TIMEOUT };
     tool::run(command, &operation, PACKAGE, timeout).await?.text()
@@ -61,7 +65,9 @@ pub(super) async fn check_host() -> Result<()> {
         modprobe.arg("drbd");
         let loaded = tool::run(modprobe, "modprobe drbd", "kmod", TIMEOUT).await?.text();
         loaded.map_err(|error| error.hint("replicated pools need root and the module drbd"))?;
+        tracing::info!("loaded the kernel module drbd");
     }
+
     check_version()?;
     check_tools().await
 }
@@ -131,22 +137,27 @@ pub(super) async fn attach(minor: u16, devices: &Devices, resync_rate: Bytes) ->
     // After a crash, this marks what the primary may have been writing as out of sync.
     on_metadata(minor, &devices.metadata, &["apply-al"]).await?;
     limit_discards(&devices.data)?;
+
     let rate = rate_options(resync_rate);
-    let devices = [devices.data.as_str(), &devices.metadata, "flexible"];
     let rate = rate.each_ref().map(String::as_str);
+    let devices = [devices.data.as_str(), &devices.metadata, "flexible"];
     on_minor("attach", minor, &[&devices[..], &DISK_OPTIONS, &rate].concat()).await
 }
 
+/// Limits the device's discards to 1 GiB each.
+///
 /// DRBD computes the disk's largest discard in 32 bits. A thin volume's 16 GiB then become zero,
 /// which turns `rs-discard-granularity` off. The kernel resets the limit when the volume grows.
 fn limit_discards(device: &str) -> Result<()> {
     let device = Path::new(device).canonicalize().map_err(io_error::at(device.as_ref(), "read"))?;
     let block = Path::new("/sys/block").join(device.file_name().unwrap_or_default());
     let limit = block.join("queue/discard_max_bytes");
+
     let current = std::fs::read_to_string(&limit).map_err(io_error::at(&limit, "read"))?;
     if current.trim().parse().is_ok_and(|bytes: u64| bytes <= Bytes::GIB) {
         return Ok(());
     }
+
     std::fs::write(&limit, Bytes::GIB.to_string()).map_err(io_error::at(&limit, "write"))
 }
 
@@ -171,14 +182,15 @@ fn flag(name: &str, is_set: bool) -> String {
 
 /// The IPv4 address of a cluster address, with another port.
 pub(super) async fn resolve(address: &str, port: u16) -> Result<SocketAddrV4> {
-    let mut found = tokio::net::lookup_host(address).await.into_iter().flatten();
-    let first = found.find_map(|socket| match socket {
-        SocketAddr::V4(socket) => Some(SocketAddrV4::new(*socket.ip(), port)),
-        SocketAddr::V6(_) => None,
-    });
-    first.ok_or_else(|| {
-        Error::unavailable(format!("the cluster address \"{address}\" has no IPv4 address"))
-    })
+    if let Ok(sockets) = tokio::net::lookup_host(address).await {
+        for socket in sockets {
+            if let SocketAddr::V4(socket) = socket {
+                return Ok(SocketAddrV4::new(*socket.ip(), port));
+            }
+        }
+    }
+
+    Err(Error::unavailable(format!("the cluster address \"{address}\" has no IPv4 address")))
 }
 
 #[derive(Clone, Copy)]

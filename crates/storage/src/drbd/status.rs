@@ -29,16 +29,26 @@ pub(super) async fn read(minor: u16, settings: Settings) -> Result<Option<Resour
     }
 }
 
+/// Parses a device's two lines in `/proc/drbd`; `None` if it is not listed or not understood.
+///
+/// ```text
+/// MINOR: cs:CONNECTION ro:ROLE/PEER_ROLE ds:DISK/PEER_DISK PROTOCOL IO_FLAGS
+///     ns:8 nr:0 ... oos:OUT_OF_SYNC_KIB
+/// ```
 fn parse(text: &str, minor: u16, size: Bytes, settings: Settings) -> Option<Resource> {
     let start = format!("{minor}: ");
     let mut lines = text.lines().skip_while(|line| !line.starts_with(&start));
     let states = match lines.next()?.strip_prefix(&start)? {
+        // A device with neither a disk nor a connection has no other fields, and no counters.
         "cs:Unconfigured" => "cs:StandAlone ro:Secondary/Unknown ds:Diskless/DUnknown r-----",
         states => states,
     };
     let counters = lines.next().filter(|line| line.starts_with(' ')).unwrap_or_default();
+
     let (role, peer_role) = field(states, "ro:")?.split_once('/')?;
     let (disk, peer_disk) = field(states, "ds:")?.split_once('/')?;
+    let io_flags = states.split_whitespace().next_back()?;
+
     let connected = |activity| {
         let is_peer_primary = peer_role == "Primary";
         Link::Connected(Connection { is_peer_primary, peer_disk: disk_state(peer_disk), activity })
@@ -50,10 +60,11 @@ fn parse(text: &str, minor: u16, size: Bytes, settings: Settings) -> Option<Reso
         name if name.contains("Sync") || name.contains("BitMap") => connected(Activity::Resync),
         _ => Link::Connecting,
     };
+
     let out_of_sync_kib = field(counters, "oos:").and_then(|text| text.parse().ok()).unwrap_or(0);
     Some(Resource {
         is_primary: role == "Primary",
-        is_suspended: states.split_whitespace().next_back()?.starts_with('s'),
+        is_suspended: io_flags.starts_with('s'),
         disk: disk_state(disk),
         size,
         link,

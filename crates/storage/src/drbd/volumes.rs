@@ -31,9 +31,13 @@ impl DrbdPool {
 
     /// The device and its size, if this node is the primary. DRBD makes it read-only otherwise.
     fn writable_device(&self, uid: Uuid) -> Result<Option<(PathBuf, Bytes)>> {
-        let minor = self.dir(uid).read()?.map(|record| record.minor);
-        let writable = minor.filter(|minor| status::attribute(*minor, "ro") == Some(0));
-        Ok(writable.map(|minor| (PathBuf::from(format!("/dev/drbd{minor}")), status::size(minor))))
+        let Some(record) = self.dir(uid).read()? else { return Ok(None) };
+        if status::attribute(record.minor, "ro") != Some(0) {
+            return Ok(None);
+        }
+
+        let path = PathBuf::from(format!("/dev/drbd{}", record.minor));
+        Ok(Some((path, status::size(record.minor))))
     }
 
     /// Does not read from the device, so it works while I/O is held.
@@ -46,14 +50,17 @@ impl DrbdPool {
     pub async fn wait_for_device(&self, uid: Uuid, size: Bytes) -> Result<PathBuf> {
         let deadline = Instant::now() + DEVICE_TIMEOUT;
         loop {
-            match self.writable_device(uid)? {
-                Some((path, capacity)) if capacity >= full_image_size(size) => return Ok(path),
-                _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                _ => {
-                    return Err(Error::unavailable(format!("no DRBD device of {size} is ready"))
-                        .hint("a device grows only after its resync; see the volume's copies"));
-                }
+            if let Some((path, capacity)) = self.writable_device(uid)?
+                && capacity >= full_image_size(size)
+            {
+                return Ok(path);
             }
+
+            if Instant::now() >= deadline {
+                return Err(Error::unavailable(format!("no DRBD device of {size} is ready"))
+                    .hint("a device grows only after its resync; see the volume's copies"));
+            }
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -76,6 +83,7 @@ impl DrbdPool {
         if on_device(&path, device::virtual_size).await?.is_some() {
             return Ok(None);
         }
+
         let key = wanted.key.clone();
         let geometry = wanted.geometry(size);
         on_device(&path, move |path| device::create_incomplete(path, geometry, key.as_ref()))
@@ -88,14 +96,18 @@ impl DrbdPool {
         if wanted.format != Qcow2 {
             return Err(Error::unsupported("volumes in a replicated pool are qcow2"));
         }
+
         let size = volume_size(wanted)?;
         let Some(path) = self.begin_image(wanted, size).await? else { return Ok(()) };
+
         if let Some(base) = &wanted.base {
-            let (from, source) = (base.layers(), DiskSource::Block(path.clone()));
+            let from = base.layers();
+            let source = DiskSource::Block(path.clone());
             let to = DiskLayers { source, format: Qcow2, backing: None, key: wanted.key.clone() };
             let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
             self.qemu_img.write_disk(copy, &mut |_| ()).await?;
         }
+
         on_device(&path, device::mark_complete).await
     }
 
@@ -109,13 +121,21 @@ impl DrbdPool {
         let from = self.device(original.uid)?;
         let size = wanted.size.max(device::required_size(&from).await?);
         let Some(to) = self.begin_image(wanted, size).await? else { return Ok(()) };
-        let (snapshot, keys) = (original.snapshot, [original.key.as_ref(), wanted.key.as_ref()]);
-        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size, keys };
-        // Keeps the device open, so that this descriptor sees the errors of the copy's writeback.
+
+        // The device stays open, so that this descriptor sees the errors of the copy's writeback.
         let target = on_device(&to, |path| File::open(path)).await?;
+
+        let snapshot = original.snapshot;
+        let keys = [original.key.as_ref(), wanted.key.as_ref()];
+        let copy = Copy { from: &from, to: &to, format: Qcow2, image: None, snapshot, size, keys };
         self.qemu_img.copy(&copy, progress).await?;
-        on_device(&to, move |path| target.sync_all().and_then(|()| device::mark_complete(path)))
-            .await
+
+        // The data must be durable before the header declares it complete.
+        on_device(&to, move |path| {
+            target.sync_all()?;
+            device::mark_complete(path)
+        })
+        .await
     }
 
     /// Grows a volume that no guest uses to at least `size`, and returns its size.
@@ -129,9 +149,11 @@ impl DrbdPool {
         if current >= size {
             return Ok(current);
         }
+
         let path = self.wait_for_device(uid, size).await?;
         self.qemu_img.grow(&path, size, key).await?;
-        on_device(&path, |path| File::open(path)?.sync_all()).await.map(|()| size)
+        on_device(&path, |path| File::open(path)?.sync_all()).await?;
+        Ok(size)
     }
 
     pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
@@ -154,6 +176,8 @@ impl DrbdPool {
     /// See [`crate::DirPool::prepare_incoming`].
     pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
         let path = self.wait_for_device(uid, Bytes(0)).await?;
+
+        // Only the image of this task's own earlier attempt may be erased.
         if migration_owner::created_by(&self.state_dir, uid, task)? {
             return on_device(&path, device::erase).await;
         }
@@ -161,6 +185,7 @@ impl DrbdPool {
             let message = format!("{} has a copy of the volume already", self.location());
             return Err(Error::conflict(message));
         }
+
         migration_owner::expect(&self.state_dir, uid, &[], task)
     }
 }
