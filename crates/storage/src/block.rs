@@ -161,27 +161,36 @@ impl BlockPool {
         if self.backend.size(&self.name(wanted.uid)).await?.is_some() {
             return Ok(());
         }
-        let (size, partial) = (volume_size(wanted)?, self.partial_name(wanted.uid));
+
+        // What an interrupted attempt has left may be half filled, so this one starts over.
+        let size = volume_size(wanted)?;
+        let partial = self.partial_name(wanted.uid);
         self.backend.remove(&partial).await?;
         self.backend.create(&partial, size).await?;
+
+        // Another node may have to undo the move, and cannot read this node's record of it.
         if let Some(sharing) = self.backend.sharing()
             && let Some(task) = migration_owner::read(&self.state_dir, wanted.uid)?
         {
             sharing.write_metadata(&partial, INCOMING, &task).await?;
         }
+
         if let Some(base) = &wanted.base
             && let Err(error) = self.fill(&partial, base, size).await
         {
             // Report the first error. The next attempt or the deletion removes it otherwise.
-            let _ = self.backend.remove(&partial).await;
+            if let Err(error) = self.backend.remove(&partial).await {
+                tracing::warn!(volume = %wanted.uid, %error, "cannot remove an unfinished volume");
+            }
             return Err(error);
         }
+
         self.backend.rename(&partial, &self.name(wanted.uid)).await
     }
 
     async fn fill(&self, name: &str, base: &BackingImage, size: Bytes) -> Result<()> {
         let from = base.layers();
-        let to = raw(self.activate(name).await?);
+        let to = raw_layers(self.activate(name).await?);
         let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
         self.qemu_img.write_disk(copy, &mut |_| ()).await
     }
@@ -191,10 +200,12 @@ impl BlockPool {
         if self.backend.size(&self.name(uid)).await?.is_some() {
             return Ok(());
         }
+
         let partial = self.partial_name(uid);
         self.backend.remove(&partial).await?;
         self.backend.create_clone(&self.name(original.uid), original.snapshot, &partial).await?;
         self.grow_named(&partial, size).await?;
+
         self.backend.rename(&partial, &self.name(uid)).await
     }
 
@@ -208,6 +219,8 @@ impl BlockPool {
         if current >= size {
             return Ok(current);
         }
+
+        // The backend may round the size up, so it is read again.
         self.backend.grow(name, size).await?;
         self.backend.size(name).await?.ok_or_else(|| self.missing(name))
     }
@@ -262,6 +275,7 @@ impl BlockPool {
         if stored == Some(*claim) {
             return Ok(());
         }
+
         let value = format!("{}.{}", claim.vm, claim.epoch);
         sharing.write_metadata(&self.name(uid), CLAIM, &value).await
     }
@@ -288,16 +302,22 @@ impl BlockPool {
         let Some(sharing) = self.sharing_of(uid).await? else {
             return records::read(&self.state_dir, uid);
         };
+
         // The prefix tells the volume's own record from one that it has inherited as a clone.
-        let value = sharing.read_metadata(&self.name(uid), RECORD).await?;
-        Ok(value.and_then(|value| Some(value.strip_prefix(&uid.to_string())?.to_owned())))
+        let Some(value) = sharing.read_metadata(&self.name(uid), RECORD).await? else {
+            return Ok(None);
+        };
+        Ok(value.strip_prefix(&uid.to_string()).map(str::to_owned))
     }
 
     /// See [`crate::DirPool::write_record`]. Other hosts see it for as long as the volume exists.
     pub async fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
-        if let Some((sharing, text)) = self.sharing_of(uid).await?.zip(text) {
+        if let Some(sharing) = self.sharing_of(uid).await?
+            && let Some(text) = text
+        {
             sharing.write_metadata(&self.name(uid), RECORD, &format!("{uid}{text}")).await?;
         }
+
         records::write(&self.state_dir, uid, text)
     }
 
@@ -309,6 +329,7 @@ impl BlockPool {
 
     /// See [`crate::DirPool::prepare_incoming`].
     pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        // Only the volume of this task's own earlier attempt may be deleted.
         if self.is_incoming(uid, task).await? {
             self.delete_volume(uid).await?;
         } else if self.backend.size(&self.name(uid)).await?.is_some() {
@@ -316,6 +337,7 @@ impl BlockPool {
             return Err(Error::conflict(message)
                 .hint("rename it, and keep it until you know that it holds no newer data"));
         }
+
         migration_owner::expect(&self.state_dir, uid, &[], task)
     }
 
@@ -324,11 +346,13 @@ impl BlockPool {
         if self.is_incoming(uid, task).await? { self.delete_volume(uid).await } else { Ok(()) }
     }
 
-    /// Another node may have to undo a move into a shared pool, so the volume names its task too.
+    /// Whether this task has created the volume.
     async fn is_incoming(&self, uid: Uuid, task: Uuid) -> Result<bool> {
         if migration_owner::created_by(&self.state_dir, uid, task)? {
             return Ok(true);
         }
+
+        // Another node may have to undo a move into a shared pool, so the volume names its task.
         let Some(sharing) = self.sharing_of(uid).await? else { return Ok(false) };
         Ok(sharing.read_metadata(&self.name(uid), INCOMING).await? == Some(task.to_string()))
     }
@@ -340,20 +364,28 @@ pub(crate) fn volume_prefix(pool: Uuid) -> String {
 }
 
 async fn read_claim(sharing: &dyn Sharing, name: &str) -> Result<Option<Claim>> {
-    Ok(sharing.read_metadata(name, CLAIM).await?.and_then(|text| {
-        let (vm, epoch) = text.split_once('.')?;
-        Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
-    }))
+    let text = sharing.read_metadata(name, CLAIM).await?;
+    Ok(text.as_deref().and_then(parse_claim))
 }
 
-fn raw(source: DiskSource) -> DiskLayers {
+/// Parses `VM.EPOCH`.
+fn parse_claim(text: &str) -> Option<Claim> {
+    let (vm, epoch) = text.split_once('.')?;
+    Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
+}
+
+fn raw_layers(source: DiskSource) -> DiskLayers {
     DiskLayers { source, format: DiskFormat::Raw, backing: None, key: None }
 }
 
+/// Fails if the same VM has claimed the volume with a later epoch.
 fn check_epoch(stored: Option<Claim>, claim: &Claim) -> Result<()> {
-    if stored.is_none_or(|stored| stored.vm != claim.vm || stored.epoch <= claim.epoch) {
+    let is_superseded =
+        stored.is_some_and(|stored| stored.vm == claim.vm && stored.epoch > claim.epoch);
+    if !is_superseded {
         return Ok(());
     }
+
     let message =
         "the VM has been started elsewhere since: its disk was opened under a later epoch";
     Err(Error::conflict(message).hint(

@@ -29,6 +29,12 @@ const DRBD_FILTER: &str = r#""r!^/dev/(drbd|block/147:)24[0-9][0-9][0-9]$!""#;
 /// Creates a volume that is active now, and that the host does not activate by itself.
 const CREATE: [&str; 4] = ["lvcreate", "--setactivationskip", "y", "--ignoreactivationskip"];
 
+// Positions in `lv_attr`.
+const ATTR_TYPE: usize = 0;
+const ATTR_STATE: usize = 4;
+const ATTR_ZEROING: usize = 7;
+const ATTR_HEALTH: usize = 8;
+
 /// A thin pool on this host.
 pub struct LvmThin {
     group: String,
@@ -75,28 +81,36 @@ impl LogicalVolume {
     }
 
     fn is_inactive_pool(&self) -> bool {
-        self.attribute(0) == 't' && self.attribute(4) == '-'
+        self.attribute(ATTR_TYPE) == 't' && self.attribute(ATTR_STATE) == '-'
     }
 
     /// The capacity of a thin pool, or why it cannot be used.
     fn pool_usage(&self, location: &str) -> Result<Usage> {
-        let problem = match (self.attribute(0), self.attribute(7), self.attribute(8)) {
-            ('t', 'z', 'F' | 'M' | 'p') => "has failed or its metadata is full; see `sudo lvs`",
-            ('t', 'z', _) if self.data_percent.is_empty() => {
-                &format!("is not active; run `sudo lvchange --activate y {location}`")
-            }
-            ('t', 'z', health) => {
-                let is_full = health == 'D' || self.metadata_percent == "100.00";
-                let free = if is_full { 0 } else { self.size().0.saturating_sub(self.used().0) };
-                return Ok(Usage { total: self.size(), free: Bytes(free) });
-            }
-            // A guest could read the data of deleted volumes.
-            ('t', ..) => {
-                &format!("does not zero new blocks; run `sudo lvchange --zero y {location}`")
-            }
-            _ => "is not a thin pool",
-        };
-        Err(Error::unavailable(format!("{location} {problem}")))
+        let unusable = |problem: &str| Error::unavailable(format!("{location} {problem}"));
+        if self.attribute(ATTR_TYPE) != 't' {
+            return Err(unusable("is not a thin pool"));
+        }
+
+        // Without zeroing, a guest could read the data of deleted volumes.
+        if self.attribute(ATTR_ZEROING) != 'z' {
+            let problem =
+                format!("does not zero new blocks; run `sudo lvchange --zero y {location}`");
+            return Err(unusable(&problem));
+        }
+
+        // `F` is failed, `M` has read-only metadata, `p` lacks a disk, and `D` has no data space.
+        let health = self.attribute(ATTR_HEALTH);
+        if matches!(health, 'F' | 'M' | 'p') {
+            return Err(unusable("has failed or its metadata is full; see `sudo lvs`"));
+        }
+        if self.data_percent.is_empty() {
+            let problem = format!("is not active; run `sudo lvchange --activate y {location}`");
+            return Err(unusable(&problem));
+        }
+
+        let is_full = health == 'D' || self.metadata_percent == "100.00";
+        let free = if is_full { 0 } else { self.size().0.saturating_sub(self.used().0) };
+        Ok(Usage { total: self.size(), free: Bytes(free) })
     }
 }
 
@@ -123,6 +137,7 @@ async fn config() -> Result<String> {
     if !Path::new("/proc/drbd").exists() {
         return Ok(NO_LOG.to_owned());
     }
+
     let read = || async {
         let mut command = lvm();
         command.args(["lvmconfig", "--typeconfig", "full", "devices/global_filter"]);
@@ -148,6 +163,8 @@ async fn lvs(args: &[&str]) -> Result<tool::ToolOutput> {
     tool::run(command, "lvs", "lvm2", TIMEOUT).await
 }
 
+/// Runs an LVM command that changes something, and never kills it.
+///
 /// LVM suspends a volume's I/O while it changes the volume, so killing it could leave a guest
 /// hanging. Its lock on the volume group makes the commands of the next daemon wait for it.
 async fn change(args: &[&str]) -> Result<()> {
@@ -166,8 +183,11 @@ impl LvmThin {
     }
 
     pub(crate) fn new(spec: &LvmPool) -> Self {
-        let (group, pool) = (spec.volume_group.clone(), spec.thin_pool.clone());
-        Self { group, pool, rollback: tokio::sync::Mutex::default() }
+        Self {
+            group: spec.volume_group.clone(),
+            pool: spec.thin_pool.clone(),
+            rollback: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Activates the thin pool unless it is active, and returns its usage.
@@ -175,10 +195,12 @@ impl LvmThin {
         match self.find(&self.pool).await? {
             Some(pool) if pool.is_inactive_pool() => {
                 change(&["lvchange", "--activate", "y", &self.location()]).await?;
+                tracing::info!(thin_pool = self.location(), "activated a thin pool");
             }
             Some(pool) => return pool.pool_usage(&self.location()),
             None => {}
         }
+
         self.usage().await
     }
 
@@ -232,13 +254,15 @@ impl LvmThin {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Names the volume, because `--select` would query the kernel for all volumes of the group.
+    /// Reads one volume's row. It names the volume, because `--select` would query the kernel for
+    /// all volumes of the group.
     async fn find(&self, name: &str) -> Result<Option<LogicalVolume>> {
         let volume = self.qualified(name);
         let output = lvs(&[&REPORT[..], &["-o", FIELDS, &volume]].concat()).await?;
         if lvm_errors::is_missing_volume(&output) {
             return Ok(None);
         }
+
         Ok(output.json::<Report>()?.report.into_iter().flat_map(|section| section.lv).next())
     }
 
@@ -250,12 +274,19 @@ impl LvmThin {
     /// Returns whether the volume exists.
     async fn finish_rollback(&self, name: &str) -> Result<bool> {
         let _guard = self.rollback.lock().await;
-        let (volumes, replacement) = (self.list(name).await?, replacement_name(name));
-        let exists = |name: &str| volumes.iter().any(|volume| volume == name);
-        if !exists(name) && exists(&replacement) {
-            self.rename(&replacement, name).await?;
+        let volumes = self.list(name).await?;
+        if volumes.iter().any(|volume| volume == name) {
+            return Ok(true);
         }
-        Ok(exists(name) || exists(&replacement))
+
+        let replacement = replacement_name(name);
+        if !volumes.contains(&replacement) {
+            return Ok(false);
+        }
+
+        self.rename(&replacement, name).await?;
+        tracing::info!(logical_volume = name, "finished an interrupted rollback");
+        Ok(true)
     }
 }
 
@@ -292,14 +323,17 @@ impl Backend for LvmThin {
     }
 
     async fn create(&self, name: &str, size: Bytes) -> Result<()> {
-        let (size, pool) = (format!("{}b", size.0), self.location());
+        let size = format!("{}b", size.0);
+        let pool = self.location();
         let volume = ["--name", name, "--virtualsize", &size, "--thinpool", &pool];
         change(&[&CREATE[..], &volume].concat()).await
     }
 
     async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()> {
-        let origin = snapshot.map_or_else(|| from.to_owned(), |tag| snapshot_name(from, tag));
-        let origin = self.qualified(&origin);
+        let origin = match snapshot {
+            Some(tag) => self.qualified(&snapshot_name(from, tag)),
+            None => self.qualified(from),
+        };
         change(&[&CREATE[..], &["--snapshot", "--name", to, &origin]].concat()).await
     }
 
@@ -312,9 +346,13 @@ impl Backend for LvmThin {
     }
 
     async fn remove(&self, name: &str) -> Result<()> {
-        let (snapshots, replacement) = (format!("{name}_s"), replacement_name(name));
+        let snapshot_prefix = format!("{name}_s");
+        let replacement = replacement_name(name);
         let mut volumes = self.list(name).await?;
-        volumes.retain(|it| it == name || *it == replacement || it.starts_with(&snapshots));
+        volumes.retain(|volume| {
+            volume == name || *volume == replacement || volume.starts_with(&snapshot_prefix)
+        });
+
         // The volume goes first: LVM refuses while it is open, and its snapshots then stay too.
         volumes.sort_by_key(|volume| volume != name);
         for volume in volumes {
@@ -330,7 +368,8 @@ impl Backend for LvmThin {
     }
 
     async fn take_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
-        let (snapshot, origin) = (snapshot_name(name, tag), self.qualified(name));
+        let snapshot = snapshot_name(name, tag);
+        let origin = self.qualified(name);
         change(&[
             "lvcreate",
             "--setactivationskip",
@@ -350,9 +389,13 @@ impl Backend for LvmThin {
     /// Replaces the volume with a clone of the snapshot. A merge would consume the snapshot.
     async fn roll_back(&self, name: &str, tag: Uuid) -> Result<()> {
         self.finish_rollback(name).await?;
-        let (_guard, replacement) = (self.rollback.lock().await, replacement_name(name));
+
+        let _guard = self.rollback.lock().await;
+        let replacement = replacement_name(name);
         self.remove(&replacement).await?;
         self.create_clone(name, Some(tag), &replacement).await?;
+
+        // After a crash between these two steps, `finish_rollback` does the rename.
         self.remove_one(name).await?;
         self.rename(&replacement, name).await
     }

@@ -93,6 +93,8 @@ impl Rbd {
         if self.run("ceph", &add, TIMEOUT).await?.code == Some(0) {
             return Ok(());
         }
+
+        tracing::debug!(address, "cannot blocklist a Ceph client; trying the default duration");
         // A user's capabilities may allow only the cluster's default duration.
         self.run("ceph", &add[..4], TIMEOUT).await?.text().map(drop)
     }
@@ -117,11 +119,14 @@ impl Backend for Rbd {
             let message = format!("Ceph reports no pool \"{}\"; see `ceph df`", self.pool);
             return Err(Error::unavailable(message));
         };
-        let number = |name: &str| pool["stats"][name].as_u64().unwrap_or(0);
+
+        let statistic = |name: &str| pool["stats"][name].as_u64().unwrap_or(0);
+        let free = statistic("max_avail");
+        let total = statistic("stored").saturating_add(free);
+
         // The estimate changes with every write. Rounding avoids a new report each time.
-        let total = number("stored").saturating_add(number("max_avail"));
         let unit = (total / 256).next_power_of_two();
-        Ok(Usage { total: Bytes(total.div_ceil(unit) * unit), free: Bytes(number("max_avail")) })
+        Ok(Usage { total: Bytes(total.div_ceil(unit) * unit), free: Bytes(free) })
     }
 
     async fn size(&self, name: &str) -> Result<Option<Bytes>> {
@@ -130,9 +135,16 @@ impl Backend for Rbd {
     }
 
     async fn activate(&self, name: &str) -> Result<Option<DiskSource>> {
-        let (pool, user, config) = (self.pool.clone(), self.user.clone(), self.config.clone());
-        let image = RbdImage { pool, image: name.to_owned(), config, user };
-        Ok(self.size(name).await?.map(|_| DiskSource::Rbd(image)))
+        if self.size(name).await?.is_none() {
+            return Ok(None);
+        }
+
+        Ok(Some(DiskSource::Rbd(RbdImage {
+            pool: self.pool.clone(),
+            image: name.to_owned(),
+            config: self.config.clone(),
+            user: self.user.clone(),
+        })))
     }
 
     /// Ceph counts what changed since the previous snapshot, so the rows add up.
@@ -143,22 +155,32 @@ impl Backend for Rbd {
     }
 
     async fn create(&self, name: &str, size: Bytes) -> Result<()> {
-        let (spec, size) = (self.spec(name), format!("{}B", size.0));
+        let spec = self.spec(name);
+        let size = format!("{}B", size.0);
         self.change(&["create", &spec, "--size", &size, "--image-feature", FEATURES], TIMEOUT).await
     }
 
     async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()> {
-        let tag = snapshot.map_or_else(|| CLONE_SNAPSHOT.to_owned(), |tag| tag.to_string());
-        let (parent, child) = (format!("{}@{tag}", self.spec(from)), self.spec(to));
-        if snapshot.is_none() {
+        let tag = match snapshot {
+            Some(tag) => tag.to_string(),
+            None => CLONE_SNAPSHOT.to_owned(),
+        };
+        let parent = format!("{}@{tag}", self.spec(from));
+        let child = self.spec(to);
+
+        // Ceph clones only snapshots, so the current content needs a temporary one. One that an
+        // interrupted attempt has left may have older content.
+        let is_temporary = snapshot.is_none();
+        if is_temporary {
             if self.snapshot_names(from).await?.contains(&tag) {
                 self.change(&["snap", "rm", &parent], TIMEOUT).await?;
             }
             self.change(&["snap", "create", &parent], TIMEOUT).await?;
         }
+
         // With format 2, Ceph keeps a deleted snapshot for as long as it has clones.
         self.change(&["clone", &parent, &child, "--rbd-default-clone-format=2"], TIMEOUT).await?;
-        if snapshot.is_none() {
+        if is_temporary {
             self.change(&["snap", "rm", &parent], TIMEOUT).await?;
         }
         Ok(())
@@ -175,20 +197,24 @@ impl Backend for Rbd {
     async fn remove(&self, name: &str) -> Result<()> {
         let spec = self.spec(name);
         if let Some(children) = self.query(&["children"], name).await? {
+            // Clones still read this image's data, so each gets its own copy first.
             for child in strings(&children, "image") {
                 self.change(&["flatten", &self.spec(child), "--no-progress"], LONG_TIMEOUT).await?;
+                tracing::info!(image = name, clone = child, "flattened a clone of a deleted image");
             }
+
             // The watch of a killed guest would block the removal for 30 s.
             self.evict_clients(name).await?;
             self.change(&["snap", "purge", &spec, "--no-progress"], LONG_TIMEOUT).await?;
         }
+
         // This also finishes an interrupted removal, whose image can no longer be opened.
         let removed = self.run("rbd", &["rm", &spec, "--no-progress"], LONG_TIMEOUT).await?;
         if removed.code == NOT_FOUND { Ok(()) } else { removed.text().map(drop) }
     }
 
     async fn snapshots(&self, name: &str) -> Result<Vec<Uuid>> {
-        Ok(self.snapshot_names(name).await?.iter().filter_map(|it| it.parse().ok()).collect())
+        Ok(self.snapshot_names(name).await?.iter().filter_map(|tag| tag.parse().ok()).collect())
     }
 
     async fn take_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
@@ -221,6 +247,8 @@ impl Sharing for Rbd {
         self.change(&["image-meta", "set", &self.spec(name), key, value], TIMEOUT).await
     }
 
+    /// Blocklists the image's watchers, the owners of its locks and its recorded clients.
+    ///
     /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock. If
     /// it has never written, it has no lock either, and only the record names it.
     async fn evict_clients(&self, name: &str) -> Result<()> {
@@ -232,7 +260,9 @@ impl Sharing for Rbd {
         let metadata = self.query(&["image-meta", "list"], name).await?.unwrap_or_default();
         let recorded = metadata[CLIENTS].as_str().and_then(|text| text.strip_prefix(name));
         let recorded = recorded.and_then(|text| text.strip_prefix(' '));
-        addresses.extend(recorded.into_iter().flat_map(str::split_whitespace));
+        if let Some(recorded) = recorded {
+            addresses.extend(recorded.split_whitespace());
+        }
 
         addresses.sort_unstable();
         addresses.dedup();
@@ -241,6 +271,7 @@ impl Sharing for Rbd {
             tracing::info!(image = name, address, "blocklisted a Ceph client");
         }
 
+        // The record is emptied last, so that a retry still finds every client.
         if recorded.is_some() {
             self.write_metadata(name, CLIENTS, name).await?;
         }

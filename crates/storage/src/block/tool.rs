@@ -1,6 +1,7 @@
 //! Runs the command-line tools of LVM, Ceph and DRBD, with a time limit.
 
 use std::fs::File;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use novacron_base::tool::{self, Kill, Limit, LoggedRun};
@@ -49,14 +50,27 @@ pub(crate) async fn run_holding(
 ) -> Result<ToolOutput> {
     let limit = Limit::Never("the lock must not be released while the command can still write");
     let _logged = LoggedRun::start(command.as_std(), limit);
-    let output = async { command.env("LC_ALL", "C").stdin(lock.try_clone()?).output().await };
-    let output = output.await.map_err(|error| cannot_run(operation, package, &error))?;
+
+    // The command inherits the locked file as its standard input.
+    let spawn_error = |error: std::io::Error| cannot_run(operation, package, &error);
+    command.env("LC_ALL", "C").stdin(lock.try_clone().map_err(spawn_error)?);
+    let output = command.output().await.map_err(spawn_error)?;
+    log_failure(operation, output.status);
+
     Ok(ToolOutput {
         operation: operation.to_owned(),
         code: output.status.code(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     })
+}
+
+/// Logs a failure, which the caller may expect. Arguments and output can hold secrets, so they are
+/// left out.
+fn log_failure(operation: &str, status: ExitStatus) {
+    if !status.success() {
+        tracing::debug!(operation, %status, "a storage tool failed");
+    }
 }
 
 fn cannot_run(operation: &str, package: &str, error: &std::io::Error) -> Error {
@@ -71,6 +85,7 @@ async fn capture(
     package: &str,
     limit: Duration,
 ) -> Result<ToolOutput> {
+    // Callers parse the output and recognize error texts, so neither may be localized.
     command.env("LC_ALL", "C");
     let output =
         tool::run(command, kill, Limit::After(limit)).await.map_err(|error| match error {
@@ -79,6 +94,8 @@ async fn capture(
             }
             tool::Error::Io(error) => cannot_run(operation, package, &error),
         })?;
+    log_failure(operation, output.status);
+
     Ok(ToolOutput {
         operation: operation.to_owned(),
         code: output.status.code(),
@@ -93,6 +110,7 @@ impl ToolOutput {
         if self.code == Some(0) {
             return Ok(self.stdout);
         }
+
         let is_full = io_error::is_no_space(&self.stderr) || lvm_errors::is_out_of_space(&self);
         let code = if is_full { Code::StorageFull } else { Code::Unavailable };
         Err(Error::new(code, format!("`{}` failed: {}", self.operation, self.reason())))
@@ -116,6 +134,7 @@ impl ToolOutput {
         let is_message =
             |line: &&str| !line.is_empty() && !is_dated(line) && !line.starts_with("WARNING");
         let lines: Vec<&str> = self.stderr.lines().map(str::trim).filter(is_message).collect();
+
         match &lines[lines.len().saturating_sub(2)..] {
             [] => "it gave no reason".to_owned(),
             last => last.join("; "),

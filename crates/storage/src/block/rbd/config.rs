@@ -22,8 +22,12 @@ admin_socket =
 client_mount_timeout = 8
 ";
 
+/// Writes the pool's `ceph.conf` to `directory`, and returns its path.
 pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -> Result<PathBuf> {
-    let (mut monitors, mut key) = (spec.monitors.join(","), key.map(str::to_owned));
+    let mut monitors = spec.monitors.join(",");
+    let mut key = key.map(str::to_owned);
+
+    // A pool without monitors uses the host's Ceph cluster. Only then may it use the host's key.
     if monitors.is_empty() {
         let client = format!("client.{}", spec.user());
         monitors = host_setting(&client, "mon_host").await?;
@@ -35,13 +39,17 @@ pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -
         let message = "the pool names no Ceph monitor, and neither does /etc/ceph/ceph.conf";
         return Err(Error::unavailable(message));
     }
-    let auth =
-        key.map_or_else(|| "auth_client_required = none".to_owned(), |key| format!("key = {key}"));
+
+    let auth = match key {
+        Some(key) => format!("key = {key}"),
+        None => "auth_client_required = none".to_owned(),
+    };
     let text = format!("[global]\nmon_host = {monitors}\n{auth}\n{SETTINGS}");
+
     let path = directory.join("ceph.conf");
     let replace = || {
         fs::DirBuilder::new().mode(0o700).recursive(true).create(directory)?;
-        // It is written again each time the pool is opened.
+        // It needs no fsync, because it is written again each time the pool is opened.
         AtomicFile::new(&path).private().volatile().write(&text)
     };
     replace().map_err(io_error::at(&path, "write"))?;
