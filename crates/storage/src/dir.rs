@@ -89,13 +89,15 @@ impl DirPool {
         blocking(move || {
             let marker = marker::open_local(&path, node.as_deref())?;
             let incoming = path.join("incoming");
+
             // No other process has the pool open, so nothing in `incoming` is in use.
             if marker::is_sole_user(&marker) {
                 remove_leftovers(&incoming)?;
             }
             marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
-            let (share, marker) = (None, Some(marker));
-            let inner = Arc::new(Inner { path, incoming, qemu_img, share, _marker: marker });
+
+            let inner =
+                Arc::new(Inner { path, incoming, qemu_img, share: None, _marker: Some(marker) });
             Ok(Self { inner, uid: None })
         })
         .await
@@ -116,7 +118,9 @@ impl DirPool {
     /// Checks that the directory is still the pool's. Call it before writing or deleting, and
     /// before taking the absence of a file for a fact.
     async fn verify(&self) -> Result<()> {
-        let (path, share, uid) = (self.inner.path.clone(), self.inner.share.clone(), self.uid);
+        let path = self.inner.path.clone();
+        let share = self.inner.share.clone();
+        let uid = self.uid;
         blocking(move || match share {
             Some(share) => marker::check_shared(&path, &share),
             None => marker::check_local(&path, uid),
@@ -148,8 +152,11 @@ impl DirPool {
         let path = path.into();
         blocking(move || {
             marker::verify_mount(&path, &share)?;
+
+            // Only this node's staging area is cleaned, since other nodes may be using theirs.
             let incoming = share.incoming(&path);
             remove_leftovers(&incoming)?;
+
             let share = Some(share);
             let inner = Arc::new(Inner { path, incoming, qemu_img, share, _marker: None });
             Ok(Self { inner, uid: None })
@@ -173,18 +180,22 @@ impl DirPool {
         WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
 
-    /// Fills the file at `path`, which does not exist.
+    /// Creates a volume's file at `path`, which does not exist. Its base becomes its backing file
+    /// where possible, and is copied into it otherwise.
     async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
         let size = volume_size(wanted)?;
         let geometry = wanted.geometry(size);
         let format = wanted.format;
+
+        // The backing file's name is relative to the volume's final place, not to `path`.
         let backing = match self.backing_of(wanted) {
             Some(base) => {
-                Some((relative(&self.inner.path.join("volumes"), &base.path)?, base.format))
+                let name = backing_file_name(&self.inner.path.join("volumes"), &base.path)?;
+                Some((name, base.format))
             }
             None => None,
         };
-        let base_to_copy = wanted.base.as_ref().filter(|_| backing.is_none());
+        let base_to_copy = if backing.is_some() { None } else { wanted.base.as_ref() };
 
         let key = wanted.key.clone();
         let source = DiskSource::File(path.to_owned());
@@ -193,6 +204,7 @@ impl DirPool {
             let mut options = OpenOptions::new();
             let file = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
             let file = file.map_err(io_error::at(&path, "create"))?;
+
             let backing = backing.as_ref().map(|(name, format)| (name.as_str(), *format));
             let written = match format {
                 DiskFormat::Raw => file.set_len(size.0),
@@ -212,11 +224,19 @@ impl DirPool {
     /// Returns the volume's backing image, if it gets one. Any other base is copied into the
     /// volume.
     fn backing_of<'a>(&self, wanted: &'a VolumeRequest) -> Option<&'a BackingImage> {
+        let base = wanted.base.as_ref()?;
+        if wanted.format != DiskFormat::Qcow2 {
+            return None;
+        }
+
+        // The other nodes of a shared pool may not reach an image outside it.
         let images = self.inner.path.join("images");
-        let here =
-            |base: &&BackingImage| base.path.parent().and_then(Path::parent) == Some(&images);
-        let base = wanted.base.as_ref().filter(|_| wanted.format == DiskFormat::Qcow2);
-        base.filter(|base| self.inner.share.is_none() || here(base))
+        let is_in_pool = base.path.parent().and_then(Path::parent) == Some(images.as_path());
+        if self.inner.share.is_some() && !is_in_pool {
+            return None;
+        }
+
+        Some(base)
     }
 
     /// Grows a disk that is not in use to at least `size`.
@@ -232,16 +252,21 @@ impl DirPool {
         if size > qcow2::SIZE_MAX {
             return Err(too_large());
         }
+
+        // A qcow2 image has its size in its header, whereas a raw disk is as large as its file.
         let format = disk.format;
         if format == DiskFormat::Qcow2 {
             self.inner.qemu_img.grow(&disk.path, size, key).await?;
         }
+
         let path = disk.path.clone();
         blocking(move || {
             let file = OpenOptions::new().write(true).open(&path);
             let file = file.map_err(io_error::at(&path, "open"))?;
-            let grown = if format == DiskFormat::Raw { file.set_len(size.0) } else { Ok(()) };
-            grown.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "grow"))
+            if format == DiskFormat::Raw {
+                file.set_len(size.0).map_err(io_error::at(&path, "grow"))?;
+            }
+            file.sync_all().map_err(io_error::at(&path, "grow"))
         })
         .await
     }
@@ -254,12 +279,15 @@ impl DirPool {
     /// The capacity and free space of the pool's file system.
     pub async fn usage(&self) -> Result<Usage> {
         self.verify().await?;
-        let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
+
+        let path = self.inner.path.clone();
+        let share = self.inner.share.clone();
         blocking(move || {
             match share {
                 Some(share) => marker::verify_mount(&path, &share)?,
                 None => marker::verify_local(&path)?,
             }
+
             let stat = rustix::fs::statvfs(&path);
             let stat = stat.map_err(|error| io_error::from_io(&path, "read", &error.into()))?;
             let bytes = |blocks: u64| Bytes(blocks.saturating_mul(stat.f_frsize));
@@ -276,6 +304,7 @@ impl DirPool {
         if files::exists(&path)? {
             return Ok(path);
         }
+
         let work_dir = self.create_work_dir(wanted.uid).await?;
         self.make_volume(wanted, &work_dir.file()).await?;
         work_dir.finish(path).await
@@ -294,6 +323,7 @@ impl DirPool {
         if files::exists(&path)? {
             return Ok(path);
         }
+
         let work_dir = self.create_work_dir(wanted.uid).await?;
         self.copy_volume(wanted, original, &work_dir.file(), progress).await?;
         work_dir.finish(path).await
@@ -305,7 +335,10 @@ impl DirPool {
         if blocking(move || files::exists(&path)).await? {
             return Ok(true);
         }
-        self.verify().await.map(|()| false)
+
+        // The file is also absent from a bare mount point.
+        self.verify().await?;
+        Ok(false)
     }
 
     /// Returns the path of an existing volume.
@@ -336,11 +369,13 @@ impl DirPool {
     /// Records that a VM is about to open a volume that other nodes could open too. Fails if the VM
     /// has already claimed it with a later epoch. Node-local pools do not need claims.
     pub async fn claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
-        let (path, claim) = (self.inner.path.clone(), *claim);
-        match self.inner.share {
-            Some(_) => blocking(move || claims::claim(&path, volume, &claim)).await,
-            None => Ok(()),
+        if self.inner.share.is_none() {
+            return Ok(());
         }
+
+        let path = self.inner.path.clone();
+        let claim = *claim;
+        blocking(move || claims::claim(&path, volume, &claim)).await
     }
 
     /// The directory of a pool that other nodes use too.
@@ -363,7 +398,8 @@ impl DirPool {
 
     /// Fails if [`Self::claim`] would fail, but records nothing.
     pub async fn check_claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
-        let (path, claim) = (self.inner.path.clone(), *claim);
+        let path = self.inner.path.clone();
+        let claim = *claim;
         blocking(move || claims::check(&path, volume, &claim)).await
     }
 
@@ -373,12 +409,15 @@ impl DirPool {
         let path = self.volume(wanted.volume, wanted.format).await?;
         let top = BackingImage { path, format: wanted.format };
         let size = disk_size(&top).await?;
+
         let name = format!("export-{}", Uuid::now_v7());
         let work_dir = WorkDir::new(self.inner.incoming.join(name))?;
         let file = work_dir.0.join("disk");
         let from =
             Layers { top: &top, backing: wanted.backing.as_ref(), snapshot: wanted.snapshot };
         self.inner.qemu_img.flatten(from, (&file, wanted.into.into()), size).await?;
+
+        // The open file stays readable after its work directory has been removed.
         blocking(move || {
             let open = File::open(&file).map_err(io_error::at(&file, "read"))?;
             let size = open.metadata().map_err(io_error::at(&file, "read"))?.len();
@@ -438,11 +477,14 @@ impl DirPool {
     /// Removes a volume; succeeds if it does not exist. The volume must not be in use.
     pub async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         self.verify().await?;
+
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
         blocking(move || {
             paths.iter().try_for_each(|path| remove_any(path))?;
             sync_dir(&pool.join("volumes"))?;
+
+            // These go only once the removal is durable, so that no file is left without them.
             claims::forget(&pool, uid)?;
             migration_owner::forget(&pool, uid)
         })
@@ -474,13 +516,15 @@ impl DirPool {
     /// exists.
     pub async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()> {
         self.verify().await?;
-        let (from, to) = (files.to_owned(), self.image_path(image));
+
+        let from = files.to_owned();
+        let to = self.image_path(image);
         let staging = self.staging(image);
         blocking(move || {
             if !to.exists() {
                 make_read_only(&from)?;
                 sync_tree(&from)?;
-                rename(&from, &to)?;
+                rename_durably(&from, &to)?;
             }
             remove_large(&staging)
         })
@@ -497,7 +541,9 @@ impl DirPool {
     /// backed by the image.
     pub async fn delete_image(&self, image: Uuid) -> Result<()> {
         self.verify().await?;
-        let (path, staging) = (self.image_path(image), self.staging(image));
+
+        let path = self.image_path(image);
+        let staging = self.staging(image);
         let trash = self.inner.incoming.join(format!("deleted-{image}"));
         let dir = self.inner.path.join("images");
         blocking(move || {
@@ -507,6 +553,7 @@ impl DirPool {
                 fs::rename(&path, &trash).map_err(io_error::at(&path, "remove"))?;
                 sync_dir(&dir)?;
             }
+
             remove_any(&trash)?;
             remove_any(&staging)
         })
@@ -515,8 +562,8 @@ impl DirPool {
 
     /// Releases the directory of a deleted pool for reuse, unless it still holds data.
     pub async fn release_pool(&self) -> Result<()> {
-        let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
-        let Some(share) = share else { return Ok(()) };
+        let Some(share) = self.inner.share.clone() else { return Ok(()) };
+        let path = self.inner.path.clone();
         blocking(move || marker::clear(&path, &share)).await
     }
 }
@@ -542,7 +589,8 @@ impl WorkDir {
     /// so first. Cancellation removes the directory, after which the file can no longer be
     /// published.
     async fn finish(&self, to: PathBuf) -> Result<PathBuf> {
-        let (folder, file) = (self.0.clone(), self.file());
+        let folder = self.0.clone();
+        let file = self.file();
         blocking(move || {
             link_once(&file, &to)?;
             remove_any(&folder)?;
@@ -563,20 +611,26 @@ impl Drop for WorkDir {
 fn remove_leftovers(incoming: &Path) -> Result<()> {
     for entry in fs::read_dir(incoming).map_err(io_error::at(incoming, "read"))? {
         let path = entry.map_err(io_error::at(incoming, "read"))?.path();
-        if path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists() {
+
+        let is_received = path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists();
+        if is_received {
             remove_any(&path.join(crate::image::WORK))?;
             remove_any(&path.join(crate::image::UNPACKED))?;
             continue;
         }
-        if path.join(UPLOAD).exists() && !crate::image::is_stale(&path) {
+
+        let is_resumable = path.join(UPLOAD).exists() && !crate::image::is_stale(&path);
+        if is_resumable {
             continue;
         }
+
         tracing::info!(path = %path.display(), "removing files left by a crash");
         remove_any(&path)?;
     }
     Ok(())
 }
 
+/// The virtual size of a new volume: the requested one or else its base's, rounded up to a sector.
 pub(crate) fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
     let base = wanted.base.as_ref().map(base_size).transpose()?;
     let size = match (wanted.size, base) {
@@ -588,6 +642,7 @@ pub(crate) fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
         }
         (size, _) => size,
     };
+
     let rounded = size.0.checked_next_multiple_of(SECTOR).filter(|size| *size <= qcow2::SIZE_MAX.0);
     rounded.map(Bytes).ok_or_else(too_large)
 }
@@ -613,19 +668,20 @@ fn base_size(base: &BackingImage) -> Result<Bytes> {
 }
 
 /// Makes `path` relative to `dir` if both are in the same pool; otherwise returns it unchanged.
-fn relative(dir: &Path, path: &Path) -> Result<String> {
+fn backing_file_name(dir: &Path, path: &Path) -> Result<String> {
     let pool = dir.parent().unwrap_or(dir);
-    let seen = match path.strip_prefix(pool) {
+    let name = match path.strip_prefix(pool) {
         Ok(rest) if rest.components().all(|part| matches!(part, Component::Normal(_))) => {
             Path::new("..").join(rest)
         }
         _ => path.to_owned(),
     };
-    let odd = || Error::internal(format!("{} is not UTF-8", path.display()));
-    seen.into_os_string().into_string().map_err(|_| odd())
+
+    let not_utf8 = |_| Error::internal(format!("{} is not UTF-8", path.display()));
+    name.into_os_string().into_string().map_err(not_utf8)
 }
 
-fn rename(from: &Path, to: &Path) -> Result<()> {
+fn rename_durably(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to).map_err(io_error::at(to, "create"))?;
     sync_dir(to.parent().unwrap_or(to))
 }
@@ -634,6 +690,6 @@ fn rename(from: &Path, to: &Path) -> Result<()> {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let lost = |error| Error::internal(format!("a pool task failed: {error}"));
-    tokio::task::spawn_blocking(work).await.map_err(lost)?
+    let join_error = |error| Error::internal(format!("a pool task failed: {error}"));
+    tokio::task::spawn_blocking(work).await.map_err(join_error)?
 }

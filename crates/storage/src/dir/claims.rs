@@ -40,16 +40,22 @@ pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
         written = Ok(());
     }
 
+    // The check follows the write, so that the older of two racing claims sees the later one.
     if let Err(error) = check(pool, volume, claim) {
         remove_any(&own)?;
         return Err(error);
     }
+
     match written {
         // Succeed on a full disk: the guest must be able to start in order to free space.
-        Err(error) if is_full(&error) => return Ok(()),
+        Err(error) if is_full(&error) => {
+            tracing::debug!(%volume, vm = %claim.vm, "the pool has no space to record a claim");
+            return Ok(());
+        }
         written => written.map_err(io_error::at(&own, "write"))?,
     }
-    other_claims(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
+
+    superseded_claims(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
 }
 
 /// Fails unless the claim is where the claim watcher looks for it.
@@ -72,21 +78,26 @@ fn is_full(error: &std::io::Error) -> bool {
 /// Claims a volume without new space: renames an older claim, or else removes them all. Returns
 /// whether the claim exists.
 fn replace_older(folder: &Path, own: &Path, claim: &Claim) -> Result<bool> {
-    let older = other_claims(folder, claim)?;
+    let older = superseded_claims(folder, claim)?;
     if older.first().is_some_and(|first| fs::rename(first, own).is_ok()) {
         return Ok(true);
     }
+
     older.iter().try_for_each(|path| remove_any(path))?;
     Ok(false)
 }
 
+/// Creates a claim's file durably.
 fn write(folder: &Path, own: &Path) -> std::io::Result<()> {
     if !folder.exists() {
         fs::DirBuilder::new().mode(0o711).recursive(true).create(folder)?;
-        for made in folder.ancestors().skip(1).take(2) {
-            File::open(made)?.sync_all()?;
+
+        // `epochs` may be new too, so both it and the pool's directory are synced.
+        for parent in folder.ancestors().skip(1).take(2) {
+            File::open(parent)?.sync_all()?;
         }
     }
+
     File::create(own)?;
     File::open(folder)?.sync_all()
 }
@@ -94,11 +105,12 @@ fn write(folder: &Path, own: &Path) -> std::io::Result<()> {
 /// Fails if the same VM has a claim with a later epoch.
 pub fn check(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
-    let of_vm = entries(&folder)?.into_iter().filter_map(|path| parse(&path));
-    let latest = of_vm.filter(|other| other.vm == claim.vm).map(|other| other.epoch).max();
+    let claims = entries(&folder)?.into_iter().filter_map(|path| parse(&path));
+    let latest = claims.filter(|other| other.vm == claim.vm).map(|other| other.epoch).max();
     if latest.is_none_or(|latest| latest <= claim.epoch) {
         return Ok(());
     }
+
     let message =
         "the VM has been started elsewhere since: its disk was opened under a later epoch";
     Err(Error::conflict(message).hint(format!(
@@ -123,7 +135,8 @@ pub fn clear(pool: &Path) -> Result<()> {
     remove_any(&pool.join(FOLDER))
 }
 
-fn other_claims(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
+/// The files that `claim` replaces: all but its own and the later claims of its VM.
+fn superseded_claims(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
     let mut others = entries(folder)?;
     // Never remove a later claim that has appeared in the meantime.
     others.retain(|path| {

@@ -18,12 +18,12 @@ use super::super::{
     qcow2,
 };
 use super::files::remove_any;
-use super::{DirPool, FORMATS, blocking, disk_size, relative};
+use super::{DirPool, FORMATS, backing_file_name, blocking, disk_size};
 use crate::early_sync;
 use crate::image::transfer;
 
 impl DirPool {
-    /// Fills the file at `path`, which does not exist.
+    /// Creates a durable copy of `original` at `path`, which does not exist.
     pub(super) async fn copy_volume(
         &self,
         wanted: &VolumeRequest,
@@ -36,15 +36,22 @@ impl DirPool {
         let original_size = disk_size(&from).await?;
         let size = wanted.size.max(original_size);
         let keys = [original.key.as_ref(), wanted.key.as_ref()];
+
         // A reflink would share the master key, and keep the key of the original.
         let may_reflink = original.snapshot.is_none() && keys == [None, None];
         if may_reflink && reflink(&from, path, wanted.geometry(size).cluster_size).await? {
+            tracing::debug!(volume = %wanted.uid, "copied a volume with a reflink");
             return self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await;
         }
+
         // A raw volume already contains its image's content.
-        let image = wanted.base.clone().filter(|_| format == DiskFormat::Qcow2);
+        let image = match format {
+            DiskFormat::Qcow2 => wanted.base.clone(),
+            DiskFormat::Raw => None,
+        };
         let empty = VolumeRequest { size, base: image.clone(), ..wanted.clone() };
         self.make_volume(&empty, path).await?;
+
         let copy = Copy {
             from: &from.path,
             to: path,
@@ -55,6 +62,8 @@ impl DirPool {
             keys,
         };
         early_sync::during(path, Box::pin(self.inner.qemu_img.copy(&copy, progress))).await?;
+
+        // The caller publishes the file next, and a published volume counts as complete.
         let path = path.to_owned();
         blocking(move || {
             let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
@@ -62,10 +71,9 @@ impl DirPool {
         })
         .await
     }
-}
 
-impl DirPool {
-    /// See [`DirPool::receive_volume`].
+    /// Receives a volume's file, adapts it to this pool, and replaces the volume with it. See
+    /// [`DirPool::receive_volume`].
     pub(super) async fn receive_file(
         &self,
         wanted: &VolumeRequest,
@@ -78,39 +86,48 @@ impl DirPool {
         let original = DiskInfo::read(&work_dir.file(), wanted.format, key).await?;
 
         if keep == ReceiveMode::Snapshots {
+            // A guest wrote to the file while it was sent, so only its snapshots are consistent.
             let path = work_dir.file();
             blocking(move || qcow2::discard_active(&path)).await?;
         }
         if let Some(base) = self.backing_of(wanted) {
             // The header still names the base's path on the other host.
-            let name = relative(&self.inner.path.join("volumes"), &base.path)?;
+            let name = backing_file_name(&self.inner.path.join("volumes"), &base.path)?;
             self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format), key).await?;
         }
         if keep == ReceiveMode::Snapshots {
+            // Discarding the current state has left the refcounts wrong.
             self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted), key).await?;
         }
-        original.check_copy(&DiskInfo::read(&work_dir.file(), wanted.format, key).await?)?;
+
+        // Nothing is replaced if those changes have lost something, such as a snapshot.
+        let adapted = DiskInfo::read(&work_dir.file(), wanted.format, key).await?;
+        original.check_copy(&adapted)?;
 
         let path = work_dir.file();
-        let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));
+        let old_files = FORMATS.map(|format| self.volume_path(wanted.uid, format));
         blocking(move || {
             let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
             file.sync_all().map_err(io_error::at(&path, "write"))?;
+
             // Remove only the old files; the volume's claims and migration record stay.
-            former.iter().try_for_each(|path| remove_any(path))
+            old_files.iter().try_for_each(|path| remove_any(path))
         })
         .await?;
+
         work_dir.finish(self.volume_path(wanted.uid, wanted.format)).await
     }
 }
 
 /// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
 async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<bool> {
-    let (from, to) = (from.clone(), to.to_owned());
+    let from = from.clone();
+    let to = to.to_owned();
     blocking(move || {
         let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
         if from.format == DiskFormat::Qcow2 {
-            // The copy must not contain internal snapshots that do not belong to its VM.
+            // The copy must not contain internal snapshots that do not belong to its VM. And a
+            // reflink cannot change the cluster size.
             let header = qcow2::Header::read(&source)?;
             if header.snapshots > 0 || header.cluster_size != cluster_size {
                 return Ok(false);
@@ -120,8 +137,10 @@ async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(0o600).open(&to);
         let file = file.map_err(io_error::at(&to, "create"))?;
+
         match rustix::fs::ioctl_ficlone(&file, &source) {
             Ok(()) => file.sync_all().map(|()| true).map_err(io_error::at(&to, "write")),
+            // The file system has no reflinks, or none between these two files.
             Err(Errno::OPNOTSUPP | Errno::NOTTY | Errno::XDEV | Errno::INVAL) => {
                 std::fs::remove_file(&to).map_err(io_error::at(&to, "remove"))?;
                 Ok(false)

@@ -21,6 +21,7 @@ pub fn exists(path: &Path) -> Result<bool> {
 pub fn remove_any(path: &Path) -> Result<()> {
     let is_tree = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir());
     let remove = || if is_tree { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+
     let mut removed = remove();
     for _ in 1..REMOVALS {
         // A killed `qemu-img` may have created a file after the tree was listed.
@@ -28,6 +29,7 @@ pub fn remove_any(path: &Path) -> Result<()> {
             removed = remove();
         }
     }
+
     match removed {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(io_error::from_io(path, "remove", &error))
@@ -39,10 +41,14 @@ pub fn remove_any(path: &Path) -> Result<()> {
 /// Removes a flat directory immediately and frees its space in the background. Freeing a large file
 /// takes about 100 ms, which the caller need not wait for.
 pub fn remove_large(path: &Path) -> Result<()> {
-    let files = fs::read_dir(path).into_iter().flatten().flatten();
-    let open: Vec<File> = files.filter_map(|entry| File::open(entry.path()).ok()).collect();
+    // The kernel frees a removed file's blocks only when its last descriptor is closed.
+    let mut open_files = Vec::new();
+    if let Ok(entries) = fs::read_dir(path) {
+        open_files.extend(entries.flatten().filter_map(|entry| File::open(entry.path()).ok()));
+    }
+
     let removed = remove_any(path);
-    std::thread::spawn(move || drop(open));
+    std::thread::spawn(move || drop(open_files));
     removed
 }
 
@@ -79,6 +85,7 @@ pub fn make_read_only(path: &Path) -> Result<()> {
         let done = fs::set_permissions(&file, Permissions::from_mode(0o444));
         done.map_err(io_error::at(&file, "change"))?;
     }
+
     let done = fs::set_permissions(path, Permissions::from_mode(0o755));
     done.map_err(io_error::at(path, "change"))
 }

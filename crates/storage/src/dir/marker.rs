@@ -57,33 +57,46 @@ pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
         return Err(Error::invalid("spec.path", message));
     }
     fs::create_dir_all(path).map_err(io_error::at(path, "create"))?;
+
     match read(path)? {
         None => {
             refuse_foreign(path)?;
             // Write the owner first, so that any node that sees the marker also sees the owner.
-            node.map_or(Ok(()), |node| record_owner(path, node))?;
+            if let Some(node) = node {
+                record_owner(path, node)?;
+            }
         }
         Some(Marker { pool: Some(_), .. }) => return Err(belongs_to_another(path)),
-        Some(_) => {}
+        Some(Marker { pool: None, .. }) => {}
     }
-    node.map_or(Ok(()), |node| check_owner(path, node))?;
+
+    // A new pool is checked too, because another node may have recorded itself first.
+    if let Some(node) = node {
+        check_owner(path, node)?;
+    }
+
+    // The marker comes first, so that a crash leaves no folders that look like foreign files.
+    let marker = open_or_create_marker(path)?;
+    make_folders(path)?;
+    Ok(marker)
+}
+
+/// Opens the marker file of a node-local pool, and writes it if it is new or empty.
+fn open_or_create_marker(path: &Path) -> Result<File> {
     let marker = path.join(MARKER);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&marker);
     let mut file = file.map_err(io_error::at(&marker, "open"))?;
+
     if file.metadata().is_ok_and(|meta| meta.len() == 0) {
         // This doubles as a write test. On a full disk, existing data must remain usable.
-        let text = text(&Marker { format: FORMAT, pool: None })?;
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        match written {
-            Err(error) if error.kind() != ErrorKind::StorageFull => {
-                return Err(io_error::from_io(&marker, "write", &error));
-            }
-            _ => (),
+        let text = to_toml(&Marker { format: FORMAT, pool: None })?;
+        match file.write_all(text.as_bytes()).and_then(|()| file.sync_all()) {
+            Ok(()) => tracing::info!(path = %path.display(), "marked a directory as a pool"),
+            Err(error) if error.kind() == ErrorKind::StorageFull => {}
+            Err(error) => return Err(io_error::from_io(&marker, "write", &error)),
         }
     }
-    // Create these after the marker, so that a crash in between does not look like foreign files.
-    make_folders(path)?;
     Ok(file)
 }
 
@@ -92,6 +105,7 @@ pub fn check_marked(path: &Path) -> Result<()> {
     if read(path)?.is_some() {
         return Ok(());
     }
+
     let path = path.display();
     let message = format!("{path} is not the pool's directory: its marker file is missing");
     Err(Error::unavailable(message).hint(format!(
@@ -130,6 +144,7 @@ pub fn write_uid(path: &Path, uid: Uuid) -> Result<()> {
     if read_uid(path)? == Some(uid) {
         return Ok(());
     }
+
     let file = path.join(UID);
     match fs::write(&file, format!("{uid}\n")).and_then(|()| File::open(&file)?.sync_all()) {
         // On a full disk, existing data must remain usable.
@@ -143,6 +158,7 @@ pub fn verify_local(path: &Path) -> Result<()> {
     check_marked(path)?;
     let marker = path.join(MARKER);
     OpenOptions::new().write(true).open(&marker).map_err(io_error::at(&marker, "write"))?;
+
     make_folders(path)?;
     FOLDERS.iter().try_for_each(|name| {
         let folder = path.join(name);
@@ -170,6 +186,7 @@ fn check_owner(path: &Path, node: &str) -> Result<()> {
     if name == node {
         return Ok(());
     }
+
     let message = format!(
         "{} is the pool of node \"{name}\": a directory that several nodes use needs a pool with \
          --shared",
@@ -182,12 +199,15 @@ fn check_owner(path: &Path, node: &str) -> Result<()> {
 /// Whether no other process has the pool open. Retries briefly: a daemon killed while spawning
 /// `qemu-img` leaves a child that holds the lock until it calls exec.
 pub fn is_sole_user(marker: &File) -> bool {
-    (0..LOCK_TRIES).any(|attempt| {
+    for attempt in 0..LOCK_TRIES {
         if attempt > 0 {
             std::thread::sleep(LOCK_PAUSE);
         }
-        marker.try_lock().is_ok()
-    })
+        if marker.try_lock().is_ok() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Checks that a directory can become a shared pool: it exists, is writable and is empty. A
@@ -199,24 +219,27 @@ pub fn check_vacant(path: &Path, share: &SharedPoolMember) -> Result<()> {
         Some(_) => Err(belongs_to_another(path)),
         None => {
             refuse_foreign(path)?;
-            let test = part(path, share);
-            let written = File::create(&test).and_then(|file| file.sync_all());
-            written.map_err(io_error::at(&test, "write"))?;
-            remove_any(&test)
+
+            let probe = temporary_marker_path(path, share);
+            let written = File::create(&probe).and_then(|file| file.sync_all());
+            written.map_err(io_error::at(&probe, "write"))?;
+            remove_any(&probe)
         }
     }
 }
 
 /// The temporary path of a marker that is being written.
-fn part(path: &Path, share: &SharedPoolMember) -> PathBuf {
+fn temporary_marker_path(path: &Path, share: &SharedPoolMember) -> PathBuf {
     path.join(format!("{MARKER}.{}", share.node))
 }
 
 /// Marks an empty directory as the shared pool. Idempotent.
 pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_vacant(path, share)?;
-    let (marker, part) = (path.join(MARKER), part(path, share));
-    let text = text(&Marker { format: FORMAT, pool: Some(share.pool) })?;
+
+    let marker = path.join(MARKER);
+    let part = temporary_marker_path(path, share);
+    let text = to_toml(&Marker { format: FORMAT, pool: Some(share.pool) })?;
     AtomicFile::new(&marker).temporary(part).write(text).map_err(io_error::at(&marker, "write"))
 }
 
@@ -244,10 +267,12 @@ pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_shared(path, share)?;
     make_folders(path)?;
     make_folder(&share.incoming(path))?;
-    let proof = share.incoming(path).with_extension("here");
-    match fs::write(&proof, &share.node) {
+
+    // On a full disk, existing data must remain usable.
+    let probe = share.incoming(path).with_extension("here");
+    match fs::write(&probe, &share.node) {
         Err(error) if error.kind() != ErrorKind::StorageFull => {
-            Err(io_error::from_io(&proof, "write", &error))
+            Err(io_error::from_io(&probe, "write", &error))
         }
         _ => Ok(()),
     }
@@ -258,6 +283,7 @@ pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
     if read(path)?.is_none_or(|marker| marker.pool != Some(share.pool)) {
         return Ok(());
     }
+
     let remove_if_empty = |folder| match fs::remove_dir(path.join(folder)) {
         Ok(()) => true,
         Err(error) => error.kind() == ErrorKind::NotFound,
@@ -267,6 +293,7 @@ pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
         remove_any(&path.join(records::FOLDER))?;
         claims::clear(path)?;
         remove_any(&path.join(MARKER))?;
+        tracing::info!(pool = %share.pool, path = %path.display(), "released a pool's directory");
     }
     Ok(())
 }
@@ -296,7 +323,7 @@ fn read(path: &Path) -> Result<Option<Marker>> {
     }
 }
 
-fn text(marker: &Marker) -> Result<String> {
+fn to_toml(marker: &Marker) -> Result<String> {
     toml::to_string(marker).map_err(|error| Error::internal(format!("a pool's marker: {error}")))
 }
 
@@ -309,6 +336,7 @@ fn make_folder(path: &Path) -> Result<()> {
     made.map_err(io_error::at(path, "create"))
 }
 
+/// Fails unless the directory is empty, apart from `lost+found` and our own marker files.
 fn refuse_foreign(path: &Path) -> Result<()> {
     for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
         let name = entry.map_err(io_error::at(path, "read"))?.file_name();

@@ -43,11 +43,14 @@ pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> 
     if created_by(pool, volume, migration)? {
         return files.iter().try_for_each(|file| remove_any(file));
     }
+
+    // The record would allow a rollback to delete a file that this migration has not created.
     for file in files {
         if exists(file)? {
             return Err(already_exists(file));
         }
     }
+
     write(pool, &record_path(pool, volume), migration)
 }
 
@@ -56,9 +59,11 @@ fn write(pool: &Path, record: &Path, migration: Uuid) -> Result<()> {
     let folder = pool.join(FOLDER);
     let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(&folder);
     made.map_err(io_error::at(&folder, "create"))?;
+
     let written = fs::write(record, migration.to_string());
     let synced = written.and_then(|()| File::open(record)).and_then(|file| file.sync_all());
     synced.map_err(io_error::at(record, "write"))?;
+
     sync_dir(&folder)?;
     sync_dir(pool)
 }

@@ -31,7 +31,11 @@ pub fn write(pool: &Path, volume: Uuid, text: Option<&str>) -> Result<()> {
     let folder = pool.join(FOLDER);
     let path = folder.join(volume.to_string());
     let part = path.with_extension("part");
-    let Some(text) = text else { return remove_any(&part).and_then(|()| remove_any(&path)) };
+    let Some(text) = text else {
+        remove_any(&part)?;
+        return remove_any(&path);
+    };
+
     let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&folder);
     made.map_err(io_error::at(&folder, "create"))?;
     AtomicFile::new(&path).temporary(part).write(text).map_err(io_error::at(&path, "write"))?;
