@@ -145,14 +145,14 @@ pub struct Importer {
     pool: Arc<DirPool>,
     qemu_img: QemuImg,
     limits: Limits,
-    busy: Arc<ImageLocks>,
+    locks: Arc<ImageLocks>,
     /// The size and hash state of interrupted uploads that their clients may resume.
-    kept: Arc<Mutex<BTreeMap<Uuid, Written>>>,
+    paused_uploads: Arc<Mutex<BTreeMap<Uuid, Written>>>,
 }
 
 impl Importer {
     pub fn new(pool: Arc<DirPool>, qemu_img: QemuImg, limits: Limits) -> Self {
-        Self { pool, qemu_img, limits, busy: Arc::default(), kept: Arc::default() }
+        Self { pool, qemu_img, limits, locks: Arc::default(), paused_uploads: Arc::default() }
     }
 
     /// Imports an image. An existing image is returned unchanged, and a fully received source is
@@ -167,6 +167,7 @@ impl Importer {
         if let Some(files) = ImageFiles::open(&self.pool, image)? {
             return Ok(files);
         }
+
         self.receive(image, source, sha256, progress).await?;
         self.finish(image, progress).await
     }
@@ -181,10 +182,12 @@ impl Importer {
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<ReceivedSource> {
-        let _busy = self.busy.lock_image(image)?;
+        let _lock = self.locks.lock_image(image)?;
         if let Some(received) = self.received_source(image)? {
+            tracing::debug!(%image, bytes = received.size.0, "the source is already received");
             return Ok(received);
         }
+
         let staging = Staging::fresh(self.pool.staging(image))?;
         let received =
             receive::receive(&staging.path, source, sha256, self.limits.size, progress).await?;
@@ -203,62 +206,77 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
         // Check before and after locking: a slow import of this upload may run in the meantime.
-        if let Some(completed) = self.completed(image)? {
+        if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
         }
-        let busy = Arc::new(self.busy.lock_image_soon(image).await?);
-        if let Some(completed) = self.completed(image)? {
+        let lock = Arc::new(self.locks.lock_image_soon(image).await?);
+        if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
         }
+
         let staging = self.pool.staging(image);
         if part.offset == 0 {
             Staging::fresh(staging.clone())?.keep();
         }
-        let sink = self.open_part(image, &staging, &part, &busy);
-        let mut sink = sink.inspect_err(|_| self.discard_if_first_part(image, &part, &staging))?;
-        let taken = upload::take(&mut part, &mut sink, progress).await;
-        let offset = match taken {
-            Ok(()) if sink.size == part.total => {
-                let finished = upload::finish(&staging, sink, sha256).await;
-                return finished.inspect_err(|_| self.forget(image, &staging));
+        let mut sink = self.open_part(image, &staging, &part, &lock).inspect_err(|_| {
+            // After a later part is refused, the client can still resume at the right offset.
+            if part.offset == 0 {
+                self.discard_upload(image, &staging);
             }
-            Ok(()) => sink.pause().await.inspect_err(|_| self.forget(image, &staging))?,
+        })?;
+        tracing::debug!(%image, offset = part.offset, total = part.total, "receiving a part");
+
+        let discard = |_: &Error| self.discard_upload(image, &staging);
+        match upload::write_part(&mut part, &mut sink, progress).await {
+            Ok(()) if sink.size == part.total => {
+                upload::finish(&staging, sink, sha256).await.inspect_err(discard)
+            }
+            Ok(()) => {
+                let offset = sink.pause().await.inspect_err(discard)?;
+                Ok(Uploaded { offset: Bytes(offset), complete: false })
+            }
             Err(UploadError::Broken(error)) => {
-                sink.pause().await.inspect_err(|_| self.forget(image, &staging))?;
-                return Err(error);
+                let offset = sink.pause().await.inspect_err(discard)?;
+                tracing::debug!(%image, offset, %error, "keeping an interrupted upload");
+                Err(error)
             }
             Err(UploadError::Final(error)) => {
-                // Wait for the writer thread to stop.
+                // The writer thread must stop before its directory is removed.
                 let _ = sink.pause().await;
-                self.forget(image, &staging);
-                return Err(error);
+                self.discard_upload(image, &staging);
+                Err(error)
             }
-        };
-        Ok(Uploaded { offset: Bytes(offset), complete: false })
+        }
     }
 
     /// Returns the status of an upload if it is already complete.
-    fn completed(&self, image: Uuid) -> Result<Option<Uploaded>> {
+    fn completed_upload(&self, image: Uuid) -> Result<Option<Uploaded>> {
         if let Some(received) = self.received_source(image)?.filter(ReceivedSource::is_durable) {
             return Ok(Some(Uploaded { offset: received.size, complete: true }));
         }
+
         let files = ImageFiles::open(&self.pool, image)?;
         Ok(files.map(|files| Uploaded { offset: files.size, complete: true }))
     }
 
+    /// Opens the sink for a part. Its writer thread shares the image's lock, because it outlives a
+    /// cancelled request.
     fn open_part(
         &self,
         image: Uuid,
         staging: &Path,
         part: &Part,
-        busy: &Arc<ImageLock>,
+        lock: &Arc<ImageLock>,
     ) -> Result<Sink> {
-        let (all, busy) = (Arc::clone(&self.kept), Arc::clone(busy));
+        // Check first, so that a refused part does not use up the cached hash state.
         upload::check(staging, part)?;
-        let kept = self.kept.lock().remove(&image);
-        upload::open(staging, part, kept, self.limits.size, move |written| {
-            all.lock().insert(image, written);
-            drop(busy);
+        let cached = self.paused_uploads.lock().remove(&image);
+
+        let paused_uploads = Arc::clone(&self.paused_uploads);
+        let lock = Arc::clone(lock);
+        upload::open(staging, part, cached, self.limits.size, move |written| {
+            paused_uploads.lock().insert(image, written);
+            drop(lock);
         })
     }
 
@@ -273,30 +291,26 @@ impl Importer {
     /// Removes an upload that has not been resumed for a day.
     pub fn drop_stale(&self, image: Uuid) -> Result<()> {
         let staging = self.pool.staging(image);
-        let Ok(_busy) = self.busy.lock_image(image) else { return Ok(()) };
+        let Ok(_lock) = self.locks.lock_image(image) else { return Ok(()) };
+
         if self.received_source(image)?.is_none() && staging.exists() && is_stale(&staging) {
             tracing::info!(%image, "removing an abandoned upload");
-            self.forget(image, &staging);
+            self.discard_upload(image, &staging);
         }
         Ok(())
     }
 
     /// Drops the in-memory state of an upload. Call it when the image's files are removed.
     pub fn forget_upload(&self, image: Uuid) {
-        self.kept.lock().remove(&image);
+        self.paused_uploads.lock().remove(&image);
     }
 
     /// Discards an upload. Files that cannot be removed now are cleaned up when the pool is opened.
-    fn forget(&self, image: Uuid, staging: &Path) {
-        self.kept.lock().remove(&image);
+    fn discard_upload(&self, image: Uuid, staging: &Path) {
+        tracing::debug!(%image, "discarding an upload");
+        self.paused_uploads.lock().remove(&image);
         if let Err(error) = std::fs::remove_dir_all(staging) {
             tracing::warn!(%image, %error, "cannot remove an upload's directory yet");
-        }
-    }
-
-    fn discard_if_first_part(&self, image: Uuid, part: &Part, staging: &Path) {
-        if part.offset == 0 {
-            self.forget(image, staging);
         }
     }
 
@@ -319,26 +333,29 @@ impl Importer {
         format: Option<ImageFormat>,
         progress: Progress<'_>,
     ) -> Result<ImageFiles> {
-        let _busy = self.busy.lock_image(image)?;
+        let _lock = self.locks.lock_image(image)?;
         if let Some(files) = ImageFiles::open(&self.pool, image)? {
             return Ok(files);
         }
+
         let staging = self.pool.staging(image);
         let Some(received) = receive::received_source(&staging)? else {
             return Err(Error::conflict("the image's content has not been received yet"));
         };
-        if let Err(error) = self.make(image, &staging, &received, format, progress).await {
+
+        if let Err(error) = self.build_image(image, &staging, &received, format, progress).await {
             self.pool.delete_image(image).await?;
             return Err(error);
         }
-        let lost = || Error::internal("the image is missing right after its import");
-        ImageFiles::open(&self.pool, image)?.ok_or_else(lost)
+
+        let missing = || Error::internal("the image is missing right after its import");
+        ImageFiles::open(&self.pool, image)?.ok_or_else(missing)
     }
 
     /// Streams the files of a ready image, for [`Importer::receive_image`] on another node.
     pub fn send_image(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
-        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
-        self.pool.image(image).map(transfer::send).ok_or_else(lost)
+        let missing = || Error::unavailable(format!("the files of image {image} are missing"));
+        self.pool.image(image).map(transfer::send).ok_or_else(missing)
     }
 
     /// Receives the files of an image that another node imported. Cancellation or an error leaves
@@ -351,41 +368,50 @@ impl Importer {
         files: BoxStream<'static, Result<Chunk>>,
         progress: Progress<'_>,
     ) -> Result<()> {
-        let _busy = self.busy.lock_image(image)?;
+        let _lock = self.locks.lock_image(image)?;
         if self.pool.image(image).is_some() {
             return Ok(());
         }
+
         let staging = Staging::fresh(self.pool.staging(image))?;
         let work = Staging::fresh(staging.path.join(WORK))?;
         transfer::take(&work.path, stored, files, progress).await?;
+
+        // The stream's own checksum does not show damage to the sender's files. The source's
+        // checksum does, but it applies only to a file that was not converted.
         step(progress, steps::CHECK);
-        let taken = ImageFiles::read(&work.path)?;
-        if let Some(wanted) = sha256.filter(|_| taken.unconverted) {
-            let found = sum_of(&taken).await?;
+        let received = ImageFiles::read(&work.path)?;
+        if received.unconverted
+            && let Some(wanted) = sha256
+        {
+            let found = hash_source(&received).await?;
             if found != wanted {
                 let message = format!("the received files have SHA-256 {found}, not {wanted}");
                 return Err(Error::unavailable(message));
             }
         }
+
         self.pool.publish_image(image, &work.path).await
     }
 
     /// SHA-256 of the source of an image that is ready.
     pub async fn sum(&self, image: Uuid) -> Result<String> {
-        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
-        let files = ImageFiles::open(&self.pool, image)?.ok_or_else(lost)?;
+        let missing = || Error::unavailable(format!("the files of image {image} are missing"));
+        let files = ImageFiles::open(&self.pool, image)?.ok_or_else(missing)?;
+
         if !files.sha256.is_empty() {
             return Ok(files.sha256);
         }
-        sum_of(&files).await
+        hash_source(&files).await
     }
 }
 
 /// SHA-256 of the source file that was kept unchanged.
-async fn sum_of(files: &ImageFiles) -> Result<String> {
+async fn hash_source(files: &ImageFiles) -> Result<String> {
     let disk = files.disk.as_ref().map(|disk| &disk.path);
-    let lost = || Error::internal("an image without a disk has no source");
-    let source = files.iso.as_ref().or(disk).ok_or_else(lost)?;
+    let missing = || Error::internal("an image without a disk has no source");
+    let source = files.iso.as_ref().or(disk).ok_or_else(missing)?;
+
     // Hash only the original size: a raw disk was padded to a whole sector.
     checksum::begin(source, files.size)?.end().await
 }
@@ -402,6 +428,7 @@ impl Staging {
         if path.exists() {
             std::fs::remove_dir_all(&path).map_err(io_error::at(&path, "remove"))?;
         }
+
         let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
         made.map_err(io_error::at(&path, "create"))?;
         Ok(Self { path, keep: false })

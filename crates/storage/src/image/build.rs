@@ -36,7 +36,9 @@ struct Build<'a> {
 }
 
 impl Importer {
-    pub(super) async fn make(
+    /// Builds an image from the source in `staging`, and publishes it. `format` is the format that
+    /// the source must have.
+    pub(super) async fn build_image(
         &self,
         image: Uuid,
         staging: &Path,
@@ -47,32 +49,41 @@ impl Importer {
         let work = Staging::fresh(staging.join(WORK))?;
         let unpacked = Staging::fresh(staging.join(UNPACKED))?;
         let source = staging.join(SOURCE);
+
         step(progress, steps::CHECK);
         let mut record = Record::new(received);
-        let unknown = received.sha256.is_empty();
-        let sum = unknown.then(|| checksum::begin(&source, received.size)).transpose()?;
+        let hashing = if received.sha256.is_empty() {
+            Some(checksum::begin(&source, received.size)?)
+        } else {
+            None
+        };
+
         let files = FileSet::downloaded(staging);
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
-        let is_raw = format.is_some_and(ImageFormat::is_raw);
-        if let Some(ova) = (!is_raw).then(|| ova::find_disks(&source)).flatten() {
+        record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
+            // A raw disk may begin with anything, even a tar archive, so it is never unpacked.
+            let file = MainFile { path: source.clone(), stated: format };
+            let main = self.decompress_unless_raw(file, "source", &build).await?;
+            let is_kept = self.make_content(&main, None, &build, &mut record).await?;
+            is_kept && main.path == source
+        } else if let Some(ova) = ova::find_disks(&source) {
             require_format(format, ImageFormat::Ova)?;
             self.convert_ova(&source, &ova, &build, &mut record).await?;
-            record.unconverted = false;
+            false
         } else {
-            let main = if is_raw {
-                let file = MainFile { path: source.clone(), stated: format };
-                self.decompress_unless_raw(file, "source", &build).await?
-            } else {
-                self.unpack(&source, &mut build).await?
-            };
-            let format = format.filter(|_| !is_raw);
+            let main = self.unpack(&source, &mut build).await?;
             let is_kept = self.make_content(&main, format, &build, &mut record).await?;
-            record.unconverted = is_kept && main.path == source;
+            is_kept && main.path == source
+        };
+
+        if record.unconverted {
+            // The image keeps its source, which can be hashed later. Nobody has to wait for that.
+            drop(hashing);
+        } else if let Some(hashing) = hashing {
+            record.sha256 = hashing.end().await?;
         }
-        // A kept source can be hashed at any time; a discarded one must be hashed now.
-        if let Some(sum) = sum.filter(|_| !record.unconverted) {
-            record.sha256 = sum.end().await?;
-        }
+
+        tracing::debug!(%image, unconverted = record.unconverted, "built the image's files");
         record.write(&work.path)?;
         self.pool.publish_image(image, &work.path).await
     }
@@ -86,23 +97,27 @@ impl Importer {
         record: &mut Record,
     ) -> Result<()> {
         let file = std::fs::File::open(archive).map_err(io_error::at(archive, "read"))?;
-        let (mut machine, mut disks) = (ova.ovf.machine()?, Vec::new());
+        let mut machine = ova.ovf.machine()?;
+
+        let mut disks = Vec::new();
         for (declared, range) in machine.disks.iter_mut().zip(&ova.disks) {
             let size = vmdk::check_range(&file, range)?;
             self.check_virtual_size(size)?;
+
+            tracing::debug!(disk = %declared.name, bytes = size.0, "converting a disk of an OVA");
             let to = build.work.join(record::disk_file(Some(&declared.name), DiskFormat::Qcow2));
             let options = layers::range_options(archive, range, Format::Vmdk.as_str());
             let mut percent = |done| report(build.progress, steps::CONVERT, done, 100);
             percent(0);
-            let (from, to) = ((options.as_str(), Format::Vmdk), (to.as_path(), Format::Qcow2));
-            early_sync::during(
-                to.0,
-                Box::pin(self.qemu_img.convert_options(from, to, size, &mut percent)),
-            )
-            .await?;
+            let from = (options.as_str(), Format::Vmdk);
+            let target = (to.as_path(), Format::Qcow2);
+            let convert = Box::pin(self.qemu_img.convert_options(from, target, size, &mut percent));
+            early_sync::during(&to, convert).await?;
+
             declared.size = size;
             disks.push(Disk { format: DiskFormat::Qcow2, size, unconverted: false });
         }
+
         record.set_format(Detected::Ovf.format());
         record.set_disks(&disks);
         let machine = Some(machine);
@@ -112,21 +127,27 @@ impl Importer {
 
     /// Removes compression, unpacks an archive that is not a bundle, and returns the main file.
     async fn unpack(&self, source: &Path, build: &mut Build<'_>) -> Result<MainFile> {
-        let plain = self.decompress(source, "source", build).await?;
-        if detect::detect(&plain)? != Detected::Bundle
-            || archive::is_bundle(&plain)?
-            || archive::is_container(&plain)?
-        {
-            return Ok(MainFile { path: plain, stated: None });
+        let decompressed = self.decompress(source, "source", build).await?;
+        let is_tar = detect::detect(&decompressed)? == Detected::Bundle;
+        if !is_tar || archive::is_bundle(&decompressed)? || archive::is_container(&decompressed)? {
+            return Ok(MainFile { path: decompressed, stated: None });
         }
+
         step(build.progress, steps::UNPACK);
-        let (from, to) = (plain.clone(), build.unpacked.to_owned());
-        let files = extract::run(self.limits, move |limited| archive::unpack(limited, &from, &to));
-        let (main, files) = FileSet::of_archive(files.await?)?;
+        let from = decompressed.clone();
+        let to = build.unpacked.to_owned();
+        let entries =
+            extract::run(self.limits, move |extractor| archive::unpack(extractor, &from, &to))
+                .await?;
+        tracing::debug!(source = %source.display(), files = entries.len(), "unpacked an archive");
+        let (main, files) = FileSet::of_archive(entries)?;
         build.files = files;
-        if plain != source {
-            std::fs::remove_file(&plain).map_err(io_error::at(&plain, "remove"))?;
+
+        // Free the space of the intermediate file. An interrupted import needs the source again.
+        if decompressed != source {
+            std::fs::remove_file(&decompressed).map_err(io_error::at(&decompressed, "remove"))?;
         }
+
         self.decompress_unless_raw(main, "main", build).await
     }
 
@@ -156,15 +177,20 @@ impl Importer {
         build: &Build<'_>,
         record: &mut Record,
     ) -> Result<bool> {
-        let detected =
-            detect::detect_unless_raw(&main.path, main.stated.is_some_and(ImageFormat::is_raw))?;
+        let is_raw = main.stated.is_some_and(ImageFormat::is_raw);
         let main = main.path.as_path();
+        let detected = detect::detect_unless_raw(main, is_raw)?;
         let is_container = detected == Detected::Bundle && archive::is_container(main)?;
-        require_format(format, if is_container { ImageFormat::Oci } else { detected.format() })?;
+        let found = if is_container { ImageFormat::Oci } else { detected.format() };
+        tracing::debug!(path = %main.display(), format = %found, "detected an image's format");
+
+        require_format(format, found)?;
         record.set_format(detected.format());
+
+        // An image of one file is complete in its arm. A bundle's disks are built below.
         let mut bundle = match detected {
             Detected::Bundle if is_container => {
-                keep(main, &build.work.join(CONTAINER))?;
+                link_or_copy(main, &build.work.join(CONTAINER))?;
                 record.set_container();
                 return Ok(false);
             }
@@ -174,13 +200,14 @@ impl Importer {
             }
             Detected::Vma => {
                 step(build.progress, steps::UNPACK);
-                let (from, to) = (main.to_owned(), build.unpacked.to_owned());
+                let from = main.to_owned();
+                let to = build.unpacked.to_owned();
                 extract::run(self.limits, move |extractor| vma::unpack(extractor, &from, &to))
                     .await?
             }
             Detected::Ovf => self.read_ovf(main, build).await?,
             Detected::Iso => {
-                keep(main, &build.work.join(CD))?;
+                link_or_copy(main, &build.work.join(CD))?;
                 record.set_iso();
                 return Ok(true);
             }
@@ -190,7 +217,9 @@ impl Importer {
                 return Ok(disk.unconverted);
             }
         };
-        record.set_disks(&self.make_disks(&mut bundle, build).await?);
+
+        let disks = self.make_disks(&mut bundle, build).await?;
+        record.set_disks(&disks);
         record.set_bundle(bundle);
         Ok(false)
     }
@@ -198,18 +227,22 @@ impl Importer {
     /// Describes the VM of an OVF descriptor as a bundle.
     async fn read_ovf(&self, path: &Path, build: &Build<'_>) -> Result<Bundle> {
         let ovf = Ovf::parse(&descriptor::text_of(&read_descriptor(path)?))?;
-        let (machine, mut disks) = (ovf.machine()?, Vec::new());
+        let machine = ovf.machine()?;
+
+        let mut disks = Vec::new();
         for (disk, source) in machine.disks.iter().zip(ovf.disks()) {
             let name = format!("disk-{}", disk.name);
             let path = build.unpacked.join(&name);
             let is_raw = matches!(&source, DiskSource::File(_, Some(format)) if format.is_raw());
+
             match source {
                 DiskSource::File(file, stated) => {
                     let from = build.files.resolve(&file)?;
-                    if stated == Some(ImageFormat::Raw)
-                        || self.decompress(from, &name, build).await? == from
-                    {
-                        keep(from, &path)?;
+                    // A compressed file is decompressed straight to `path`.
+                    let was_decompressed = stated != Some(ImageFormat::Raw)
+                        && self.decompress(from, &name, build).await? != from;
+                    if !was_decompressed {
+                        link_or_copy(from, &path)?;
                     }
                 }
                 DiskSource::Blank(size) => {
@@ -219,6 +252,7 @@ impl Importer {
             }
             disks.push(PackedDisk { name: Some(disk.name.clone()), path, is_raw });
         }
+
         Ok(Bundle { os: String::new(), kernel: None, disks, machine: Some(machine) })
     }
 
@@ -226,6 +260,7 @@ impl Importer {
         if size <= self.limits.virtual_size {
             return Ok(());
         }
+
         let message = format!("the virtual size {size} exceeds {}", self.limits.virtual_size);
         Err(Error::new(Code::TooLarge, message)
             .at("spec.source")
@@ -241,6 +276,7 @@ impl Importer {
             disks.push(self.make_disk(&packed.path, detected, name, build).await?);
             std::fs::remove_file(&packed.path).map_err(io_error::at(&packed.path, "remove"))?;
         }
+
         // Use each disk's actual size, not the size that the bundle declares.
         let declared = bundle.machine.iter_mut().flat_map(|machine| &mut machine.disks);
         for (declared, made) in declared.zip(&disks) {
@@ -257,9 +293,8 @@ impl Importer {
         name: Option<&Name>,
         build: &Build<'_>,
     ) -> Result<Disk> {
-        let (work, progress) = (build.work, build.progress);
         let mut from = from.to_owned();
-        let (format, size, as_is) = match detected {
+        let (format, size, is_usable_as_is) = match detected {
             Detected::Qcow2(header) => (Format::Qcow2, header.virtual_size, header.is_plain()),
             Detected::Raw(size) => (Format::Raw, size, true),
             Detected::Vmdk(size) => (Format::Vmdk, size, false),
@@ -279,26 +314,27 @@ impl Importer {
             }
         };
         self.check_virtual_size(size)?;
+
+        // A qcow2 disk with damaged tables is refused here. One with leaked clusters is converted.
         let from = from.as_path();
-        let clean = format != Format::Qcow2 || self.qemu_img.check(from).await? == Check::Clean;
-        let file = |format| work.join(record::disk_file(name, format));
-        if clean
-            && as_is
-            && let Some(format) = link_unconverted(from, format, size, file)?
+        let is_clean = format != Format::Qcow2 || self.qemu_img.check(from).await? == Check::Clean;
+
+        let path_for = |format| build.work.join(record::disk_file(name, format));
+        if is_clean
+            && is_usable_as_is
+            && let Some(format) = link_unconverted(from, format, size, path_for)?
         {
             return Ok(Disk { format, size, unconverted: true });
         }
-        let disk = Disk { format: DiskFormat::Qcow2, size, unconverted: false };
-        let mut percent = |done| report(progress, steps::CONVERT, done, 100);
+
+        tracing::debug!(path = %from.display(), ?format, bytes = size.0, "converting a disk");
+        let mut percent = |done| report(build.progress, steps::CONVERT, done, 100);
         percent(0);
-        let to = file(disk.format);
-        let to = (to.as_path(), Format::Qcow2);
-        early_sync::during(
-            to.0,
-            Box::pin(self.qemu_img.convert((from, format), to, size, &mut percent)),
-        )
-        .await?;
-        Ok(disk)
+        let to = path_for(DiskFormat::Qcow2);
+        let target = (to.as_path(), Format::Qcow2);
+        let convert = Box::pin(self.qemu_img.convert((from, format), target, size, &mut percent));
+        early_sync::during(&to, convert).await?;
+        Ok(Disk { format: DiskFormat::Qcow2, size, unconverted: false })
     }
 }
 
@@ -320,17 +356,20 @@ fn link_unconverted(
     from: &Path,
     format: Format,
     size: Bytes,
-    file: impl Fn(DiskFormat) -> PathBuf,
+    path_for: impl Fn(DiskFormat) -> PathBuf,
 ) -> Result<Option<DiskFormat>> {
     let format = match format {
         Format::Raw => DiskFormat::Raw,
         Format::Qcow2 => DiskFormat::Qcow2,
         _ => return Ok(None),
     };
-    let to = file(format);
-    if std::fs::hard_link(from, &to).is_err() {
+
+    let to = path_for(format);
+    if let Err(error) = std::fs::hard_link(from, &to) {
+        tracing::debug!(path = %from.display(), %error, "cannot hard-link a disk");
         return Ok(None);
     }
+
     let len = std::fs::metadata(&to).map_err(io_error::at(&to, "read"))?.len();
     if format == DiskFormat::Raw && len != size.0 {
         // Pad to whole sectors. After a crash, the file may already be padded and read-only.
@@ -342,7 +381,9 @@ fn link_unconverted(
 }
 
 /// Hard-links an unchanged file into the image, or copies it if hard links are not supported.
-pub(super) fn keep(from: &Path, to: &Path) -> Result<()> {
-    let linked = std::fs::hard_link(from, to);
-    linked.or_else(|_| std::fs::copy(from, to).map(drop)).map_err(io_error::at(to, "write"))
+pub(super) fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
+    if std::fs::hard_link(from, to).is_err() {
+        std::fs::copy(from, to).map_err(io_error::at(to, "write"))?;
+    }
+    Ok(())
 }

@@ -25,32 +25,33 @@ const SNAPSHOTS_MAX: usize = 32;
 /// disk at `from` and for each disk that it is based on. Returns the path of the first descriptor
 /// and the virtual size.
 pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Bytes)> {
-    let (mut layer, mut size) = (from, None);
+    let mut layer = from;
     let mut content = read_layer(layer)?;
+    let mut top_size = None;
     let mut sparse_files = BTreeSet::new();
+
+    // Follow the chain from the newest snapshot down to the base disk.
     for depth in 0..=SNAPSHOTS_MAX {
         let parent = descriptor::vmdk_parent(&content)?;
-        let mut text = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\n".to_owned();
-        if parent.is_some() {
-            let _ =
-                writeln!(text, "parentCID=fffffffe\nparentFileNameHint=\"{}\"", name_of(depth + 1));
-        } else {
-            text += "parentCID=ffffffff\n";
-        }
-        text += "createType=\"twoGbMaxExtentFlat\"\n";
-        let own_size =
-            add_extents(&mut text, layer, &content, files, (to, depth), &mut sparse_files)?;
-        let size = *size.get_or_insert(own_size);
-        let path = to.join(name_of(depth));
+        let parent_name = parent.is_some().then(|| descriptor_name(depth + 1));
+        let mut text = descriptor_header(parent_name.as_deref());
+        let layer_size =
+            add_extents(&mut text, layer, &content, files, to, depth, &mut sparse_files)?;
+        let virtual_size = *top_size.get_or_insert(layer_size);
+
+        let path = to.join(descriptor_name(depth));
         std::fs::write(&path, text).map_err(io_error::at(&path, "write"))?;
-        let Some(parent) = parent else { return Ok((to.join(name_of(0)), size)) };
+
+        let Some(parent) = parent else { return Ok((to.join(descriptor_name(0)), virtual_size)) };
         layer = files.resolve(&parent.file).map_err(|error| Error {
             message: format!("the VMDK snapshot needs its parent disk: {}", error.message),
             ..error
         })?;
         content = read_layer(layer)?;
-        if descriptor::vmdk_content_id(&content) != parent.content_id || parent.content_id.is_none()
-        {
+
+        // All generated descriptors have the same content ID, so QEMU cannot make this check.
+        let content_id = descriptor::vmdk_content_id(&content);
+        if parent.content_id.is_none() || content_id != parent.content_id {
             let message = format!(
                 "\"{}\" is not the disk that its snapshot was taken of, or has changed since",
                 parent.file
@@ -59,11 +60,24 @@ pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Byte
                 .hint("copy all of the VM's files again, while it is off"));
         }
     }
+
     let message = format!("the VMDK disk has more than {SNAPSHOTS_MAX} snapshots");
     Err(Error::invalid("spec.source", message).hint("consolidate them in VMware"))
 }
 
-fn name_of(depth: usize) -> String {
+/// The lines of a generated descriptor that precede its extents.
+fn descriptor_header(parent_name: Option<&str>) -> String {
+    let mut text = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\n".to_owned();
+    if let Some(name) = parent_name {
+        let _ = writeln!(text, "parentCID=fffffffe\nparentFileNameHint=\"{name}\"");
+    } else {
+        text += "parentCID=ffffffff\n";
+    }
+    text += "createType=\"twoGbMaxExtentFlat\"\n";
+    text
+}
+
+fn descriptor_name(depth: usize) -> String {
     format!("disk-{depth}.vmdk")
 }
 
@@ -80,17 +94,22 @@ fn add_extents(
     layer: &Path,
     content: &[u8],
     files: &FileSet,
-    (to, depth): (&Path, usize),
+    to: &Path,
+    depth: usize,
     sparse_files: &mut BTreeSet<PathBuf>,
 ) -> Result<Bytes> {
-    // Such a file is its own extent, whatever name it had when it was made.
+    // A file with an embedded descriptor is its own extent, even if it has been renamed.
     let resolve = |file: &str| {
         if content.starts_with(&vmdk::MAGIC) { Ok(layer) } else { files.resolve(file) }
     };
+
     let mut total = 0_u64;
-    for (n, extent) in descriptor::vmdk_extents(content)?.into_iter().enumerate() {
-        let (name, sectors) = (format!("extent-{depth}-{n}"), extent.sectors);
-        let (path, size) = (to.join(&name), sectors.saturating_mul(SECTOR));
+    for (index, extent) in descriptor::vmdk_extents(content)?.into_iter().enumerate() {
+        let name = format!("extent-{depth}-{index}");
+        let path = to.join(&name);
+        let sectors = extent.sectors;
+        let size = sectors.saturating_mul(SECTOR);
+
         let line = match &extent.data {
             ExtentData::Flat { file, offset } => {
                 let (_, length) = link(resolve(file)?, &path)?;
@@ -100,12 +119,13 @@ fn add_extents(
                 format!("FLAT \"{name}\" {offset}")
             }
             ExtentData::Sparse { file, format } => {
-                // Its tables would be read again each time.
+                // Each use reads the extent's tables again, so repeats would multiply the work.
                 if !sparse_files.insert(resolve(file)?.to_owned()) {
                     let message = format!("the VMDK disk uses the extent \"{file}\" twice");
                     return Err(Error::invalid("spec.source", message)
                         .hint("compare its descriptors with the originals"));
                 }
+
                 let (opened, length) = link(resolve(file)?, &path)?;
                 let (kind, capacity) = match format {
                     SparseFormat::Hosted => ("SPARSE", vmdk::check_extent(&opened, length)?),
@@ -125,6 +145,7 @@ fn add_extents(
                 format!("FLAT \"{name}\" 0")
             }
         };
+
         let _ = writeln!(text, "RW {sectors} {line}");
         total = total.saturating_add(size);
     }
@@ -138,7 +159,7 @@ pub fn create_blank(path: &Path, size: u64) -> Result<()> {
 
 /// Makes `from` available as `to`, and returns the open file and its length.
 fn link(from: &Path, to: &Path) -> Result<(File, u64)> {
-    super::build::keep(from, to)?;
+    super::build::link_or_copy(from, to)?;
     let file = File::open(to).map_err(io_error::at(to, "read"))?;
     let length = file.metadata().map_err(io_error::at(to, "read"))?.len();
     Ok((file, length))

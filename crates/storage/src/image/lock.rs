@@ -40,9 +40,11 @@ impl ImageLocks {
         loop {
             // Subscribe before trying the lock, so that no release is missed.
             let freed = self.freed.notified();
-            if let Ok(busy) = self.lock_image(image) {
-                return Ok(busy);
+            if let Ok(lock) = self.lock_image(image) {
+                return Ok(lock);
             }
+
+            tracing::debug!(%image, "waiting for the image's lock");
             timeout_at(deadline, freed).await.map_err(|_| {
                 Error::unavailable("the previous part of the upload is still being written")
                     .hint("query the upload offset again in a moment")

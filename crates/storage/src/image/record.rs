@@ -72,15 +72,19 @@ impl ImageFiles {
             Error::internal(format!("{} is damaged: {error}", path.display()))
                 .hint("remove the image and import it again")
         })?;
-        let stored = stored(dir).map_err(io_error::at(dir, "read"))?;
-        Ok(ImageFiles { stored, ..record.files(dir) })
+
+        let stored = allocated_size(dir).map_err(io_error::at(dir, "read"))?;
+        Ok(ImageFiles { stored, ..record.into_files(dir) })
     }
 }
 
 /// The allocated size of the files in `dir`, excluding holes.
-fn stored(dir: &Path) -> std::io::Result<Bytes> {
-    let blocks = fs::read_dir(dir)?.map(|entry| Ok(entry?.metadata()?.blocks()));
-    Ok(Bytes(blocks.sum::<std::io::Result<u64>>()? * BLOCK))
+fn allocated_size(dir: &Path) -> std::io::Result<Bytes> {
+    let mut blocks = 0;
+    for entry in fs::read_dir(dir)? {
+        blocks += entry?.metadata()?.blocks();
+    }
+    Ok(Bytes(blocks * BLOCK))
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,7 +132,10 @@ pub struct Disk {
 /// A disk's file in the image's folder; the disks of a whole VM have names.
 pub fn disk_file(name: Option<&Name>, format: DiskFormat) -> String {
     let format = format.as_str();
-    name.map_or_else(|| format!("disk.{format}"), |name| format!("disk-{name}.{format}"))
+    match name {
+        Some(name) => format!("disk-{name}.{format}"),
+        None => format!("disk.{format}"),
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -169,7 +176,8 @@ impl Record {
     /// Records the disks in bundle order. By default, volumes are backed by the first.
     pub fn set_disks(&mut self, disks: &[Disk]) {
         if let Some(first) = disks.first() {
-            (self.virtual_size, self.disk) = (first.size, first.format);
+            self.virtual_size = first.size;
+            self.disk = first.format;
         }
         self.disks = disks.iter().map(|disk| disk.format).collect();
     }
@@ -189,7 +197,8 @@ impl Record {
 
     pub fn set_container(&mut self) {
         self.kind = ImageKind::Container;
-        (self.source, self.newer_source) = (None, Some(ImageFormat::Oci));
+        self.source = None;
+        self.newer_source = Some(ImageFormat::Oci);
     }
 
     pub fn write(&self, dir: &Path) -> Result<()> {
@@ -199,17 +208,30 @@ impl Record {
         fs::write(&path, text).map_err(io_error::at(&path, "write"))
     }
 
-    fn files(self, dir: &Path) -> ImageFiles {
-        let names = self.machine.iter().flat_map(|machine| &machine.disks).map(|disk| &disk.name);
-        let formats = self.disks.iter().copied().chain(std::iter::repeat(self.disk));
-        let base = |(name, format): (&Name, DiskFormat)| {
-            let path = dir.join(disk_file(Some(name), format));
-            (name.clone(), BackingImage { path, format })
+    /// The disks of a whole VM in `dir`, in bundle order. Empty for any other image.
+    fn named_disks(&self, dir: &Path) -> Vec<(Name, BackingImage)> {
+        let Some(machine) = &self.machine else { return Vec::new() };
+
+        let mut disks = Vec::new();
+        for (index, disk) in machine.disks.iter().enumerate() {
+            let format = self.disks.get(index).copied().unwrap_or(self.disk);
+            let path = dir.join(disk_file(Some(&disk.name), format));
+            disks.push((disk.name.clone(), BackingImage { path, format }));
+        }
+        disks
+    }
+
+    /// Resolves the record to the paths of its files in `dir`. The caller fills in `stored`.
+    fn into_files(self, dir: &Path) -> ImageFiles {
+        let disks = self.named_disks(dir);
+        let default_disk = if self.virtual_size == Bytes(0) {
+            None
+        } else if let Some((_, first)) = disks.first() {
+            Some(first.clone())
+        } else {
+            Some(BackingImage { path: dir.join(disk_file(None, self.disk)), format: self.disk })
         };
-        let disks: Vec<(Name, BackingImage)> = names.zip(formats).map(base).collect();
-        let only =
-            || BackingImage { path: dir.join(disk_file(None, self.disk)), format: self.disk };
-        let first = disks.first().map_or_else(only, |(_, base)| base.clone());
+
         let boot = match self.kernel {
             None => Boot::Firmware,
             Some(kernel) => Boot::Kernel {
@@ -218,6 +240,7 @@ impl Record {
                 cmdline: kernel.cmdline,
             },
         };
+
         ImageFiles {
             kind: self.kind,
             format: self.source.or(self.newer_source),
@@ -226,7 +249,7 @@ impl Record {
             size: self.size,
             virtual_size: self.virtual_size,
             os: self.os,
-            disk: (self.virtual_size > Bytes(0)).then_some(first),
+            disk: default_disk,
             disks: disks.into_iter().collect(),
             machine: self.machine,
             iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),

@@ -78,48 +78,54 @@ fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     if part.offset == 0 {
         return Ok((0, 0));
     }
-    let found = State::read(staging)?.ok_or_else(|| offset_mismatch(0, part.offset))?;
-    let length = found.length(staging)?;
+
+    let state = State::read(staging)?.ok_or_else(|| offset_mismatch(0, part.offset))?;
+    let length = state.length(staging)?;
     if length != part.offset {
         return Err(offset_mismatch(length, part.offset));
     }
-    if found.total != part.total {
-        let message = format!("the upload started with a length of {} bytes", found.total);
+    if state.total != part.total {
+        let message = format!("the upload started with a length of {} bytes", state.total);
         return Err(Error::invalid("Upload-Length", message)
             .hint("send the same file, or restart at offset 0"));
     }
-    Ok((length, found.durable))
+
+    Ok((length, state.durable))
 }
 
-/// Opens the upload's file to append a part. `kept` is this process's cached state of the file.
+/// Opens the upload's file to append a part. `cached` is this process's last state of the file.
 /// `at_end` receives the new state if the sink closes before the upload is complete.
 pub fn open(
     staging: &Path,
     part: &Part,
-    kept: Option<Written>,
+    cached: Option<Written>,
     limit: Bytes,
     at_end: impl FnOnce(Written) + Send + 'static,
 ) -> Result<Sink> {
     let (length, durable) = resume_point(staging, part)?;
     let state = State { total: part.total, durable, boot: boot::id() };
+
+    // Truncate before recording this boot's id, which makes the file's whole length count.
     let path = staging.join(PART);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);
     let file = file.map_err(io_error::at(&path, "create"))?;
     file.set_len(length).map_err(io_error::at(&path, "write"))?;
     record(staging, UPLOAD, &state)?;
-    let folder = staging.to_owned();
-    let keep: AtEnd = Box::new(move |written| {
+
+    let directory = staging.to_owned();
+    let save_state: AtEnd = Box::new(move |written| {
         let Some(written) = written else {
             // The file's content is unknown, so the upload must restart.
-            let path = folder.join(UPLOAD);
+            let path = directory.join(UPLOAD);
             return fs::remove_file(&path).map_err(io_error::at(&path, "remove"));
         };
-        record(&folder, UPLOAD, &State { durable: written.size, ..state })?;
+
+        record(&directory, UPLOAD, &State { durable: written.size, ..state })?;
         at_end(written);
         Ok(())
     });
-    Ok(Sink::resume(&path, file, (length, kept), limit, Some(keep)))
+    Ok(Sink::resume(&path, file, (length, cached), limit, Some(save_state)))
 }
 
 /// Why a part ended early.
@@ -131,7 +137,7 @@ pub enum UploadError {
 }
 
 /// Writes a part's data to the sink.
-pub async fn take(
+pub async fn write_part(
     part: &mut Part,
     sink: &mut Sink,
     progress: Progress<'_>,
@@ -139,12 +145,14 @@ pub async fn take(
     let total = part.total;
     sink.expect(Some(total.saturating_sub(sink.size))).map_err(UploadError::Final)?;
     report(progress, steps::RECEIVE, sink.size, total);
+
     while let Some(chunk) = part.content.next().await {
         let chunk = chunk.map_err(UploadError::Broken)?;
         if sink.size.saturating_add(chunk.len() as u64) > total {
             let message = format!("received more than the declared {total} bytes");
             return Err(UploadError::Final(Error::invalid("Upload-Length", message)));
         }
+
         sink.write(chunk).await.map_err(UploadError::Final)?;
         report(progress, steps::RECEIVE, sink.size, total);
     }
@@ -164,6 +172,7 @@ impl State {
         if !path.exists() || !staging.join(PART).exists() {
             return Ok(None);
         }
+
         let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
         // Treat an unparsable state as missing: the upload restarts.
         Ok(serde_json::from_slice(&text).ok())
