@@ -31,6 +31,7 @@ const NAME_BYTES_MAX: usize = 4096;
 pub fn is_bundle(path: &Path) -> Result<bool> {
     let mut archive = Archive::new(File::open(path).map_err(io_error::at(path, "read"))?);
     let entries = archive.entries_with_seek().map_err(|error| damaged(&error))?;
+
     let mut entries = entries.raw(true).take(FILES_MAX).map_while(io::Result::ok);
     Ok(entries.any(|entry| {
         let name = entry.path_bytes();
@@ -42,15 +43,20 @@ pub fn is_bundle(path: &Path) -> Result<bool> {
 pub fn is_container(path: &Path) -> Result<bool> {
     let mut archive = Archive::new(File::open(path).map_err(io_error::at(path, "read"))?);
     let entries = archive.entries_with_seek().map_err(|error| damaged(&error))?;
+
     for mut entry in entries.raw(true).take(CONTAINER_ENTRIES_MAX).map_while(io::Result::ok) {
         let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
-        let mut text = String::new();
+        if name == "oci-layout" {
+            return Ok(true);
+        }
+
         if name == "manifest.json" {
+            let mut text = String::new();
             // Text that is not UTF-8 is not such a manifest.
             let _ = entry.by_ref().take(METADATA_MAX).read_to_string(&mut text);
-        }
-        if name == "oci-layout" || text.contains("\"Layers\"") {
-            return Ok(true);
+            if text.contains("\"Layers\"") {
+                return Ok(true);
+            }
         }
     }
     Ok(false)
@@ -61,20 +67,24 @@ pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Files
     let file = File::open(from).map_err(io_error::at(from, "read"))?;
     let budget = Cell::new(METADATA_MAX);
     let mut archive = Archive::new(Budgeted { file, budget: &budget });
+
     let mut files = Files::new();
-    for (n, entry) in archive.entries().map_err(|error| damaged(&error))?.enumerate() {
-        if n > FILES_MAX {
+    for (index, entry) in archive.entries().map_err(|error| damaged(&error))?.enumerate() {
+        if index > FILES_MAX {
             let message = format!("the archive has more than {FILES_MAX} files");
             return Err(Error::invalid("spec.source", message)
                 .hint("import a disk image; an archive of a root file system is not bootable"));
         }
+
         let mut entry = entry.map_err(|error| damaged(&error))?;
-        let kinds = [EntryType::Regular, EntryType::Continuous, EntryType::GNUSparse];
-        if kinds.contains(&entry.header().entry_type()) {
-            let path = to.join(format!("entry-{n}"));
+        let file_types = [EntryType::Regular, EntryType::Continuous, EntryType::GNUSparse];
+        if file_types.contains(&entry.header().entry_type()) {
+            let path = to.join(format!("entry-{index}"));
             let name = unpack_entry(extractor, &mut entry, &path, &budget)?;
             files.insert(name.strip_prefix("./").unwrap_or(&name).to_owned(), path);
         }
+
+        // Limit the headers of the next entry.
         budget.set(METADATA_MAX);
     }
     Ok(files)
@@ -90,31 +100,39 @@ fn unpack_entry(
     let mut name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let mut size = entry.size();
     let mut ranges = vec![(0, size)];
-    if let Some(sparse) = pax_sparse(entry).map_err(|error| damaged(&error))? {
-        (name, size) = sparse;
+    if let Some((real_name, real_size)) = pax_sparse(entry).map_err(|error| damaged(&error))? {
+        name = real_name;
+        size = real_size;
         ranges = sparse_map(entry, size).map_err(|error| damaged(&error))?;
     }
+
     if name.len() > NAME_BYTES_MAX {
         let message = format!("a name in it is longer than {NAME_BYTES_MAX} bytes");
         return Err(damaged(&io::Error::other(message)));
     }
     extractor.check_length(size)?;
+
+    // The budget is for metadata, which is held in memory. The extractor limits the data.
     budget.set(u64::MAX);
     for (offset, length) in ranges {
-        if extractor.copy(&mut entry.by_ref().take(length), (to, offset), &damaged)? != length {
+        let copied = extractor.copy(&mut entry.by_ref().take(length), to, offset, &damaged)?;
+        if copied != length {
             let message = format!("it ends in the middle of \"{}\"", printable(&name));
             return Err(damaged(&io::Error::other(message)));
         }
     }
+
     // Extend the file over a final hole.
-    extractor.copy(&mut io::empty(), (to, size), &damaged)?;
+    extractor.copy(&mut io::empty(), to, size, &damaged)?;
     Ok(name)
 }
 
 /// The real name and size of an entry in PAX sparse format 1.0, which `bsdtar` writes by default.
 fn pax_sparse(entry: &mut Entry<impl Read>) -> io::Result<Option<(String, u64)>> {
+    let Some(extensions) = entry.pax_extensions()? else { return Ok(None) };
+
     let mut fields = BTreeMap::new();
-    for extension in entry.pax_extensions()?.into_iter().flatten().flatten() {
+    for extension in extensions.flatten() {
         if let Some(key) = extension.key().ok().and_then(|key| key.strip_prefix("GNU.sparse.")) {
             let value = String::from_utf8_lossy(extension.value_bytes()).into_owned();
             fields.insert(key.to_owned(), value);
@@ -123,6 +141,7 @@ fn pax_sparse(entry: &mut Entry<impl Read>) -> io::Result<Option<(String, u64)>>
     if fields.is_empty() {
         return Ok(None);
     }
+
     let size = fields.get("realsize").and_then(|size| size.parse().ok());
     match (fields.get("major").map(String::as_str), fields.get("name"), size) {
         (Some("1"), Some(name), Some(size)) => Ok(Some((name.clone(), size))),
@@ -133,32 +152,49 @@ fn pax_sparse(entry: &mut Entry<impl Read>) -> io::Result<Option<(String, u64)>>
 /// Reads the offsets and lengths that precede the data of a PAX sparse entry: decimal numbers on
 /// separate lines, padded to a block.
 fn sparse_map(entry: &mut dyn Read, size: u64) -> io::Result<Vec<(u64, u64)>> {
-    let invalid = || io::Error::other("the map of a sparse file is invalid");
     let mut consumed: u64 = 0;
-    let mut number = || -> io::Result<u64> {
-        let (mut value, mut byte) = (0_u64, [0]);
-        loop {
-            entry.read_exact(&mut byte)?;
-            consumed += 1;
-            if byte[0] == b'\n' {
-                return Ok(value);
-            }
-            let digit = char::from(byte[0]).to_digit(10).ok_or_else(invalid)?;
-            let next = value.checked_mul(10).and_then(|tens| tens.checked_add(digit.into()));
-            value = next.ok_or_else(invalid)?;
+    let count = read_decimal_line(entry, &mut consumed)?;
+
+    let mut ranges = Vec::new();
+    let mut previous_end = 0;
+    for _ in 0..count {
+        let offset = read_decimal_line(entry, &mut consumed)?;
+        let length = read_decimal_line(entry, &mut consumed)?;
+        let is_inside_file = offset <= size && length <= size - offset;
+        if offset < previous_end || !is_inside_file {
+            return Err(invalid_sparse_map());
         }
-    };
-    let (mut ranges, mut end) = (Vec::new(), 0);
-    for _ in 0..number()? {
-        let (offset, length) = (number()?, number()?);
-        if offset < end || offset > size || length > size - offset {
-            return Err(invalid());
+
+        previous_end = offset + length;
+        if length > 0 {
+            ranges.push((offset, length));
         }
-        end = offset + length;
-        ranges.extend((length > 0).then_some((offset, length)));
     }
-    io::copy(&mut entry.take(consumed.next_multiple_of(BLOCK) - consumed), &mut io::sink())?;
+
+    let padding = consumed.next_multiple_of(BLOCK) - consumed;
+    io::copy(&mut entry.take(padding), &mut io::sink())?;
     Ok(ranges)
+}
+
+/// Reads one number of a sparse map, and adds the length of its line to `consumed`.
+fn read_decimal_line(entry: &mut dyn Read, consumed: &mut u64) -> io::Result<u64> {
+    let mut value = 0_u64;
+    loop {
+        let mut byte = [0];
+        entry.read_exact(&mut byte)?;
+        *consumed += 1;
+        if byte[0] == b'\n' {
+            return Ok(value);
+        }
+
+        let digit = char::from(byte[0]).to_digit(10).ok_or_else(invalid_sparse_map)?;
+        let next = value.checked_mul(10).and_then(|tens| tens.checked_add(digit.into()));
+        value = next.ok_or_else(invalid_sparse_map)?;
+    }
+}
+
+fn invalid_sparse_map() -> io::Error {
+    io::Error::other("the map of a sparse file is invalid")
 }
 
 /// A file that fails once `budget` bytes have been read.

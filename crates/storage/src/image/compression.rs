@@ -80,11 +80,14 @@ pub async fn decompress(
     let mut head = [0; 8];
     detect::read_at(&file, &mut head, 0).map_err(io_error::at(from, "read"))?;
     let Some(compression) = Compression::of(&head) else { return Ok(from.to_owned()) };
+
+    tracing::debug!(path = %from.display(), compression = compression.name(), "decompressing");
     started();
     extract::run(limits, move |extractor| {
         let damaged = |error: &io::Error| compression.damaged(error);
         let mut decoder = compression.decoder(file).map_err(|error| damaged(&error))?;
-        if extractor.copy(&mut decoder, (&to, 0), &damaged)? == 0 {
+        let length = extractor.copy(&mut decoder, &to, 0, &damaged)?;
+        if length == 0 {
             return Err(Error::invalid("spec.source", "the decompressed image is empty")
                 .hint("compare the file with the original"));
         }

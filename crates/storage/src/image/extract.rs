@@ -34,6 +34,7 @@ pub async fn run<T: Send + 'static>(
 ) -> Result<T> {
     let cancel = Arc::new(AtomicBool::new(false));
     let _guard = CancelOnDrop(Arc::clone(&cancel));
+
     let mut extractor = Extractor { limits, length: 0, data: 0, cancel };
     let done = tokio::task::spawn_blocking(move || work(&mut extractor)).await;
     done.map_err(|error| Error::internal(format!("the unpacking task failed: {error}")))?
@@ -45,19 +46,24 @@ impl Extractor {
     pub fn copy(
         &mut self,
         from: &mut dyn Read,
-        (to, offset): (&Path, u64),
+        to: &Path,
+        offset: u64,
         unreadable: &dyn Fn(&io::Error) -> Error,
     ) -> Result<u64> {
         let file = File::options().write(true).create(true).truncate(false).open(to);
         let file = file.map_err(io_error::at(to, "create"))?;
-        let (mut buffer, mut done) = (vec![0; CHUNK], 0);
+
+        let mut buffer = vec![0; CHUNK];
+        let mut done = 0;
         loop {
             let count = fill(from, &mut buffer).map_err(|error| unreadable(&error))?;
             if count == 0 {
+                // Trailing zeros were not written.
                 file.set_len(offset + done).map_err(io_error::at(to, "write"))?;
                 return Ok(done);
             }
-            self.charge(&buffer[..count], to)?;
+
+            self.count_chunk(&buffer[..count], to)?;
             let written = sparse::write_at(&file, &buffer[..count], offset + done);
             written.map_err(io_error::at(to, "write"))?;
             done += count as u64;
@@ -65,13 +71,8 @@ impl Extractor {
     }
 
     /// Writes a part of an open file, which is at `path`.
-    pub fn write_at(
-        &mut self,
-        (file, path): (&File, &Path),
-        data: &[u8],
-        offset: u64,
-    ) -> Result<()> {
-        self.charge(data, path)?;
+    pub fn write_at(&mut self, file: &File, path: &Path, data: &[u8], offset: u64) -> Result<()> {
+        self.count_chunk(data, path)?;
         sparse::write_at(file, data, offset).map_err(io_error::at(path, "write"))
     }
 
@@ -86,12 +87,17 @@ impl Extractor {
         Ok(())
     }
 
-    fn charge(&mut self, chunk: &[u8], to: &Path) -> Result<()> {
+    /// Counts a chunk that is about to be written. Fails if the import is cancelled, exceeds a
+    /// limit, or would fill the pool.
+    fn count_chunk(&mut self, chunk: &[u8], to: &Path) -> Result<()> {
         if self.cancel.load(Ordering::Relaxed) {
             return Err(Error::unavailable("the import was cancelled"));
         }
+
         self.check_length(chunk.len() as u64)?;
         self.length += chunk.len() as u64;
+
+        // Blocks of zeros become holes, which take no space.
         let blocks = chunk.chunks(sparse::BLOCK);
         let blocks = blocks.filter(|block| **block != sparse::ZEROS[..block.len()]);
         let data: u64 = blocks.map(|block| block.len() as u64).sum();
@@ -99,6 +105,7 @@ impl Extractor {
         if self.data > self.limits.size.0 {
             return Err(too_large(self.limits.size));
         }
+
         let is_full = |stat: rustix::fs::StatVfs| {
             stat.f_bavail.saturating_mul(stat.f_frsize) < FREE_SPACE_MIN + data
         };

@@ -9,10 +9,9 @@ use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
 
+use novacron_model::storage::image::ImageFormat;
 use novacron_model::storage::image::descriptor::{self, FILES_MAX};
 use tar::{Archive, EntryType};
-
-use novacron_model::storage::image::ImageFormat;
 
 use super::ovf::{DiskSource, Ovf};
 use super::vmdk;
@@ -27,33 +26,58 @@ pub struct Ova {
     pub disks: Vec<Range<u64>>,
 }
 
+/// Locates the disks in an OVA. Returns `None` if the file is anything else, is damaged, or has a
+/// disk that cannot be converted in place.
 pub fn find_disks(path: &Path) -> Option<Ova> {
     let file = File::open(path).ok()?;
     let length = file.metadata().ok()?.len();
-    let (mut archive, mut ovf, mut files) = (Archive::new(file), None, BTreeMap::new());
+    let mut archive = Archive::new(file);
+
+    let mut ovf = None;
+    let mut ranges_by_name = BTreeMap::new();
     for (position, entry) in archive.entries_with_seek().ok()?.raw(true).enumerate() {
-        let entry = entry.ok().filter(|it| it.header().entry_type() == EntryType::Regular)?;
+        let entry = entry.ok()?;
+        if position >= FILES_MAX || entry.header().entry_type() != EntryType::Regular {
+            return None;
+        }
+
         let name = String::from_utf8(entry.path_bytes().into_owned()).ok()?;
-        let (start, size) = (entry.raw_file_position(), entry.size());
-        let end = start.checked_add(size).filter(|end| *end <= length && position < FILES_MAX)?;
-        let mut head = Vec::new();
+        let start = entry.raw_file_position();
+        let size = entry.size();
+        let end = start.checked_add(size).filter(|end| *end <= length)?;
+
         if position == 0 {
-            entry.take(descriptor::BYTES_MAX).read_to_end(&mut head).ok()?;
-            let is_ovf = size <= descriptor::BYTES_MAX && descriptor::is_ovf(&head);
-            ovf = Some(is_ovf.then(|| Ovf::parse(&descriptor::text_of(&head)))?.ok()?);
+            ovf = Some(read_ovf(entry, size)?);
         } else if !IGNORED.iter().any(|extension| name.ends_with(extension)) {
+            let mut head = Vec::new();
             entry.take(SECTOR).read_to_end(&mut head).ok()?;
             let is_disk = head.starts_with(&vmdk::MAGIC) && size.is_multiple_of(SECTOR);
-            if !is_disk || files.insert(name, start..end).is_some() {
+            let is_duplicate = ranges_by_name.insert(name, start..end).is_some();
+            if !is_disk || is_duplicate {
                 return None;
             }
         }
     }
     let ovf = ovf?;
-    let disks = ovf.disks().into_iter().map(|disk| match disk {
-        DiskSource::File(_, Some(ImageFormat::Raw)) | DiskSource::Blank(_) => None,
-        DiskSource::File(name, _) => files.get(&name).cloned(),
-    });
-    let disks = disks.collect::<Option<_>>()?;
+
+    let mut disks = Vec::new();
+    for disk in ovf.disks() {
+        match disk {
+            // A disk that is declared raw stays raw, even if it begins like a VMDK.
+            DiskSource::File(_, Some(ImageFormat::Raw)) | DiskSource::Blank(_) => return None,
+            DiskSource::File(name, _) => disks.push(ranges_by_name.get(&name)?.clone()),
+        }
+    }
     Some(Ova { ovf, disks })
+}
+
+/// Parses an entry of `size` bytes, if it is a usable OVF descriptor.
+fn read_ovf(entry: impl Read, size: u64) -> Option<Ovf> {
+    let mut content = Vec::new();
+    entry.take(descriptor::BYTES_MAX).read_to_end(&mut content).ok()?;
+    if size > descriptor::BYTES_MAX || !descriptor::is_ovf(&content) {
+        return None;
+    }
+
+    Ovf::parse(&descriptor::text_of(&content)).ok()
 }

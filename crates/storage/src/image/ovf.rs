@@ -32,6 +32,7 @@ impl Ovf {
         let invalid = |what: &str| invalid(subject, what);
         let vm = novacron_import::read(text, &Options::default());
         let vm = vm.map_err(|error| invalid(&error.message))?;
+
         if !(1..=DISKS_MAX).contains(&vm.disks.len()) {
             return Err(invalid(&format!("it has {} disks, not 1 to {DISKS_MAX}", vm.disks.len())));
         }
@@ -59,18 +60,22 @@ impl Ovf {
     /// size yet.
     pub fn machine(&self) -> Result<ImageMachine> {
         let vm = &self.0;
+
+        // A guest that did not use virtio may have no drivers for it, so it gets emulated devices.
         let disks = vm.disks.iter().map(|disk| {
             let bus = if disk.bus == Bus::Virtio { "virtio" } else { "sata" };
             json!({"name": disk.name, "bus": bus})
         });
-        let nics = vm.nics.iter().map(
-            |nic| json!({"model": if nic.model == NicModel::Virtio { "virtio" } else { "e1000e" }}),
-        );
+        let nics = vm.nics.iter().map(|nic| {
+            let model = if nic.model == NicModel::Virtio { "virtio" } else { "e1000e" };
+            json!({"model": model})
+        });
         let firmware = match vm.firmware {
             Firmware::Bios => "bios",
             Firmware::Uefi => "uefi",
             Firmware::UefiSecure => "uefi_secure",
         };
+
         let machine = json!({
             "name": novacron_import::valid_name(&vm.name).unwrap_or_else(|| "vm".to_owned()),
             "cpus": vm.cpus,

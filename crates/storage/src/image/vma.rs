@@ -24,25 +24,34 @@ pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Bundl
     let mut archive = Archive::open(BufReader::with_capacity(256 << 10, file)).map_err(invalid)?;
     let definition = Ovf::parse_as("the backup's configuration", &archive.configuration)?;
     let machine = definition.machine()?;
-    let (mut disks, mut files, mut total) = (Vec::new(), BTreeMap::new(), 0_u64);
+
+    // The archive interleaves the data of its drives, so all files are created first.
+    let mut disks = Vec::new();
+    let mut files_by_drive = BTreeMap::new();
+    let mut total = 0_u64;
     for (disk, slot) in machine.disks.iter().zip(definition.slots()) {
         let drive = archive.drives.iter().position(|drive| drive.slot == slot);
         let missing = || Error::invalid("spec.source", format!("the backup lacks its disk {slot}"));
         let drive = drive.ok_or_else(missing)?;
-        let (path, size) = (to.join(format!("disk-{}", disk.name)), archive.drives[drive].size);
+
+        let size = archive.drives[drive].size;
         total = total.saturating_add(size);
         extractor.check_length(total)?;
+
+        let path = to.join(format!("disk-{}", disk.name));
         create_blank(&path, size)?;
         let file = File::options().write(true).open(&path).map_err(io_error::at(&path, "write"))?;
-        files.insert(drive, (file, path.clone()));
+        files_by_drive.insert(drive, (file, path.clone()));
         disks.push(PackedDisk { name: Some(disk.name.clone()), path, is_raw: true });
     }
+
     while let Some(runs) = archive.next_extent().map_err(invalid)? {
-        // The other drives hold the UEFI variables and the TPM's state, in Proxmox's own formats.
-        for (run, (file, path)) in runs.iter().filter_map(|run| Some((run, files.get(&run.drive)?)))
-        {
-            extractor.write_at((file, path), &run.data, run.offset)?;
+        for run in &runs {
+            // Skip the UEFI variables and the TPM's state, which are in Proxmox's own formats.
+            let Some((file, path)) = files_by_drive.get(&run.drive) else { continue };
+            extractor.write_at(file, path, &run.data, run.offset)?;
         }
     }
+
     Ok(Bundle { os: String::new(), kernel: None, disks, machine: Some(machine) })
 }
