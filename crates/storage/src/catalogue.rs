@@ -34,7 +34,7 @@ struct Listing {
 impl Catalogue {
     /// Interprets `location` as a mirror URL or a file path.
     pub fn at(location: &str) -> Self {
-        if location.starts_with("http://") || location.starts_with("https://") {
+        if is_http_url(location) {
             return Self::Url(location.to_owned());
         }
         Self::File(PathBuf::from(location))
@@ -58,8 +58,10 @@ impl Catalogue {
             error.field = Some("spec.source.catalogue".to_owned());
             error.hint("`novacron image catalogue` lists the available images")
         })?;
+
         let primary = locate(&entry, &entry.url, entry.sums.as_deref()).await;
         let Some(url) = &entry.fallback_url else { return primary };
+
         let sums = entry.fallback_sums.as_deref().or(entry.sums.as_deref());
         match primary {
             Ok(primary) => {
@@ -67,6 +69,7 @@ impl Catalogue {
                 Ok(Published { fallback: Some(fallback), ..primary })
             }
             Err(error) => {
+                tracing::info!(entry = name, reason = %error, "trying the fallback location");
                 locate(&entry, url, sums).await.map_err(|other| both_failed(error, &other))
             }
         }
@@ -83,6 +86,10 @@ impl Catalogue {
         };
         Ok(parse(&text)?)
     }
+}
+
+fn is_http_url(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
 }
 
 fn read_file(path: &Path) -> std::io::Result<String> {
@@ -131,65 +138,79 @@ pub fn cannot_reach(name: &str) -> Error {
 fn fetch_error(name: &str, error: TextFetchError) -> Error {
     match error {
         TextFetchError::Unreachable(host) => {
-            tracing::warn!(host, "a source of the catalogue cannot be reached");
+            tracing::warn!(entry = name, host, "a source of the catalogue cannot be reached");
             cannot_reach(name)
         }
         TextFetchError::Other(error) => error,
     }
 }
 
+/// Parses and validates a catalogue in JSON or TOML.
 fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
-    let bad = |what: String| Error::unavailable(format!("the catalogue cannot be used: {what}"));
+    let unusable =
+        |what: String| Error::unavailable(format!("the catalogue cannot be used: {what}"));
     let listing: Listing = if text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|error| bad(error.to_string()))?
+        serde_json::from_str(text).map_err(|error| unusable(error.to_string()))?
     } else {
-        toml::from_str(text).map_err(|error| bad(error.to_string()))?
+        toml::from_str(text).map_err(|error| unusable(error.to_string()))?
     };
     if listing.format != 1 {
-        return Err(bad(format!("format {} is unknown", listing.format)));
+        return Err(unusable(format!("format {} is unknown", listing.format)));
     }
-    for (n, entry) in listing.image.iter().enumerate() {
-        let name = &entry.name;
-        let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
-        let hex = |sum: &String| checksum::parse(sum).is_ok();
-        if !is_entry(name) {
-            return Err(bad(format!("\"{name}\" is not a valid name, such as debian/12")));
-        }
-        if listing.image[..n].iter().any(|other| other.name == *name) {
-            return Err(bad(format!("{name} is listed twice")));
-        }
-        if entry.fallback_sums.is_some() && entry.fallback_url.is_none() {
-            return Err(bad(format!("{name} has fallback_sums but no fallback_url")));
-        }
-        let optional = [&entry.sums, &entry.fallback_url, &entry.fallback_sums];
-        if !is_url(&entry.url) || !optional.into_iter().flatten().all(is_url) {
-            return Err(bad(format!("{name} has a URL that is not http or https")));
-        }
-        if entry.sums.is_some() == entry.sha256.is_some() || !entry.sha256.iter().all(hex) {
-            return Err(bad(format!(
-                "{name} needs either sums or a sha256 of 64 or 128 hex digits"
-            )));
-        }
+
+    for (index, entry) in listing.image.iter().enumerate() {
+        check_entry(entry, &listing.image[..index]).map_err(unusable)?;
     }
     Ok(listing.image)
+}
+
+/// Validates an entry that follows the `earlier` ones. The error says what is wrong with it.
+fn check_entry(entry: &CatalogueEntry, earlier: &[CatalogueEntry]) -> Result<(), String> {
+    let name = &entry.name;
+    if !is_entry(name) {
+        return Err(format!("\"{name}\" is not a valid name, such as debian/12"));
+    }
+    if earlier.iter().any(|other| other.name == *name) {
+        return Err(format!("{name} is listed twice"));
+    }
+
+    if entry.fallback_sums.is_some() && entry.fallback_url.is_none() {
+        return Err(format!("{name} has fallback_sums but no fallback_url"));
+    }
+    let optional_urls = [&entry.sums, &entry.fallback_url, &entry.fallback_sums];
+    let has_valid_urls = is_http_url(&entry.url)
+        && optional_urls.iter().all(|url| url.as_deref().is_none_or(is_http_url));
+    if !has_valid_urls {
+        return Err(format!("{name} has a URL that is not http or https"));
+    }
+
+    match (&entry.sums, &entry.sha256) {
+        (Some(_), None) => Ok(()),
+        (None, Some(sum)) if checksum::parse(sum).is_ok() => Ok(()),
+        _ => Err(format!("{name} needs either sums or a sha256 of 64 or 128 hex digits")),
+    }
 }
 
 /// Finds the checksum of the file at `url` in `sha256sum` or `sha512sum` output, with or without
 /// `--tag`.
 fn published_sum(text: &str, url: &str) -> Option<Checksum> {
     let file = url.split(['?', '#']).next()?.rsplit('/').next()?;
+
     text.lines().find_map(|line| {
+        // A line is `SHA256 (NAME) = SUM`, `SUM  NAME` or `SUM *NAME`.
         let (sum, name) = match line.split_once(" = ") {
             Some((tagged, sum)) => {
                 (sum, tagged.split_once(" (").and_then(|(_, name)| name.strip_suffix(')'))?)
             }
             None => line.split_once(char::is_whitespace)?,
         };
+
         let name = name.trim().trim_start_matches('*').trim_start_matches("./");
         let sum = sum.trim().to_ascii_lowercase();
         if name != file || !sum.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
+
         match sum.len() {
             64 => Some(Checksum::Sha256(sum)),
             128 => Some(Checksum::Sha512(sum)),

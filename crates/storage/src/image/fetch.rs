@@ -36,27 +36,33 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
-    let unreached = |error: reqwest::Error| match untrusted(&host, &root_cause(error)) {
-        Some(untrusted) => TextFetchError::Other(untrusted),
-        None => TextFetchError::Unreachable(host.clone()),
+    let transport_error = |error: reqwest::Error| {
+        let cause = root_cause(error);
+        match certificate_error(&host, &cause) {
+            Some(untrusted) => TextFetchError::Other(untrusted),
+            None => TextFetchError::Unreachable(host.clone()),
+        }
     };
+
     let request = client()?.get(url).timeout(READ_TIMEOUT);
-    let response = request.send().await.map_err(unreached)?;
+    let response = request.send().await.map_err(transport_error)?;
+
     let status = response.status();
-    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+    if is_transient(status) {
         return Err(TextFetchError::Unreachable(host));
     }
     if !status.is_success() {
         return Err(Error::unavailable(format!("{host} returned {status}")).into());
     }
-    let text = read_body(response, limit).await.map_err(|error| match error {
+
+    let body = read_body(response, limit).await.map_err(|error| match error {
         BodyError::TooLarge => {
             Error::unavailable(format!("{host} sent more than {limit} bytes")).into()
         }
-        BodyError::Transport(error) => unreached(error),
+        BodyError::Transport(error) => transport_error(error),
     })?;
     let no_text = |error| Error::unavailable(format!("{host} sent data that {error}"));
-    Ok(novacron_model::text::decode(&text).map_err(no_text)?)
+    Ok(novacron_model::text::decode(&body).map_err(no_text)?)
 }
 
 /// Why a text download failed.
@@ -78,29 +84,37 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
     let url = check_url(url)?;
     let client = client()?;
     let mut fetch = Fetch { client, url, validator: None, total: None };
-    // A failed attempt's data may be discarded, so only a new maximum offset counts as progress.
-    let (mut stalled, mut furthest) = (0, 0);
+
+    let mut stalled_attempts = 0;
+    let mut furthest_offset = 0;
     for _ in 0..TRIES_MAX {
-        let broken = match fetch.resume(sink, progress).await {
+        let error = match fetch.resume(sink, progress).await {
             Ok(()) => return Ok(()),
             Err(FetchError::Broken(error)) => error,
             Err(fatal) => return Err(fatal),
         };
-        stalled = if sink.size > furthest { 0 } else { stalled + 1 };
-        furthest = furthest.max(sink.size);
-        if stalled >= STALLED_ATTEMPTS_MAX {
-            return Err(FetchError::Broken(broken));
+
+        // A failed attempt's data may be discarded, so only a new maximum offset is progress.
+        if sink.size > furthest_offset {
+            furthest_offset = sink.size;
+            stalled_attempts = 0;
+        } else {
+            stalled_attempts += 1;
         }
-        tracing::info!(host = fetch.host(), at = sink.size, "{broken}; trying again");
+        if stalled_attempts >= STALLED_ATTEMPTS_MAX {
+            return Err(FetchError::Broken(error));
+        }
+
+        tracing::info!(host = fetch.host(), offset = sink.size, %error, "retrying a download");
+        // Without a validator, the rest might come from another version of the file.
         if fetch.validator.is_none() {
             sink.restart().await?;
         }
-        tokio::time::sleep(BACKOFF.delay_after(stalled)).await;
+        tokio::time::sleep(BACKOFF.delay_after(stalled_attempts)).await;
     }
-    Err(FetchError::Broken(Error::unavailable(format!(
-        "the connection to {} breaks too often",
-        fetch.host()
-    ))))
+
+    let message = format!("the connection to {} breaks too often", fetch.host());
+    Err(FetchError::Broken(Error::unavailable(message)))
 }
 
 struct Fetch {
@@ -138,17 +152,22 @@ impl Fetch {
     /// Makes one request for all the remaining data.
     async fn resume(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
-        if let Some(validator) = self.validator.clone().filter(|_| sink.size > 0) {
+        if sink.size > 0
+            && let Some(validator) = self.validator.clone()
+        {
             request =
                 request.header(RANGE, format!("bytes={}-", sink.size)).header(IF_RANGE, validator);
         }
+
         let response = request.send().await.map_err(|error| self.classify_error(error))?;
-        self.begin(&response, sink).await?;
+        self.accept_response(&response, sink).await?;
+
         let mut body = response.bytes_stream();
         while let Some(chunk) = body.next().await {
             sink.write(chunk.map_err(|error| self.classify_error(error))?).await?;
             report(progress, steps::DOWNLOAD, sink.size, self.total.unwrap_or(0));
         }
+
         match self.total {
             Some(total) if sink.size < total => {
                 let message = format!("{} sent {} of {total} bytes", self.host(), sink.size);
@@ -159,30 +178,43 @@ impl Fetch {
     }
 
     /// Checks the status and headers, and positions the sink at the start of the body.
-    async fn begin(&mut self, response: &Response, sink: &mut Sink) -> Result<(), FetchError> {
+    async fn accept_response(
+        &mut self,
+        response: &Response,
+        sink: &mut Sink,
+    ) -> Result<(), FetchError> {
         let status = response.status();
+        tracing::debug!(host = self.host(), %status, offset = sink.size, "the server responded");
+
         match status {
+            // The body is the whole file, even if a range was requested.
             StatusCode::OK => {
                 if sink.size > 0 {
                     sink.restart().await?;
                 }
+
                 self.total = response.content_length();
                 self.validator = validator(response.headers());
                 sink.expect(self.total)?;
                 Ok(())
             }
             StatusCode::PARTIAL_CONTENT if resumes_at(response.headers(), sink.size) => Ok(()),
+            // The server cannot resume here, so the next attempt asks for the whole file.
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
                 self.validator = None;
                 sink.restart().await?;
+
                 let message =
                     format!("{} sent a different byte range than was requested", self.host());
                 Err(FetchError::Broken(Error::unavailable(message)))
             }
             _ => {
                 let error = Error::unavailable(format!("{} returned {status}", self.host()));
-                let transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                Err(if transient { FetchError::Broken(error) } else { FetchError::Final(error) })
+                if is_transient(status) {
+                    Err(FetchError::Broken(error))
+                } else {
+                    Err(FetchError::Final(error))
+                }
             }
         }
     }
@@ -190,17 +222,23 @@ impl Fetch {
     fn classify_error(&self, error: reqwest::Error) -> FetchError {
         let is_final = error.is_redirect() || error.is_builder();
         let cause = root_cause(error);
-        if let Some(untrusted) = untrusted(self.host(), &cause) {
+        if let Some(untrusted) = certificate_error(self.host(), &cause) {
             return FetchError::Final(untrusted);
         }
+
         let message = format!("the image cannot be fetched from {}: {cause}", self.host());
         let wrapped = Error::unavailable(message);
         if is_final { FetchError::Final(wrapped) } else { FetchError::Broken(wrapped) }
     }
 }
 
+/// Whether a later request may succeed.
+fn is_transient(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+}
+
 /// Turns a rejected certificate into an error with a hint, because retrying does not help.
-fn untrusted(host: &str, cause: &str) -> Option<Error> {
+fn certificate_error(host: &str, cause: &str) -> Option<Error> {
     let why = cause.strip_prefix(UNTRUSTED)?.trim_start_matches(": ");
     let message = format!("this node does not trust the certificate of {host} ({why})");
     Some(Error::unavailable(message).hint(
@@ -213,6 +251,7 @@ fn check_url(url: &str) -> Result<Url> {
     let field = "spec.source.url";
     let url = Url::parse(url)
         .map_err(|error| Error::invalid(field, format!("the image's URL is invalid: {error}")))?;
+
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() {
         let message = format!("images are not fetched over \"{}\"", url.scheme());
         return Err(Error::invalid(field, message).hint("use an http or https URL, or a file"));
@@ -243,6 +282,7 @@ fn client() -> Result<Client> {
             ..Timeouts::default()
         },
     };
+
     policy.client().map_err(|error| {
         Error::unavailable(format!("this node cannot fetch anything: {}", root_cause(error)))
             .hint("install the trusted CA certificates (sudo apt install ca-certificates)")

@@ -27,6 +27,15 @@ const STORED_SLASH: &str = "\\";
 const DISK_EXTENSIONS: [&str; 11] =
     ["raw", "img", "qcow2", "qcow", "vmdk", "vhd", "vhdx", "vdi", "qed", "hds", "iso"];
 
+/// How well a file qualifies as the main file of its archive, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    OvfDescriptor,
+    VmdkDescriptor,
+    Disk,
+    Iso,
+}
+
 /// The file that an image is built from.
 #[derive(Debug)]
 pub struct MainFile {
@@ -49,11 +58,15 @@ impl FileSet {
     pub fn of_archive(mut files: Files) -> Result<(MainFile, Self)> {
         // macOS stores the attributes of `NAME` in `._NAME`.
         files.retain(|name, _| !name.rsplit('/').next().is_some_and(|file| file.starts_with("._")));
+
         let mut ranked = Vec::new();
         for (name, path) in &files {
-            ranked.extend(rank(name, path)?.map(|rank| (rank, name.as_str())));
+            if let Some(rank) = rank(name, path)? {
+                ranked.push((rank, name.as_str()));
+            }
         }
         drop_parents(&files, &mut ranked)?;
+
         let best = ranked.iter().map(|(rank, _)| *rank).min();
         ranked.retain(|(rank, _)| Some(*rank) == best);
         let names: Vec<&str> = ranked.into_iter().map(|(_, name)| name).collect();
@@ -67,34 +80,47 @@ impl FileSet {
                 "import one disk, an OVA, or a bundle with image.toml: see docs/compute/images.md",
             ));
         };
-        let directory = name.rfind('/').map_or("", |slash| &name[..=slash]).to_owned();
+
+        let directory = directory_of(name).to_owned();
         let main = MainFile { path: files[*name].clone(), stated: ImageFormat::of_file_name(name) };
         Ok((main, Self { files, directory }))
     }
 
     /// The files that [`download_referenced`] stored, if any.
     pub fn downloaded(staging: &Path) -> Self {
-        let entries = std::fs::read_dir(staging.join(REFERENCED)).into_iter().flatten().flatten();
-        let files = entries.map(|entry| {
-            (entry.file_name().to_string_lossy().replace(STORED_SLASH, "/"), entry.path())
-        });
-        Self { files: files.collect(), directory: String::new() }
+        let Ok(entries) = std::fs::read_dir(staging.join(REFERENCED)) else {
+            return Self::default();
+        };
+
+        let mut files = Files::new();
+        for entry in entries.flatten() {
+            let name = entry.file_name().to_string_lossy().replace(STORED_SLASH, "/");
+            files.insert(name, entry.path());
+        }
+        Self { files, directory: String::new() }
     }
 
     /// The file that a descriptor references by `name`.
     pub fn resolve(&self, name: &str) -> Result<&Path> {
         let name = descriptor::inner_path(name)?;
         let mut candidates = descriptor::candidate_paths(&name).into_iter();
-        let found = candidates.find_map(|it| self.files.get(&format!("{}{it}", self.directory)));
+        let found =
+            candidates.find_map(|path| self.files.get(&format!("{}{path}", self.directory)));
         let path = found.map(PathBuf::as_path).ok_or_else(|| {
             let message = format!("the file \"{name}\", which its descriptor names, is missing");
             Error::invalid("spec.source", message).hint(
                 "import the descriptor by its path or URL, or upload it together with its files",
             )
         })?;
+
         check_referenced(&name, path)?;
         Ok(path)
     }
+}
+
+/// The directory of an archive's entry, with a trailing slash, or empty.
+fn directory_of(name: &str) -> &str {
+    name.rfind('/').map_or("", |slash| &name[..=slash])
 }
 
 /// Rejects an empty file, and a VMDK descriptor in a subdirectory: extents are resolved next to the
@@ -106,6 +132,7 @@ fn check_referenced(name: &str, path: &Path) -> Result<()> {
         let message = format!("the file \"{name}\", which its descriptor names, is empty");
         return Err(Error::invalid("spec.source", message).hint("compare it with the original"));
     }
+
     if name.contains('/') && descriptor::is_vmdk(&head) {
         let message = format!("the disk \"{name}\" has extents in a subdirectory");
         return Err(Error::invalid("spec.source", message)
@@ -115,49 +142,59 @@ fn check_referenced(name: &str, path: &Path) -> Result<()> {
 }
 
 /// Removes the disks that a VMDK snapshot among the candidates is based on.
-fn drop_parents(files: &Files, ranked: &mut Vec<(u8, &str)>) -> Result<()> {
-    let mut below = BTreeSet::new();
-    for (_, name) in ranked.iter().filter(|(rank, _)| *rank > 0) {
+fn drop_parents(files: &Files, ranked: &mut Vec<(Rank, &str)>) -> Result<()> {
+    let mut parents = BTreeSet::new();
+    for (_, name) in ranked.iter().filter(|(rank, _)| *rank != Rank::OvfDescriptor) {
         let head = read_head(&files[*name])?;
         let is_vmdk = head.starts_with(&super::vmdk::MAGIC) || descriptor::is_vmdk(&head);
         if !is_vmdk || is_named_raw(name) {
             continue;
         }
-        let directory = name.rfind('/').map_or("", |slash| &name[..=slash]);
+
+        let directory = directory_of(name);
         // The conversion reports a descriptor that cannot be read.
         let referenced = descriptor::referenced_files(&head).unwrap_or_default();
         let paths = referenced.iter().map(|file| format!("{directory}{file}"));
-        below.extend(paths.filter(|path| files.contains_key(path)));
+        parents.extend(paths.filter(|path| files.contains_key(path)));
     }
-    if ranked.iter().any(|(_, name)| !below.contains(*name)) {
-        ranked.retain(|(_, name)| !below.contains(*name));
+
+    // Disks that reference each other in a cycle would otherwise leave no candidate.
+    if ranked.iter().any(|(_, name)| !parents.contains(*name)) {
+        ranked.retain(|(_, name)| !parents.contains(*name));
     }
     Ok(())
 }
 
 /// The start of a file, which has the descriptor of a single-file VMDK.
 pub fn read_head(path: &Path) -> Result<Vec<u8>> {
+    let file = File::open(path).map_err(io_error::at(path, "read"))?;
     let mut head = Vec::new();
-    let read =
-        File::open(path).and_then(|file| file.take(descriptor::HEAD_BYTES).read_to_end(&mut head));
-    read.map(|_| head).map_err(io_error::at(path, "read"))
+    file.take(descriptor::HEAD_BYTES).read_to_end(&mut head).map_err(io_error::at(path, "read"))?;
+    Ok(head)
 }
 
-/// How well a file qualifies as the main file of its archive; lower is better.
-fn rank(name: &str, path: &Path) -> Result<Option<u8>> {
+/// Ranks a file by its name and first bytes; `None` if it cannot be the main file.
+fn rank(name: &str, path: &Path) -> Result<Option<Rank>> {
     let mut head = [0; 4096];
     let read = File::open(path).and_then(|file| detect::read_at(&file, &mut head, 0));
     read.map_err(io_error::at(path, "read"))?;
+
+    // The extension that counts in `disk.raw.xz` is `raw`.
     let name = name.to_ascii_lowercase();
-    let mut extensions = name.rsplit('.').skip(usize::from(Compression::of(&head).is_some()));
+    let mut extensions = name.rsplit('.');
+    if Compression::of(&head).is_some() {
+        extensions.next();
+    }
     let extension = extensions.next().unwrap_or_default();
+
     let is_bootable = head[510..512] == [0x55, 0xaa];
     let has_magic = head.starts_with(&crate::qcow2::MAGIC) || head.starts_with(&super::vmdk::MAGIC);
     Ok(match extension {
-        _ if descriptor::is_ovf(&head) => Some(0),
-        "vmdk" if descriptor::is_vmdk(&head) => Some(1),
-        "iso" => Some(3),
-        _ => (has_magic || is_bootable || DISK_EXTENSIONS.contains(&extension)).then_some(2),
+        _ if descriptor::is_ovf(&head) => Some(Rank::OvfDescriptor),
+        "vmdk" if descriptor::is_vmdk(&head) => Some(Rank::VmdkDescriptor),
+        "iso" => Some(Rank::Iso),
+        _ if has_magic || is_bootable || DISK_EXTENSIONS.contains(&extension) => Some(Rank::Disk),
+        _ => None,
     })
 }
 
@@ -167,6 +204,7 @@ pub fn read_descriptor(path: &Path) -> Result<Option<Vec<u8>>> {
     if file.metadata().map_err(io_error::at(path, "read"))?.len() > descriptor::BYTES_MAX {
         return Ok(None);
     }
+
     let mut content = Vec::new();
     file.read_to_end(&mut content).map_err(io_error::at(path, "read"))?;
     Ok(Some(content))
@@ -175,22 +213,23 @@ pub fn read_descriptor(path: &Path) -> Result<Option<Vec<u8>>> {
 /// If `source`, downloaded from `url`, is a descriptor, downloads the files that it references from
 /// its directory on the same server. Together they may have `limit` bytes.
 pub async fn download_referenced(
-    (url, source): (&str, &Path),
+    url: &str,
+    source: &Path,
     staging: &Path,
     mut limit: Bytes,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let references = |path: &Path| match read_head(path)? {
-        head if head.starts_with(&super::vmdk::MAGIC) => descriptor::referenced_files(&head),
-        _ => descriptor::referenced_files(&read_descriptor(path)?.unwrap_or_default()),
-    };
-    let (mut names, mut done) = (references(source)?, 0);
+    let mut names = referenced_names(source)?;
     if names.is_empty() {
         return Ok(());
     }
+
     let directory = staging.join(REFERENCED);
     std::fs::create_dir(&directory).map_err(io_error::at(&directory, "create"))?;
-    while let Some(name) = names.get(done).filter(|_| done < FILES_MAX).cloned() {
+
+    // The list grows while it is worked through.
+    for index in 0..FILES_MAX {
+        let Some(name) = names.get(index).cloned() else { break };
         let path = directory.join(name.replace('/', STORED_SLASH));
         let mut sink = Sink::create(&path, limit)?;
         let fetched = fetch::fetch(sibling_url(url, &name)?.as_str(), &mut sink, progress).await;
@@ -198,22 +237,38 @@ pub async fn download_referenced(
             error.message = format!("\"{name}\", which the descriptor names: {}", error.message);
             error
         })?;
-        limit = Bytes(limit.0.saturating_sub(sink.finish().await?.size.0));
+        let size = sink.finish().await?.size;
+        limit = Bytes(limit.0.saturating_sub(size.0));
+        tracing::debug!(?path, bytes = size.0, "downloaded a file that a descriptor references");
+
         // A disk next to an OVF descriptor may be a VMDK descriptor.
-        let mut more =
-            if name.contains('/') || is_named_raw(&name) { Vec::new() } else { references(&path)? };
-        more.retain(|name| !names.contains(name));
-        names.extend(more);
-        done += 1;
+        let may_be_descriptor = !name.contains('/') && !is_named_raw(&name);
+        if may_be_descriptor {
+            let mut more = referenced_names(&path)?;
+            more.retain(|name| !names.contains(name));
+            names.extend(more);
+        }
     }
+
     let synced = File::open(&directory).and_then(|directory| directory.sync_all());
     synced.map_err(io_error::at(&directory, "write"))
+}
+
+/// The files that a descriptor references, whether it stands alone or is embedded in a VMDK.
+fn referenced_names(path: &Path) -> Result<Vec<String>> {
+    let head = read_head(path)?;
+    if head.starts_with(&super::vmdk::MAGIC) {
+        return descriptor::referenced_files(&head);
+    }
+
+    descriptor::referenced_files(&read_descriptor(path)?.unwrap_or_default())
 }
 
 /// Replaces the last path segment of `url`. The query stays, because it may authorize the request.
 fn sibling_url(url: &str, name: &str) -> Result<Url> {
     let invalid = || Error::invalid("spec.source.url", "the image's URL has no path");
     let mut url = Url::parse(url).map_err(|_| invalid())?;
+
     // A name that is already escaped must not be escaped again.
     let name = descriptor::candidate_paths(name).pop().ok_or_else(invalid)?;
     url.path_segments_mut().map_err(|()| invalid())?.pop().extend(name.split('/'));

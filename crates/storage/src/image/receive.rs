@@ -46,6 +46,7 @@ impl ReceivedSource {
     }
 }
 
+/// Writes a source of at most `limit` bytes into `staging`, verifies it and records its arrival.
 pub async fn receive(
     staging: &Path,
     source: Source,
@@ -53,14 +54,15 @@ pub async fn receive(
     limit: Bytes,
     progress: Progress<'_>,
 ) -> Result<ReceivedSource> {
-    let sink = || Sink::create(&staging.join(PART), limit);
+    let create_sink = || Sink::create(&staging.join(PART), limit);
     let received = match source {
         Source::Url(url) => {
-            let mut sink = sink()?;
+            let mut sink = create_sink()?;
             fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
             let received = sink.finish().await?;
+
             let source = staging.join(PART);
-            file_set::download_referenced((&url, &source), staging, limit, progress).await?;
+            file_set::download_referenced(&url, &source, staging, limit, progress).await?;
             received
         }
         Source::Published(published) => {
@@ -69,12 +71,13 @@ pub async fn receive(
             received
         }
         Source::Upload { length, content } => {
-            let mut sink = sink()?;
-            take(length, content, &mut sink, progress).await?;
+            let mut sink = create_sink()?;
+            write_upload(length, content, &mut sink, progress).await?;
             sink.finish().await?
         }
         Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
     };
+
     accept(staging, &received, sha256).await?;
     Ok(received)
 }
@@ -91,28 +94,33 @@ async fn download_published(
     let Err(failure) = fetch::fetch(&url, &mut sink, progress).await else {
         return Ok((sink.finish().await?, sum));
     };
-    let error = unreached(&name, failure);
+
+    let error = download_error(&name, failure);
+    let Some(fallback) = fallback else { return Err(error) };
     // Another server cannot help with a full disk or an oversized image.
-    let Some(fallback) = fallback.filter(|_| error.code == Code::Unavailable) else {
+    if error.code != Code::Unavailable {
         return Err(error);
-    };
+    }
+
+    tracing::info!(entry = %name, reason = %error, "downloading from the fallback location");
     let second_attempt = async {
         let sum = match &fallback.sums {
             Some(sums) => fetch_sum(&name, &fallback.url, sums).await?,
             None => sum,
         };
+
         sink.restart().await?;
         let fetched = fetch::fetch(&fallback.url, &mut sink, progress).await;
-        fetched.map_err(|failure| unreached(&name, failure))?;
+        fetched.map_err(|failure| download_error(&name, failure))?;
         Ok::<_, Error>((sink.finish().await?, sum))
     };
     second_attempt.await.map_err(|other| both_failed(error, &other))
 }
 
-fn unreached(name: &str, failure: FetchError) -> Error {
+fn download_error(name: &str, failure: FetchError) -> Error {
     match failure {
         FetchError::Broken(error) => {
-            tracing::warn!(%error, "a source of the catalogue cannot be reached");
+            tracing::warn!(entry = name, %error, "a source of the catalogue cannot be reached");
             cannot_reach(name)
         }
         FetchError::Final(error) => error,
@@ -128,6 +136,7 @@ async fn check_published(path: &Path, received: &ReceivedSource, sum: Checksum) 
     if found == wanted {
         return Ok(());
     }
+
     let message = format!("the image's {kind} is {found}, its publisher lists {wanted}");
     Err(Error::invalid("spec.source.catalogue", message)
         .hint("the publisher may be updating it; try again in an hour"))
@@ -141,7 +150,9 @@ async fn sha512(path: &Path) -> Result<String> {
 
 fn sha512_blocking(path: &Path) -> Result<String> {
     let mut file = fs::File::open(path).map_err(io_error::at(path, "read"))?;
-    let (mut hash, mut buffer) = (Sha512::new(), vec![0; 1 << 20]);
+
+    let mut hash = Sha512::new();
+    let mut buffer = vec![0; 1 << 20];
     loop {
         match file.read(&mut buffer).map_err(io_error::at(path, "read"))? {
             0 => return Ok(hex(&hash.finalize())),
@@ -156,6 +167,7 @@ pub async fn accept(staging: &Path, received: &ReceivedSource, wanted: Option<&s
     if received.size == Bytes(0) {
         return Err(Error::invalid("spec.source", "the image is empty"));
     }
+
     let (kind, found) = match wanted.map(str::len) {
         Some(SHA512_DIGITS) => ("SHA-512", sha512(&staging.join(PART)).await?),
         _ => ("SHA-256", received.sha256.clone()),
@@ -166,6 +178,7 @@ pub async fn accept(staging: &Path, received: &ReceivedSource, wanted: Option<&s
             "the file is damaged or is a different file; compare with its publisher's checksum",
         ));
     }
+
     let to = staging.join(SOURCE);
     fs::rename(staging.join(PART), &to).map_err(io_error::at(&to, "create"))?;
     record(staging, ARRIVED, received)
@@ -178,33 +191,40 @@ pub fn received_source(staging: &Path) -> Result<Option<ReceivedSource>> {
     if !path.exists() || !staging.join(SOURCE).exists() {
         return Ok(None);
     }
+
     let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
     let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
     let received: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
-    let same_boot = received.boot.as_deref().is_none_or(boot::is_now);
-    Ok(same_boot.then_some(received))
+
+    // A source that was never synced may have lost data when the host restarted.
+    let is_intact = received.boot.as_deref().is_none_or(boot::is_now);
+    Ok(is_intact.then_some(received))
 }
 
 /// Writes `value` as JSON to the file `name`, atomically and durably.
 pub fn record(staging: &Path, name: &str, value: &impl Serialize) -> Result<()> {
     let path = staging.join(name);
     let text = serde_json::to_vec(value).map_err(|error| Error::internal(error.to_string()))?;
-    let written = AtomicFile::new(&path).write(text);
-    let written = written.and_then(|()| file::sync(staging.parent().unwrap_or(staging)));
-    written.map_err(io_error::at(&path, "write"))
+    AtomicFile::new(&path).write(text).map_err(io_error::at(&path, "write"))?;
+
+    // The staging directory itself may be new.
+    file::sync(staging.parent().unwrap_or(staging)).map_err(io_error::at(&path, "write"))
 }
 
-async fn take(
+/// Writes an upload that is not resumable to the sink. It must have `length` bytes, if given.
+async fn write_upload(
     length: Option<u64>,
     mut content: BoxStream<'static, Result<Chunk>>,
     sink: &mut Sink,
     progress: Progress<'_>,
 ) -> Result<()> {
     sink.expect(length)?;
+
     while let Some(chunk) = content.next().await {
         sink.write(chunk?).await?;
         report(progress, steps::RECEIVE, sink.size, length.unwrap_or(0));
     }
+
     match length {
         Some(length) if length != sink.size => {
             let message = format!("the upload ended after {} of {length} bytes", sink.size);
