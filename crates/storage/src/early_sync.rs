@@ -61,8 +61,12 @@ impl EarlySync {
 
     async fn finish_after<T>(self, write: impl Future<Output = Result<T>>) -> Result<T> {
         let written = write.await;
+        // Also after a failed write, so that the file is closed when this returns.
         let synced = self.finish().await;
-        written.and_then(|value| synced.map(|()| value))
+
+        let value = written?;
+        synced?;
+        Ok(value)
     }
 
     async fn finish(self) -> Result<()> {
@@ -82,10 +86,16 @@ fn sync_until_stopped(path: &Path, sync: SyncFile, stopped: &Receiver<()>) -> io
     let mut file = File::open(path);
     loop {
         let event = stopped.recv_timeout(INTERVAL);
+        // The writer may not have created the file yet.
         file = file.or_else(|_| File::open(path));
+
         match event {
             Ok(()) => return sync(&file?),
-            Err(RecvTimeoutError::Timeout) => file.iter().try_for_each(sync)?,
+            Err(RecvTimeoutError::Timeout) => {
+                if let Ok(file) = &file {
+                    sync(file)?;
+                }
+            }
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
     }

@@ -25,11 +25,14 @@ pub struct ChecksumTask(Receiver<Result<String>>);
 pub fn begin(path: &Path, size: Bytes) -> Result<ChecksumTask> {
     let file = File::open(path).map_err(io_error::at(path, "read"))?;
     let path = path.to_owned();
+
     let (result_tx, sum) = channel();
     std::thread::spawn(move || {
+        // Hash in steps, and stop at the first one after the task is dropped.
         let marks = (0..size.0).step_by(usize::try_from(STEP).unwrap_or(CHUNK)).skip(1);
         let marks = marks.chain([size.0]).take_while(|_| !result_tx.is_closed());
         let hash = hash_up_to(&file, marks).map_err(io_error::at(&path, "read"));
+
         // If the receiver is gone, the hash is incomplete and is discarded.
         let _ = result_tx.send(hash.map(|hash| hex(&hash.finalize())));
     });
@@ -44,7 +47,10 @@ impl ChecksumTask {
 
 /// Hashes a file up to each offset in `marks` as that offset arrives.
 pub fn hash_up_to(file: &File, marks: impl IntoIterator<Item = u64>) -> io::Result<Sha256> {
-    let (mut hash, mut at, mut buffer) = (Sha256::new(), 0, vec![0; CHUNK]);
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; CHUNK];
+
+    let mut at = 0;
     for mark in marks {
         while at < mark {
             let rest = usize::try_from(mark - at).unwrap_or(usize::MAX);

@@ -46,24 +46,30 @@ pub async fn receive(
     let before = regular(&file)?;
     check_size(&before, staging, limit)?;
     let size = before.len();
-    let copy = Copy::begin(file, before, &staging.join(PART), sha256.is_some())?;
-    let (at, mut reached) = watch::channel(0);
+
+    // Hashing is slow, so it is left for later unless there is a checksum to verify.
+    let needs_hash = sha256.is_some();
+    let copy = Copy::begin(file, before, &staging.join(PART), needs_hash)?;
+    let (offset_sender, mut offset) = watch::channel(0);
     let (result_tx, mut done) = oneshot::channel();
     std::thread::spawn(move || {
-        let copied = copy.run(&|done| at.send(done).is_ok());
+        // Dropping this future closes the channel, which stops the copy.
+        let copied = copy.run(&|at| offset_sender.send(at).is_ok());
         // A caller that has gone away has already removed the copy.
         let _ = result_tx.send(copied);
     });
+
     let sha256 = loop {
         tokio::select! {
             copied = &mut done => {
                 break copied.unwrap_or_else(|_| Err(Error::internal("the copy thread failed")))?;
             }
-            Ok(()) = reached.changed() => {
-                report(progress, steps::RECEIVE, *reached.borrow_and_update(), size);
+            Ok(()) = offset.changed() => {
+                report(progress, steps::RECEIVE, *offset.borrow_and_update(), size);
             }
         }
     };
+
     Ok(ReceivedSource {
         sha256: sha256.unwrap_or_default(),
         size: Bytes(size),
@@ -86,9 +92,10 @@ fn check_size(file: &Metadata, staging: &Path, limit: Bytes) -> Result<()> {
         let message = format!("the image is larger than {limit}");
         return Err(Error::new(Code::TooLarge, message).at("spec.source"));
     }
-    let taken = file.len().min(file.blocks().saturating_mul(SECTOR));
+
+    let allocated = file.len().min(file.blocks().saturating_mul(SECTOR));
     match rustix::fs::statvfs(staging) {
-        Ok(stat) if stat.f_bavail.saturating_mul(stat.f_frsize) < taken => {
+        Ok(stat) if stat.f_bavail.saturating_mul(stat.f_frsize) < allocated => {
             Err(io_error::full(staging))
         }
         _ => Ok(()),
@@ -119,8 +126,9 @@ impl Copy {
     fn begin(from: File, before: Metadata, path: &Path, hash: bool) -> Result<Self> {
         let options = File::options().read(true).write(true).create_new(true).open(path);
         let to = options.map_err(io_error::at(path, "create"))?;
-        let hasher = hash.then(|| Hasher::start(&to)).transpose();
-        let hasher = hasher.map_err(io_error::at(path, "read"))?;
+
+        let hasher =
+            if hash { Some(Hasher::start(&to).map_err(io_error::at(path, "read"))?) } else { None };
         Ok(Self { from, before, to, path: path.to_owned(), hasher })
     }
 
@@ -128,24 +136,31 @@ impl Copy {
     fn run(self, reached: Reached<'_>) -> Result<Option<String>> {
         // Do not sync a source that will be converted: it is deleted soon.
         let syncing = self.is_kept_unconverted()?.then(|| EarlySync::begin(&self.path));
-        let (size, mut at) = (self.before.len(), 0);
+
+        let size = self.before.len();
+        let mut at = 0;
         while let Some((data, hole)) =
             sparse::next_data(&self.from, size, at).map_err(|error| unreadable(&error))?
         {
-            self.copy(data, hole, reached)?;
+            self.copy_extent(data, hole, reached)?;
             at = hole;
         }
         self.to.set_len(size).map_err(io_error::at(&self.path, "write"))?;
+
+        // If the client wrote to the file meanwhile, the copy may mix two versions.
         let after = self.from.metadata().map_err(|error| unreadable(&error))?;
-        let mark = |file: &Metadata| (file.len(), file.mtime(), file.mtime_nsec());
-        if mark(&after) != mark(&self.before) {
+        let version = |file: &Metadata| (file.len(), file.mtime(), file.mtime_nsec());
+        if version(&after) != version(&self.before) {
             return Err(changed());
         }
-        syncing.into_iter().try_for_each(EarlySync::finish_blocking)?;
-        self.hasher
-            .map(|hasher| hasher.end(size))
-            .transpose()
-            .map_err(io_error::at(&self.path, "read"))
+
+        if let Some(syncing) = syncing {
+            syncing.finish_blocking()?;
+        }
+
+        let Some(hasher) = self.hasher else { return Ok(None) };
+        let sha256 = hasher.end(size).map_err(io_error::at(&self.path, "read"))?;
+        Ok(Some(sha256))
     }
 
     /// Whether the copy will become part of the image, judging by its first bytes.
@@ -157,28 +172,35 @@ impl Copy {
 
     /// Copies one data extent. Without a hasher, a second thread helps: one thread waits for memory
     /// while the other copies.
-    fn copy(&self, from: u64, to: u64, reached: Reached<'_>) -> Result<()> {
-        let (next, done) = (AtomicU64::new(from), AtomicU64::new(from));
-        let steps = || self.steps(&next, &done, to, reached);
+    fn copy_extent(&self, from: u64, to: u64, reached: Reached<'_>) -> Result<()> {
+        let next = AtomicU64::new(from);
+        let done = AtomicU64::new(from);
+        let work = || self.copy_steps(&next, &done, to, reached);
+
+        // The hasher reads up to the reported offset, so the steps must complete in order.
         if self.hasher.is_some() || to - from <= STEP {
-            return steps();
+            return work();
         }
+
         std::thread::scope(|scope| {
-            let helper = scope.spawn(steps);
-            let own = steps();
-            let lost = |_| Err(Error::internal("the copy thread failed"));
-            own.and(helper.join().unwrap_or_else(lost))
+            let helper = scope.spawn(work);
+            let own_result = work();
+            let panicked = |_| Err(Error::internal("the copy thread failed"));
+            let helper_result = helper.join().unwrap_or_else(panicked);
+            own_result.and(helper_result)
         })
     }
 
     /// Claims and copies the next unclaimed range until `to` is reached.
-    fn steps(
+    fn copy_steps(
         &self,
         next: &AtomicU64,
         done: &AtomicU64,
         to: u64,
         reached: Reached<'_>,
     ) -> Result<()> {
+        let stop_other_thread = |_: &Error| next.store(to, Ordering::Relaxed);
+
         let mut buffer = vec![0; CHUNK];
         loop {
             let from = next.fetch_add(STEP, Ordering::Relaxed);
@@ -186,12 +208,12 @@ impl Copy {
             if from >= to {
                 return Ok(());
             }
-            let copied = self.copy_step(&mut buffer, from, end);
-            // After a failure, stop the other thread too.
-            copied.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
-            let at = done.fetch_add(end - from, Ordering::Relaxed) + end - from;
-            let reported = self.report_copied(at, reached);
-            reported.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
+
+            self.copy_step(&mut buffer, from, end).inspect_err(stop_other_thread)?;
+
+            let length = end - from;
+            let at = done.fetch_add(length, Ordering::Relaxed) + length;
+            self.report_copied(at, reached).inspect_err(stop_other_thread)?;
         }
     }
 
@@ -204,6 +226,7 @@ impl Copy {
                 io::ErrorKind::UnexpectedEof => changed(),
                 _ => unreadable(&error),
             })?;
+
             sparse::write_at(&self.to, part, at).map_err(io_error::at(&self.path, "write"))?;
             at += part.len() as u64;
         }
@@ -214,13 +237,13 @@ impl Copy {
         if !reached(at) {
             return Err(Error::unavailable("the import was cancelled"));
         }
+
         let Some(hasher) = &self.hasher else { return Ok(()) };
         // Trailing zeros were not written, so the copy may still be shorter than `at`.
-        let grown = self.to.metadata().and_then(|file| match file.len() {
-            len if len < at => self.to.set_len(at),
-            _ => Ok(()),
-        });
-        grown.map_err(io_error::at(&self.path, "write"))?;
+        let length = self.to.metadata().map_err(io_error::at(&self.path, "write"))?.len();
+        if length < at {
+            self.to.set_len(at).map_err(io_error::at(&self.path, "write"))?;
+        }
         hasher.reach(at);
         Ok(())
     }
@@ -249,6 +272,7 @@ impl Hasher {
     fn end(self, size: u64) -> io::Result<String> {
         self.reach(size);
         drop(self.marks);
+
         let hash =
             self.thread.join().map_err(|_| io::Error::other("the hashing thread failed"))??;
         Ok(hex(&hash.finalize()))

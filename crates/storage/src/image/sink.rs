@@ -2,7 +2,6 @@
 //! writing run in parallel.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -13,7 +12,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinHandle;
 
-use super::checksum::hex;
+use super::checksum::{hash_up_to, hex};
 use super::writeback::Writeback;
 use super::{ReceivedSource, sparse};
 use crate::io_error;
@@ -63,9 +62,10 @@ impl Sink {
         limit: Bytes,
         at_end: Option<AtEnd>,
     ) -> Self {
-        let (commands, queue) = channel(QUEUE);
         let known = known.filter(|known| known.size == size);
         let written = known.unwrap_or(Written { size, hash: None });
+
+        let (commands, queue) = channel(QUEUE);
         let writer = Writer { path: path.to_owned(), file, written, at_end };
         let writer = Some(tokio::task::spawn_blocking(move || writer.run(queue)));
         Self { path: path.to_owned(), commands: Some(commands), writer, size, limit }
@@ -75,6 +75,7 @@ impl Sink {
     pub fn expect(&self, length: Option<u64>) -> Result<()> {
         let Some(length) = length else { return Ok(()) };
         self.check_limit(self.size.saturating_add(length))?;
+
         let stat = rustix::fs::statvfs(self.path.parent().unwrap_or(&self.path));
         match stat {
             Ok(stat) if stat.f_bavail.saturating_mul(stat.f_frsize) < length => {
@@ -99,7 +100,8 @@ impl Sink {
     /// Completes the file and returns once it is durable.
     pub async fn finish(mut self) -> Result<ReceivedSource> {
         self.send_command(WriterCommand::Finish).await?;
-        let written = self.ended().await?;
+        let written = self.join_writer().await?;
+
         let hash = written.hash.unwrap_or_default();
         Ok(ReceivedSource { sha256: hex(&hash.finalize()), size: Bytes(written.size), boot: None })
     }
@@ -107,7 +109,7 @@ impl Sink {
     /// Stops accepting data, waits for queued writes, and returns the file's size.
     pub async fn pause(mut self) -> Result<u64> {
         self.commands = None;
-        self.ended().await.map(|written| written.size)
+        self.join_writer().await.map(|written| written.size)
     }
 
     async fn send_command(&mut self, command: WriterCommand) -> Result<()> {
@@ -118,12 +120,13 @@ impl Sink {
         if sent {
             return Ok(());
         }
+
         // The writer stops early only on an error.
-        self.ended().await?;
+        self.join_writer().await?;
         Err(Error::internal("the image's file was closed too early"))
     }
 
-    async fn ended(&mut self) -> Result<Written> {
+    async fn join_writer(&mut self) -> Result<Written> {
         let lost = || Error::internal("the image's file is closed already");
         let written = self.writer.take().ok_or_else(lost)?.await;
         written.map_err(|error| Error::internal(format!("the writer task failed: {error}")))?
@@ -146,30 +149,41 @@ struct Writer {
 }
 
 impl Writer {
+    /// Writes the file. If it stays unfinished, tells `at_end` what is durable.
     fn run(mut self, commands: Receiver<WriterCommand>) -> Result<Written> {
         let at_end = self.at_end.take();
-        let ended = self.write(commands, at_end.is_some());
-        match (ended, at_end) {
-            (Ok(false), Some(at_end)) => at_end(Some(self.written.clone()))?,
-            (Ok(_), _) => {}
-            (Err(error), Some(at_end)) => {
-                // Report the first failure.
-                let _ = at_end(None);
-                return Err(error);
+        let is_resumable = at_end.is_some();
+
+        match self.write(commands, is_resumable) {
+            Ok(is_finished) => {
+                if !is_finished && let Some(at_end) = at_end {
+                    at_end(Some(self.written.clone()))?;
+                }
+                Ok(self.written)
             }
-            (Err(error), None) => return Err(error),
+            Err(write_error) => {
+                if let Some(at_end) = at_end
+                    && let Err(error) = at_end(None)
+                {
+                    let path = self.path.display();
+                    tracing::warn!(%path, %error, "cannot reset an upload after a failed write");
+                }
+                Err(write_error)
+            }
         }
-        Ok(self.written)
     }
 
     /// Executes commands until the channel closes, and returns whether the last was `Finish`. With
-    /// `kept`, an unfinished file is retained and must therefore be synced.
-    fn write(&mut self, mut commands: Receiver<WriterCommand>, kept: bool) -> Result<bool> {
-        let mut hasher = Hasher::start(match self.written.hash.take() {
+    /// `is_resumable`, an unfinished file is retained and must therefore be synced.
+    fn write(&mut self, mut commands: Receiver<WriterCommand>, is_resumable: bool) -> Result<bool> {
+        let hash = match self.written.hash.take() {
             Some(hash) => hash,
             None => self.hash_existing()?,
-        });
-        let (mut finished, mut writeback) = (false, Writeback::from(self.written.size));
+        };
+        let mut hasher = Hasher::start(hash);
+        let mut writeback = Writeback::from(self.written.size);
+
+        let mut finished = false;
         while let Some(command) = commands.blocking_recv() {
             match command {
                 WriterCommand::Write(chunk) => {
@@ -179,7 +193,8 @@ impl Writer {
                     begun.map_err(io_error::at(&self.path, "write"))?;
                 }
                 WriterCommand::Restart => {
-                    (self.written.size, hasher) = (0, Hasher::start(Sha256::new()));
+                    self.written.size = 0;
+                    hasher = Hasher::start(Sha256::new());
                     writeback = Writeback::from(0);
                     self.file.set_len(0).map_err(io_error::at(&self.path, "write"))?;
                 }
@@ -189,27 +204,25 @@ impl Writer {
                 }
             }
         }
-        if finished || kept {
+
+        if finished || is_resumable {
             // Zeros at the end have not been written.
-            let done = self.file.set_len(self.written.size).and_then(|()| self.file.sync_all());
-            done.map_err(io_error::at(&self.path, "write"))?;
+            self.file.set_len(self.written.size).map_err(io_error::at(&self.path, "write"))?;
+            self.file.sync_all().map_err(io_error::at(&self.path, "write"))?;
         }
+
         self.written.hash = Some(hasher.end()?);
         Ok(finished)
     }
 
     fn hash_existing(&self) -> Result<Sha256> {
-        let (mut hash, mut at) = (Sha256::new(), 0);
-        let mut buffer = vec![0; if self.written.size == 0 { 0 } else { 1 << 20 }];
-        while at < self.written.size {
-            let rest = usize::try_from(self.written.size - at).unwrap_or(usize::MAX);
-            let part = rest.min(buffer.len());
-            let read = self.file.read_exact_at(&mut buffer[..part], at);
-            read.map_err(io_error::at(&self.path, "read"))?;
-            hash.update(&buffer[..part]);
-            at += part as u64;
+        let bytes = self.written.size;
+        if bytes == 0 {
+            return Ok(Sha256::new());
         }
-        Ok(hash)
+
+        tracing::debug!(path = %self.path.display(), bytes, "hashing a resumed upload again");
+        hash_up_to(&self.file, [bytes]).map_err(io_error::at(&self.path, "read"))
     }
 
     fn append(&mut self, chunk: &[u8]) -> Result<()> {

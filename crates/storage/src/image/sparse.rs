@@ -17,6 +17,7 @@ pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64
     if at >= size {
         return Ok(None);
     }
+
     let data = match seek(file, SeekFrom::Data(at)) {
         Ok(data) if data >= size => return Ok(None),
         Ok(data) => data.max(at),
@@ -24,6 +25,7 @@ pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64
         Err(Errno::INVAL) => at,
         Err(error) => return Err(error.into()),
     };
+
     let hole = seek(file, SeekFrom::Hole(data)).ok().filter(|hole| *hole > data);
     Ok(Some((data, hole.unwrap_or(size).min(size))))
 }
@@ -32,10 +34,14 @@ pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64
 /// write. Trailing zeros leave the file shorter than its final size.
 pub fn write_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
     let offset_of = |done: usize| at + done as u64;
-    let (mut from, mut done) = (0, 0);
+
+    // `bytes[from..done]` is the run of data blocks that has yet to be written.
+    let mut from = 0;
+    let mut done = 0;
     while done < bytes.len() {
-        let to_edge = BLOCK - usize::try_from(offset_of(done) % BLOCK as u64).unwrap_or(0);
-        let end = bytes.len().min(done + to_edge);
+        let to_boundary = BLOCK - usize::try_from(offset_of(done) % BLOCK as u64).unwrap_or(0);
+        let end = bytes.len().min(done + to_boundary);
+
         // A slice comparison is many times faster than a byte-by-byte loop.
         if bytes[done..end] == ZEROS[..end - done] {
             file.write_all_at(&bytes[from..done], offset_of(from))?;
@@ -43,5 +49,6 @@ pub fn write_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
         }
         done = end;
     }
+
     file.write_all_at(&bytes[from..], offset_of(from))
 }

@@ -43,25 +43,27 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Streams the files of a flat directory. Dropping the stream stops the transfer.
 pub fn send(dir: PathBuf) -> BoxStream<'static, Result<Chunk>> {
-    begin(move |sender| sender.folder(&dir))
+    spawn_sender(move |sender| sender.send_directory(&dir))
 }
 
 /// One file, which is called `name` on the other side.
 pub fn send_file(path: PathBuf, name: &'static str) -> BoxStream<'static, Result<Chunk>> {
-    begin(move |sender| sender.file(&path, name.as_bytes()))
+    spawn_sender(move |sender| sender.send_file(&path, name.as_bytes()))
 }
 
-fn begin(
+/// Runs `work` on a blocking thread, and streams what it sends, followed by the checksum.
+fn spawn_sender(
     work: impl FnOnce(&mut FileSender) -> Result<(), Option<Error>> + Send + 'static,
 ) -> BoxStream<'static, Result<Chunk>> {
     let (queue, receiver) = channel(QUEUE);
     tokio::task::spawn_blocking(move || {
         let mut sender = FileSender { queue, hash: Sha256::new() };
-        if let Err(Some(error)) = work(&mut sender).and_then(|()| sender.end()) {
+        if let Err(Some(error)) = work(&mut sender).and_then(|()| sender.send_trailer()) {
             // This fails only if the reader is gone.
             let _ = sender.queue.blocking_send(Err(error));
         }
     });
+
     stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver))).boxed()
 }
 
@@ -72,38 +74,41 @@ struct FileSender {
 
 impl FileSender {
     /// `Err(None)` means that the reader is gone.
-    fn folder(&mut self, dir: &Path) -> Result<(), Option<Error>> {
+    fn send_directory(&mut self, dir: &Path) -> Result<(), Option<Error>> {
         for entry in std::fs::read_dir(dir).map_err(io_error::at(dir, "read"))? {
             let path = entry.map_err(io_error::at(dir, "read"))?.path();
-            self.file(&path, path.file_name().unwrap_or_default().as_encoded_bytes())?;
+            self.send_file(&path, path.file_name().unwrap_or_default().as_encoded_bytes())?;
         }
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Option<Error>> {
+    fn send_trailer(&mut self) -> Result<(), Option<Error>> {
         self.send(vec![0])?;
         let sum = std::mem::take(&mut self.hash).finalize();
         self.send(sum.to_vec())
     }
 
-    fn file(&mut self, path: &Path, name: &[u8]) -> Result<(), Option<Error>> {
+    fn send_file(&mut self, path: &Path, name: &[u8]) -> Result<(), Option<Error>> {
         let unreadable = |error: io::Error| io_error::from_io(path, "read", &error);
         let file = File::open(path).map_err(unreadable)?;
         let size = file.metadata().map_err(unreadable)?.len();
+
         let mut at = 0;
         while let Some((data, hole)) = next_data(&file, size, at).map_err(unreadable)? {
             at = data;
             while at < hole {
                 let length = usize::try_from(hole - at).unwrap_or(PIECE).min(PIECE);
-                let mut piece = head(name, at, length);
-                let begin = piece.len();
-                piece.resize(begin + length, 0);
-                file.read_exact_at(&mut piece[begin..], at).map_err(unreadable)?;
+                let mut piece = piece_header(name, at, length);
+                let data_start = piece.len();
+                piece.resize(data_start + length, 0);
+                file.read_exact_at(&mut piece[data_start..], at).map_err(unreadable)?;
                 self.send(piece)?;
                 at += length as u64;
             }
         }
-        self.send(head(name, size, 0))
+
+        // The empty piece gives the file its size, which may end in a hole.
+        self.send(piece_header(name, size, 0))
     }
 
     fn send(&mut self, bytes: Vec<u8>) -> Result<(), Option<Error>> {
@@ -112,7 +117,7 @@ impl FileSender {
     }
 }
 
-fn head(name: &[u8], offset: u64, length: usize) -> Vec<u8> {
+fn piece_header(name: &[u8], offset: u64, length: usize) -> Vec<u8> {
     let mut head = Vec::with_capacity(1 + name.len() + 12 + length);
     head.push(u8::try_from(name.len()).unwrap_or(0));
     head.extend(name);
@@ -129,12 +134,14 @@ pub async fn take(
     bytes: BoxStream<'static, Result<Chunk>>,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let (cancel, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let cancel = Arc::new(AtomicBool::new(false));
     let _guard = CancelOnDrop(cancel.clone());
+
     // On cancellation, also end a stalled stream; its reader thread would block forever.
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
     let bytes = bytes.take_until(stop.cancelled_owned()).boxed();
+
     let reader = StreamReader::new(bytes.map(|chunk| chunk.map_err(io::Error::other)));
     let from = SyncIoBridge::new(reader);
     let receiver = FileReceiver {
@@ -144,12 +151,16 @@ pub async fn take(
         files: BTreeMap::new(),
         cancel,
     };
-    let written = done.clone();
-    let mut taken = tokio::task::spawn_blocking(move || receiver.run(&written));
+    let done = Arc::new(AtomicU64::new(0));
+    let written = Arc::clone(&done);
+    let mut writer = tokio::task::spawn_blocking(move || receiver.run(&written));
+
     loop {
-        report(progress, steps::DOWNLOAD, done.load(Ordering::Relaxed).min(total.0), total.0);
-        if let Ok(taken) = tokio::time::timeout(REPORT_INTERVAL, &mut taken).await {
-            return taken
+        let received_bytes = done.load(Ordering::Relaxed).min(total.0);
+        report(progress, steps::DOWNLOAD, received_bytes, total.0);
+
+        if let Ok(joined) = tokio::time::timeout(REPORT_INTERVAL, &mut writer).await {
+            return joined
                 .map_err(|error| Error::internal(format!("the writer task failed: {error}")))?;
         }
     }
@@ -164,36 +175,43 @@ struct FileReceiver<R> {
 }
 
 impl<R: Read> FileReceiver<R> {
+    /// Writes pieces until the trailer, and counts their bytes in `done`.
     fn run(mut self, done: &AtomicU64) -> Result<()> {
         let mut buffer = vec![0; PIECE];
         while !self.cancel.load(Ordering::Relaxed) {
-            let [length] = self.read()?;
-            if length == 0 {
+            let [name_length] = self.read()?;
+            if name_length == 0 {
                 return self.check_sum();
             }
-            let mut name = vec![0; usize::from(length)];
+
+            let mut name = vec![0; usize::from(name_length)];
             self.fill(&mut name)?;
-            let (offset, length) =
-                (u64::from_le_bytes(self.read()?), u32::from_le_bytes(self.read()?));
+            let offset = u64::from_le_bytes(self.read()?);
+            let length = u32::from_le_bytes(self.read()?);
+
             let piece = usize::try_from(length).ok().and_then(|length| buffer.get_mut(..length));
             let piece = piece.ok_or_else(damaged)?;
-            self.from.read_exact(piece).map_err(broken)?;
-            self.hash.update(&*piece);
+            self.fill(piece)?;
+
             self.write(name, offset, piece)?;
             done.fetch_add(u64::from(length), Ordering::Relaxed);
         }
+
         Err(Error::unavailable("the file transfer was cancelled"))
     }
 
     fn write(&mut self, name: Vec<u8>, offset: u64, piece: &[u8]) -> Result<()> {
+        // The name comes from another node, and must not lead out of the directory.
         let name = String::from_utf8(name).ok().filter(|name| is_plain(name.as_bytes()));
         let name = name.ok_or_else(damaged)?;
+
         let path = self.to.join(&name);
         if !self.files.contains_key(&name) {
             let file = File::create_new(&path).map_err(io_error::at(&path, "create"))?;
             self.files.insert(name.clone(), file);
         }
         let Some(file) = self.files.get(&name) else { return Err(damaged()) };
+
         let written = match piece {
             [] => file.set_len(offset),
             _ => sparse::write_at(file, piece, offset),
@@ -204,7 +222,7 @@ impl<R: Read> FileReceiver<R> {
     fn check_sum(mut self) -> Result<()> {
         let found = self.hash.finalize();
         let mut sent = [0; 32];
-        self.from.read_exact(&mut sent).map_err(broken)?;
+        self.from.read_exact(&mut sent).map_err(read_error)?;
         if found[..] == sent { Ok(()) } else { Err(damaged()) }
     }
 
@@ -214,7 +232,7 @@ impl<R: Read> FileReceiver<R> {
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<()> {
-        self.from.read_exact(bytes).map_err(broken)?;
+        self.from.read_exact(bytes).map_err(read_error)?;
         self.hash.update(&*bytes);
         Ok(())
     }
@@ -225,14 +243,14 @@ fn damaged() -> Error {
 }
 
 /// Converts a read error, preferring the stream's own error if it has one.
-fn broken(error: io::Error) -> Error {
+fn read_error(error: io::Error) -> Error {
     let ended = error.kind() == io::ErrorKind::UnexpectedEof;
-    let own = error.into_inner().and_then(|inner| inner.downcast::<Error>().ok());
-    own.map_or_else(
-        || {
-            let how = if ended { "ended early" } else { "broke" };
-            Error::unavailable(format!("the stream of files {how}"))
-        },
-        |own| *own,
-    )
+    if let Some(inner) = error.into_inner()
+        && let Ok(stream_error) = inner.downcast::<Error>()
+    {
+        return *stream_error;
+    }
+
+    let how = if ended { "ended early" } else { "broke" };
+    Error::unavailable(format!("the stream of files {how}"))
 }

@@ -28,14 +28,19 @@ impl Writeback {
         if bytes < STEP {
             return Ok(());
         }
-        let (from, length) = (offset(self.begun)?, offset(bytes)?);
+
+        let from = offset(self.begun)?;
+        let length = offset(bytes)?;
         let flags = libc::SYNC_FILE_RANGE_WRITE;
         // SAFETY: the call takes integers and a descriptor that `file` holds open.
-        let begun = unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) };
+        let status = unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) };
         self.begun = end;
+        if status == 0 {
+            return Ok(());
+        }
+
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
-            _ if begun == 0 => Ok(()),
             // A sandbox blocks this call; the final sync flushes everything.
             Some(libc::ENOSYS | libc::EPERM) => Ok(()),
             _ => Err(error),
