@@ -92,6 +92,7 @@ pub async fn unpack(from: &Path, to: &Path, disk_max: Bytes) -> Result<Bundle> {
         Unpacker { to: to.to_owned(), disk_max: disk_max.0, cancel: Arc::clone(&cancel) };
     let from = from.to_owned();
     let _guard = CancelOnDrop(cancel);
+
     let done = tokio::task::spawn_blocking(move || unpacker.run(&from)).await;
     done.map_err(|error| Error::internal(format!("the unpacking task failed: {error}")))?
 }
@@ -100,16 +101,19 @@ pub async fn unpack(from: &Path, to: &Path, disk_max: Bytes) -> Result<Bundle> {
 pub fn machine_in(head: &[u8]) -> Option<ImageMachine> {
     let mut archive = Archive::new(head);
     let mut entries = archive.entries().ok()?;
-    let mut text = |name: &str| {
+    let mut read_next = |name: &str| {
         let mut entry = entries.next()?.ok()?;
         if plain_name(&entry).ok()? != name || entry.size() > VM_MAX {
             return None;
         }
+
         let mut text = String::new();
-        entry.read_to_string(&mut text).ok().map(|_| text)
+        entry.read_to_string(&mut text).ok()?;
+        Some(text)
     };
-    let manifest = Manifest::read(&text(MANIFEST)?).ok()?;
-    let vm = text(manifest.vm.as_deref()?)?;
+
+    let manifest = Manifest::read(&read_next(MANIFEST)?).ok()?;
+    let vm = read_next(manifest.vm.as_deref()?)?;
     manifest.machine(vm.as_bytes()).ok()
 }
 
@@ -129,33 +133,41 @@ struct Unpacker {
 }
 
 impl Unpacker {
+    /// Unpacks the archive, which must hold exactly the files that its manifest lists.
     fn run(&self, from: &Path) -> Result<Bundle> {
         let file = File::open(from).map_err(io_error::at(from, "read"))?;
         let budget = Cell::new(METADATA_MAX);
         let mut archive = Archive::new(Budgeted { file, budget: &budget });
-        let mut entries = archive.entries().map_err(|error| bad(&error.to_string()))?;
-        let first = entries.next().ok_or_else(|| bad("it is empty"))?;
-        let manifest = read_manifest(&mut first.map_err(|error| bad(&error.to_string()))?)?;
-        let mut missing = self.wanted(&manifest)?;
+        let mut entries = archive.entries().map_err(|error| invalid(&error.to_string()))?;
+
+        let first = entries.next().ok_or_else(|| invalid("it is empty"))?;
+        let manifest = read_manifest(&mut first.map_err(|error| invalid(&error.to_string()))?)?;
+
+        let mut missing = self.expected_entries(&manifest)?;
         for entry in entries {
-            let mut entry = entry.map_err(|error| bad(&error.to_string()))?;
+            let mut entry = entry.map_err(|error| invalid(&error.to_string()))?;
             let name = plain_name(&entry)?;
             let Some((file_name, max)) = missing.remove(&name) else {
-                return Err(bad(&format!("\"{name}\" is named twice or not at all in {MANIFEST}")));
+                let message = format!("\"{name}\" is named twice or not at all in {MANIFEST}");
+                return Err(invalid(&message));
             };
+
+            // The budget is for headers, which are held in memory. `max` limits the data.
             budget.set(u64::MAX);
-            self.copy(&mut entry, &name, &self.to.join(file_name), max)?;
+            self.unpack_entry(&mut entry, &name, &self.to.join(file_name), max)?;
             budget.set(METADATA_MAX);
         }
         if let Some(name) = missing.keys().next() {
-            return Err(bad(&format!("\"{name}\" is missing")));
+            return Err(invalid(&format!("\"{name}\" is missing")));
         }
-        self.bundle(manifest)
+
+        self.describe_bundle(manifest)
     }
 
     /// Describes the unpacked bundle.
-    fn bundle(&self, manifest: Manifest) -> Result<Bundle> {
+    fn describe_bundle(&self, manifest: Manifest) -> Result<Bundle> {
         let machine = if manifest.vm.is_some() {
+            // The configuration goes into the image's record, so its file is not published.
             let path = self.to.join(PACKED_VM);
             let json = std::fs::read(&path).map_err(io_error::at(&path, "read"))?;
             std::fs::remove_file(&path).map_err(io_error::at(&path, "remove"))?;
@@ -163,26 +175,32 @@ impl Unpacker {
         } else {
             None
         };
-        let plain = manifest.disk.into_iter().map(|file| (None, file));
-        let names =
-            plain.chain(manifest.disks.into_iter().map(|disk| (Some(disk.name), disk.file)));
-        let packed = |(n, (name, file)): (usize, (Option<Name>, String))| PackedDisk {
+
+        // A manifest has either one unnamed disk or the named disks of a whole VM.
+        let packed_disk = |index: usize, name: Option<Name>, file: &str| PackedDisk {
             name,
-            path: self.to.join(format!("disk-{n}.packed")),
-            is_raw: super::detect::is_named_raw(&file),
+            path: self.to.join(packed_disk_file(index)),
+            is_raw: super::detect::is_named_raw(file),
         };
-        let initrd = manifest.initrd.is_some();
-        let cmdline = manifest.cmdline.unwrap_or_default();
-        Ok(Bundle {
-            os: manifest.os,
-            kernel: manifest.kernel.map(|_| Kernel { cmdline, initrd }),
-            disks: names.enumerate().map(packed).collect(),
-            machine,
-        })
+        let mut disks = Vec::new();
+        if let Some(file) = &manifest.disk {
+            disks.push(packed_disk(0, None, file));
+        }
+        for disk in manifest.disks {
+            disks.push(packed_disk(disks.len(), Some(disk.name), &disk.file));
+        }
+
+        let kernel = if manifest.kernel.is_some() {
+            let cmdline = manifest.cmdline.unwrap_or_default();
+            Some(Kernel { cmdline, initrd: manifest.initrd.is_some() })
+        } else {
+            None
+        };
+        Ok(Bundle { os: manifest.os, kernel, disks, machine })
     }
 
     /// Maps each expected archive entry to its destination file name and maximum size.
-    fn wanted(&self, manifest: &Manifest) -> Result<BTreeMap<String, (String, u64)>> {
+    fn expected_entries(&self, manifest: &Manifest) -> Result<BTreeMap<String, (String, u64)>> {
         let parts = [
             (manifest.vm.as_ref(), PACKED_VM, VM_MAX),
             (manifest.kernel.as_ref(), KERNEL, KERNEL_MAX),
@@ -191,52 +209,73 @@ impl Unpacker {
         ];
         let parts =
             parts.into_iter().filter_map(|(name, to, max)| Some((name?, to.to_owned(), max)));
+
         let disks = manifest.disk.iter().chain(manifest.disks.iter().map(|disk| &disk.file));
-        let disks = disks.enumerate();
-        let disks = disks.map(|(n, name)| (name, format!("disk-{n}.packed"), self.disk_max));
+        let disks =
+            disks.enumerate().map(|(index, name)| (name, packed_disk_file(index), self.disk_max));
+
         let mut wanted = BTreeMap::new();
         for (name, to, max) in parts.chain(disks) {
             if wanted.insert(name.clone(), (to, max)).is_some() {
-                return Err(bad(&format!("{MANIFEST} names \"{name}\" twice")));
+                return Err(invalid(&format!("{MANIFEST} names \"{name}\" twice")));
             }
         }
         Ok(wanted)
     }
 
-    fn copy(&self, entry: &mut Entry<impl Read>, name: &str, to: &Path, max: u64) -> Result<()> {
-        if entry.size() > max {
+    /// Writes an entry of at most `max` bytes to the new sparse file `to`.
+    fn unpack_entry(
+        &self,
+        entry: &mut Entry<impl Read>,
+        name: &str,
+        to: &Path,
+        max: u64,
+    ) -> Result<()> {
+        let size = entry.size();
+        if size > max {
             let message = format!("\"{name}\" in the bundle is larger than {}", Bytes(max));
             return Err(Error::new(Code::TooLarge, message).at("spec.source"));
         }
+
         let file = File::create_new(to).map_err(io_error::at(to, "create"))?;
-        let (mut done, size) = (0, entry.size());
+        let mut done = 0;
         let mut buffer = vec![0; BLOCK];
         while done < size {
             if self.cancel.load(Ordering::Relaxed) {
                 return Err(Error::unavailable("the import was cancelled"));
             }
-            let n = match entry.read(&mut buffer) {
-                Ok(0) => return Err(bad(&format!("it ends in the middle of \"{name}\""))),
-                Ok(n) => n,
+
+            let count = match entry.read(&mut buffer) {
+                Ok(0) => return Err(invalid(&format!("it ends in the middle of \"{name}\""))),
+                Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(bad(&error.to_string())),
+                Err(error) => return Err(invalid(&error.to_string())),
             };
+
             // Leave holes for zeros: a raw disk is used exactly as unpacked here.
-            if buffer[..n] != ZEROS[..n] {
-                file.write_all_at(&buffer[..n], done).map_err(io_error::at(to, "write"))?;
+            if buffer[..count] != ZEROS[..count] {
+                file.write_all_at(&buffer[..count], done).map_err(io_error::at(to, "write"))?;
             }
-            done += n as u64;
+            done += count as u64;
         }
+
+        // Trailing zeros were not written.
         file.set_len(size).map_err(io_error::at(to, "write"))
     }
 }
 
+/// The name under which a disk is unpacked. Names from the archive never reach the file system.
+fn packed_disk_file(index: usize) -> String {
+    format!("disk-{index}.packed")
+}
+
 fn read_manifest(entry: &mut Entry<impl Read>) -> Result<Manifest> {
     if plain_name(entry)? != MANIFEST || entry.size() > MANIFEST_MAX {
-        return Err(bad(&format!("its first entry is not {MANIFEST}")));
+        return Err(invalid(&format!("its first entry is not {MANIFEST}")));
     }
+
     let mut text = String::new();
-    entry.read_to_string(&mut text).map_err(|error| bad(&error.to_string()))?;
+    entry.read_to_string(&mut text).map_err(|error| invalid(&error.to_string()))?;
     Manifest::read(&text)
 }
 
@@ -246,12 +285,13 @@ fn plain_name(entry: &Entry<impl Read>) -> Result<String> {
     let shown: String =
         String::from_utf8_lossy(&bytes[..bytes.len().min(80)]).escape_default().take(80).collect();
     if !matches!(entry.header().entry_type(), EntryType::Regular | EntryType::Continuous) {
-        return Err(bad(&format!("\"{shown}\" is not a plain file")));
+        return Err(invalid(&format!("\"{shown}\" is not a plain file")));
     }
+
     let name = bytes.strip_prefix(b"./").unwrap_or(&bytes);
     match str::from_utf8(name) {
         Ok(text) if is_plain(name) => Ok(text.into()),
-        _ => Err(bad(&format!("\"{shown}\" is not a plain file name"))),
+        _ => Err(invalid(&format!("\"{shown}\" is not a plain file name"))),
     }
 }
 
@@ -261,7 +301,7 @@ pub fn is_plain(name: &[u8]) -> bool {
     (1..=100).contains(&name.len()) && name.iter().all(plain) && name[0] != b'.'
 }
 
-fn bad(what: &str) -> Error {
+fn invalid(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image is not a valid bundle: {what}")).hint(
         "a bundle is a tar file of image.toml and the files it lists: see docs/compute/images.md",
     )

@@ -51,38 +51,54 @@ pub fn pack(packing: Packing) -> Result<Part> {
     let mut manifest =
         Manifest { format: FORMAT, os, vm: Some(VM.to_owned()), ..Manifest::default() };
     let mut files = Vec::new();
+
     if let Some(Kernel { kernel, initrd, cmdline }) = kernel {
-        (manifest.kernel, manifest.cmdline) = (Some(KERNEL.to_owned()), Some(cmdline));
+        manifest.kernel = Some(KERNEL.to_owned());
+        manifest.cmdline = Some(cmdline);
         files.push((KERNEL.to_owned(), kernel));
         if let Some(initrd) = initrd {
             manifest.initrd = Some(INITRD.to_owned());
             files.push((INITRD.to_owned(), initrd));
         }
     }
+
     if let Some(firmware) = firmware {
         manifest.firmware = Some(FIRMWARE.to_owned());
-        files.push((FIRMWARE.to_owned(), whole(firmware.into())));
+        files.push((FIRMWARE.to_owned(), in_memory(firmware.into())));
     }
+
     for (disk, content) in machine.disks.iter().zip(disks) {
         // The prefix keeps disk names from colliding with other entries.
         let file = format!("disk-{}.qcow2", disk.name);
         manifest.disks.push(DiskEntry { name: disk.name.clone(), file: file.clone() });
         files.push((file, content));
     }
-    let broken = |error: &dyn std::fmt::Display| Error::internal(format!("{MANIFEST}: {error}"));
-    let manifest = toml::to_string(&manifest).map_err(|error| broken(&error))?;
-    let vm = serde_json::to_vec_pretty(&machine).map_err(|error| broken(&error))?;
-    let head = [(MANIFEST.to_owned(), whole(manifest.into())), (VM.to_owned(), whole(vm.into()))];
+
+    // These two come first, so that a reader finds the VM in the first bytes of the archive.
+    let manifest = toml::to_string(&manifest).map_err(|error| encoding_error(&error))?;
+    let vm = serde_json::to_vec_pretty(&machine).map_err(|error| encoding_error(&error))?;
+    let head =
+        [(MANIFEST.to_owned(), in_memory(manifest.into())), (VM.to_owned(), in_memory(vm.into()))];
+    tar_stream(head.into_iter().chain(files))
+}
+
+/// Joins named files into a tar archive.
+fn tar_stream(files: impl Iterator<Item = (String, Part)>) -> Result<Part> {
     let mut size = END.len() as u64;
     let mut parts = Vec::new();
-    for (name, part) in head.into_iter().chain(files) {
-        let header = header(&name, part.size.0).map_err(|error| broken(&error))?;
+    for (name, part) in files {
+        let header = header(&name, part.size.0).map_err(|error| encoding_error(&error))?;
         let padding = part.size.0.next_multiple_of(BLOCK) - part.size.0;
         size += BLOCK + part.size.0 + padding;
-        parts.extend([whole(header).bytes, part.bytes, whole(zeros(padding)).bytes]);
+        parts.extend([in_memory(header).bytes, part.bytes, in_memory(zeros(padding)).bytes]);
     }
-    parts.push(whole(Chunk::from_static(&END)).bytes);
+
+    parts.push(in_memory(Chunk::from_static(&END)).bytes);
     Ok(Part { size: Bytes(size), bytes: stream::iter(parts).flatten().boxed() })
+}
+
+fn encoding_error(error: &dyn std::fmt::Display) -> Error {
+    Error::internal(format!("{MANIFEST}: {error}"))
 }
 
 fn header(name: &str, size: u64) -> io::Result<Chunk> {
@@ -95,7 +111,7 @@ fn header(name: &str, size: u64) -> io::Result<Chunk> {
     Ok(Chunk::copy_from_slice(header.as_bytes()))
 }
 
-fn whole(bytes: Chunk) -> Part {
+fn in_memory(bytes: Chunk) -> Part {
     Part { size: Bytes(bytes.len() as u64), bytes: stream::iter([Ok(bytes)]).boxed() }
 }
 
