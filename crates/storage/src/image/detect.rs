@@ -109,6 +109,7 @@ pub fn detect_unless_raw(path: &Path, is_raw: bool) -> Result<Detected> {
     if !is_raw {
         return detect(path);
     }
+
     let length = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
     Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
 }
@@ -119,20 +120,24 @@ pub fn detect(path: &Path) -> Result<Detected> {
     let length = file.metadata().map_err(io_error::at(path, "read"))?.len();
     let mut head = [0; 512];
     read_at(&file, &mut head, 0).map_err(io_error::at(path, "read"))?;
+
+    // QCOW version 1 has the same magic as qcow2, so it is recognized first.
     if let Some(format) = foreign::format_of(&head) {
         return Ok(Detected::Foreign(format, foreign::check(format, &head, &file, length)?));
     }
     if head.starts_with(&qcow2::MAGIC) {
-        return qcow2_image(&file);
+        return check_qcow2(&file);
     }
-    if head[257..].starts_with(b"ustar") {
+    if is_tar(&head) {
         return Ok(Detected::Bundle);
     }
     if head.starts_with(novacron_import::vma::MAGIC) {
         return Ok(Detected::Vma);
     }
     if head.starts_with(&vmdk::MAGIC) {
-        if descriptor::vmdk_parent(&super::file_set::read_head(path)?)?.is_some() {
+        // A snapshot is converted together with its parents, through generated descriptors.
+        let parent = descriptor::vmdk_parent(&super::file_set::read_head(path)?)?;
+        if parent.is_some() {
             return Ok(Detected::VmdkDescriptor);
         }
         return vmdk::check(&file, length).map(Detected::Vmdk);
@@ -140,6 +145,8 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if head.starts_with(vhdx::MAGIC) {
         return vhdx::check(&file, length).map(Detected::Vhdx);
     }
+
+    // Descriptors are text, and have no magic at a fixed offset.
     if descriptor::is_vmdk(&head) {
         return Ok(Detected::VmdkDescriptor);
     }
@@ -148,12 +155,16 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if descriptor::is_ovf(&text) {
         return Ok(Detected::Ovf);
     }
+
     refuse_unsupported(&head)?;
+
     // The first 32 KiB of an ISO may hold anything, so check it after the other formats.
     if iso::is_iso(&file).map_err(io_error::at(path, "read"))? {
         iso::check(&file, length)?;
         return Ok(Detected::Iso);
     }
+
+    // A fixed VHD and a DMG are marked only in their last sector.
     let mut tail = [0; 512];
     if length > SECTOR {
         read_at(&file, &mut tail, length - SECTOR).map_err(io_error::at(path, "read"))?;
@@ -165,6 +176,7 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if tail.starts_with(b"koly") {
         return Err(unsupported("DMG", "dmg"));
     }
+
     Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
 }
 
@@ -172,11 +184,17 @@ pub fn detect(path: &Path) -> Result<Detected> {
 pub fn is_kept_unconverted(head: &[u8; 512]) -> bool {
     let is_converted = head.starts_with(&vmdk::MAGIC) || head.starts_with(vhdx::MAGIC);
     let is_packed = Compression::of(head).is_some() || foreign::format_of(head).is_some();
-    !is_converted && !is_packed && !head[257..].starts_with(b"ustar")
+    !is_converted && !is_packed && !is_tar(head)
 }
 
-fn qcow2_image(file: &File) -> Result<Detected> {
+fn is_tar(head: &[u8; 512]) -> bool {
+    head[257..].starts_with(b"ustar")
+}
+
+/// Accepts a qcow2 image that is standalone, unencrypted and not marked as corrupt.
+fn check_qcow2(file: &File) -> Result<Detected> {
     let header = Header::read(file)?;
+
     for extension in &header.extensions {
         let what = match extension {
             Extension::BackingFile => "names a backing file",
@@ -187,6 +205,7 @@ fn qcow2_image(file: &File) -> Result<Detected> {
         return Err(Error::invalid("spec.source", format!("the image {what}"))
             .hint("make a standalone image: qemu-img convert -O qcow2 OLD NEW"));
     }
+
     if header.corrupt {
         return Err(Error::invalid("spec.source", "the image is marked as corrupt")
             .hint("repair it with `qemu-img check -r all FILE` where it was made"));
@@ -199,16 +218,19 @@ fn qcow2_image(file: &File) -> Result<Detected> {
     Ok(Detected::Qcow2(header))
 }
 
+/// Rejects known kinds of files that would otherwise be imported as raw disks.
 fn refuse_unsupported(head: &[u8; 512]) -> Result<()> {
     for (at, magic, name, qemu_name) in UNSUPPORTED {
         if head[at..].starts_with(magic) {
             return Err(unsupported(name, qemu_name));
         }
     }
+
     if let Some((_, what, hint)) = NOT_DISKS.iter().find(|(magic, ..)| head.starts_with(magic)) {
         let message = format!("the file is {what}, not a disk image");
         return Err(Error::invalid("spec.source", message).hint(*hint));
     }
+
     if let Some(compression) = Compression::of(head) {
         let message = format!("the image is still compressed with {}", compression.name());
         return Err(Error::invalid("spec.source", message)
@@ -221,6 +243,7 @@ fn refuse_unsupported(head: &[u8; 512]) -> Result<()> {
                 .hint(format!("unpack it first: {program} FILE")));
         }
     }
+
     let text = head.trim_ascii_start();
     if [b"<!".as_slice(), b"<htm", b"<HTM", b"<?xml"].iter().any(|tag| text.starts_with(tag)) {
         return Err(Error::invalid("spec.source", "the image is a web page")
@@ -234,6 +257,7 @@ fn unsupported(name: &str, qemu_name: &str) -> Error {
         .hint(format!("convert it first: qemu-img convert -f {qemu_name} -O qcow2 OLD NEW"))
 }
 
+/// Reads from offset `at`. The part of `buffer` beyond the end of the file stays unchanged.
 pub(super) fn read_at(file: &File, buffer: &mut [u8], at: u64) -> io::Result<()> {
     let mut done = 0;
     while done < buffer.len() {

@@ -30,7 +30,9 @@ pub fn format_of(head: &Sector) -> Option<Format> {
         (0, b"WithoutFreeSpace", Format::Parallels),
         (0, b"WithouFreSpacExt", Format::Parallels),
     ];
-    magics.iter().find(|(at, magic, _)| head[*at..].starts_with(magic)).map(|found| found.2)
+
+    let (_, _, format) = magics.iter().find(|(at, magic, _)| head[*at..].starts_with(magic))?;
+    Some(*format)
 }
 
 /// Whether the last sector of a file is the footer of a VHD.
@@ -43,15 +45,16 @@ pub fn is_vhd_footer(tail: &Sector) -> bool {
 pub fn check(format: Format, header: &Sector, file: &File, length: u64) -> Result<Bytes> {
     let disk = Header { format, bytes: header, length };
     let size = match format {
-        Format::Vhd => disk.vhd(file)?,
-        Format::Vdi => disk.vdi()?,
-        Format::Qed => disk.qed()?,
-        Format::Qcow => disk.qcow(file)?,
-        Format::Parallels => disk.parallels(file)?,
+        Format::Vhd => disk.check_vhd(file)?,
+        Format::Vdi => disk.check_vdi()?,
+        Format::Qed => disk.check_qed()?,
+        Format::Qcow => disk.check_qcow(file)?,
+        Format::Parallels => disk.check_parallels(file)?,
         Format::Qcow2 | Format::Raw | Format::Vmdk | Format::Vhdx => {
             return Err(Error::internal(format!("{format:?} has its own header check")));
         }
     };
+
     let size = size.checked_next_multiple_of(SECTOR).filter(|size| *size > 0);
     size.map(Bytes).ok_or_else(|| disk.damaged("its size is impossible"))
 }
@@ -63,9 +66,11 @@ struct Header<'a> {
 }
 
 impl Header<'_> {
-    fn vhd(&self, file: &File) -> Result<u64> {
+    fn check_vhd(&self, file: &File) -> Result<u64> {
         let size = self.big_endian(48, 8);
-        match self.big_endian(60, 4) {
+        let disk_type = self.big_endian(60, 4);
+
+        match disk_type {
             // Fixed: the data, then the footer.
             2 => self.require_length(size.saturating_add(SECTOR))?,
             // Dynamic: the footer is repeated at the end of the file.
@@ -73,47 +78,64 @@ impl Header<'_> {
                 let mut tail = [0; 512];
                 let read = read_at(file, &mut tail, self.length.saturating_sub(SECTOR));
                 read.map_err(|error| io_error::unreadable(&error))?;
+
                 self.require_length(4 * SECTOR)?;
                 if !is_vhd_footer(&tail) {
                     return Err(self.damaged("it is truncated"));
                 }
             }
+            // Differencing.
             4 => return Err(self.not_standalone("names a parent disk")),
             _ => return Err(self.damaged("its type is unknown")),
         }
         Ok(size)
     }
 
-    fn vdi(&self) -> Result<u64> {
-        let (link, parent) = (&self.bytes[0x1a8..0x1b8], &self.bytes[0x1b8..0x1c8]);
+    fn check_vdi(&self) -> Result<u64> {
+        // Type 1 is a dynamic disk, and type 2 a fixed one.
         let is_base = matches!(self.little_endian(0x4c, 4), 1 | 2);
-        if !is_base || link != [0; 16] || parent != [0; 16] {
+        let link_uuid = &self.bytes[0x1a8..0x1b8];
+        let parent_uuid = &self.bytes[0x1b8..0x1c8];
+        if !is_base || link_uuid != [0; 16] || parent_uuid != [0; 16] {
             return Err(self.not_standalone("names a parent disk"));
         }
-        let (data, block) = (self.little_endian(0x158, 4), self.little_endian(0x178, 4));
-        self.require_length(data.saturating_add(block * self.little_endian(0x184, 4)))?;
-        Ok(self.little_endian(0x170, 8))
+
+        let data_offset = self.little_endian(0x158, 4);
+        let size = self.little_endian(0x170, 8);
+        let block_size = self.little_endian(0x178, 4);
+        let allocated_blocks = self.little_endian(0x184, 4);
+        self.require_length(data_offset.saturating_add(block_size * allocated_blocks))?;
+        Ok(size)
     }
 
-    fn qed(&self) -> Result<u64> {
-        if self.little_endian(16, 8) & 1 != 0 {
+    fn check_qed(&self) -> Result<u64> {
+        let has_backing_file = self.little_endian(16, 8) & 1 != 0;
+        if has_backing_file {
             return Err(self.not_standalone("names a backing file"));
         }
         Ok(self.little_endian(48, 8))
     }
 
-    fn qcow(&self, file: &File) -> Result<u64> {
-        if self.big_endian(8, 8) != 0 || self.big_endian(16, 4) != 0 {
+    /// Checks that a QCOW version 1 disk is standalone and has all its clusters, and returns its
+    /// virtual size.
+    fn check_qcow(&self, file: &File) -> Result<u64> {
+        let backing_name_offset = self.big_endian(8, 8);
+        let backing_name_length = self.big_endian(16, 4);
+        if backing_name_offset != 0 || backing_name_length != 0 {
             return Err(self.not_standalone("names a backing file"));
         }
-        if self.big_endian(36, 4) != 0 {
+        let crypt_method = self.big_endian(36, 4);
+        if crypt_method != 0 {
             return Err(self.not_standalone("is encrypted"));
         }
+
         let size = self.big_endian(24, 8);
-        let (cluster_bits, table_bits) = (self.bytes[32], self.bytes[33]);
+        let cluster_bits = self.bytes[32];
+        let table_bits = self.bytes[33];
         if !(9..=16).contains(&cluster_bits) || !(6..=13).contains(&table_bits) {
             return Err(self.damaged("its cluster size is impossible"));
         }
+
         let cluster = 1_u64 << cluster_bits;
         let map = BlockMap {
             directory: self.big_endian(40, 8),
@@ -123,40 +145,54 @@ impl Header<'_> {
             decode: big_endian,
             unit: 1,
         };
+
         // The entry of a compressed cluster has the top bit set, and its size above its offset.
         let offset_bits = 63 - cluster_bits;
         let end_of = |entry: u64| match entry >> 63 {
             0 => entry + cluster,
             _ => entry % (1 << offset_bits) + (entry >> offset_bits) % cluster,
         };
+
         let read = |bytes: &mut [u8], at: u64| {
             read_at(file, bytes, at).map_err(|error| io_error::unreadable(&error))
         };
         let mut end = 0;
         let has_tables = map.walk(self.length, read, |_, entry| end = end.max(end_of(entry)))?;
-        self.require_length(if has_tables { end } else { u64::MAX })?;
+        if !has_tables {
+            return Err(self.damaged("it is truncated"));
+        }
+        self.require_length(end)?;
         Ok(size)
     }
 
-    fn parallels(&self, file: &File) -> Result<u64> {
+    /// Checks that a Parallels disk has all its clusters, and returns its virtual size.
+    fn check_parallels(&self, file: &File) -> Result<u64> {
         // The newer variant counts offsets in clusters and has a 64-bit size.
         let is_extended = self.bytes.starts_with(b"WithouFreSpacExt");
-        let (cluster, table_size) = (self.little_endian(28, 4), self.little_endian(32, 4) * 4);
+        let cluster_sectors = self.little_endian(28, 4);
+
+        // The block table follows the header's 64 bytes.
+        let table_size = self.little_endian(32, 4) * 4;
         self.require_length(64 + table_size)?;
         if table_size > TABLE_MAX {
             return Err(self.damaged("its table is too large"));
         }
-        let mut last = 0;
+
+        let mut last_offset = 0;
         read_in_parts(file, 64..64 + table_size, |part| {
             let offsets = part.as_chunks::<4>().0.iter().map(|entry| u32::from_le_bytes(*entry));
-            last = offsets.fold(last, u32::max);
+            last_offset = offsets.fold(last_offset, u32::max);
             Ok(())
         })?;
-        if last > 0 {
-            let start = u64::from(last) * if is_extended { cluster } else { 1 };
-            self.require_length(start.saturating_add(cluster).saturating_mul(SECTOR))?;
+        if last_offset > 0 {
+            let unit_sectors = if is_extended { cluster_sectors } else { 1 };
+            let end_sector =
+                (u64::from(last_offset) * unit_sectors).saturating_add(cluster_sectors);
+            self.require_length(end_sector.saturating_mul(SECTOR))?;
         }
-        Ok(self.little_endian(36, if is_extended { 8 } else { 4 }).saturating_mul(SECTOR))
+
+        let sectors = self.little_endian(36, if is_extended { 8 } else { 4 });
+        Ok(sectors.saturating_mul(SECTOR))
     }
 
     fn big_endian(&self, at: usize, size: usize) -> u64 {

@@ -35,12 +35,14 @@ pub fn check(file: &File, length: u64) -> Result<()> {
         if descriptor[1..7] != *b"CD001\x01" {
             return Err(damaged_header("its descriptors have no terminator"));
         }
+
         match descriptor[0] {
             PRIMARY => return check_primary(&descriptor, length),
             TERMINATOR => break,
             _ => (),
         }
     }
+
     Err(damaged_header("it has no primary volume"))
 }
 
@@ -52,6 +54,7 @@ fn check_primary(descriptor: &[u8; 90], length: u64) -> Result<()> {
     if sectors == 0 || sectors != big(84) {
         return Err(damaged_header("its size contradicts itself"));
     }
+
     if length < u64::from(sectors).saturating_sub(PADDING) * SECTOR {
         let message =
             format!("the ISO is truncated: {length} of {} bytes", u64::from(sectors) * SECTOR);

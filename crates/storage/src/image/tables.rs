@@ -42,20 +42,27 @@ impl BlockMap {
         if !fits(self.directory, self.tables.saturating_mul(entry_bytes)) {
             return Ok(false);
         }
+
+        // A directory may name one table many times. Read no more tables than the file can hold.
         let mut tables_left = length / self.table_bytes;
         let mut table = buffer(self.table_bytes);
-        for first in (0..self.tables.div_ceil(BATCH)).map(|batch| batch * BATCH) {
+        for batch in 0..self.tables.div_ceil(BATCH) {
+            let first = batch * BATCH;
             let mut directory = buffer(BATCH.min(self.tables - first) * entry_bytes);
             read(&mut directory, self.directory + first * entry_bytes)?;
+
             for (number, entry) in self.allocated(&directory, first) {
                 let at = entry.saturating_mul(self.unit);
                 if tables_left == 0 || !fits(at, self.table_bytes) {
                     return Ok(false);
                 }
                 tables_left -= 1;
+
                 read(&mut table, at)?;
                 let first_block = number * (self.table_bytes / entry_bytes);
-                self.allocated(&table, first_block).for_each(|(block, entry)| visit(block, entry));
+                for (block, entry) in self.allocated(&table, first_block) {
+                    visit(block, entry);
+                }
             }
         }
         Ok(true)

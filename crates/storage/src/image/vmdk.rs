@@ -41,7 +41,9 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
 
 /// Like [`check`], for a disk that is stored in these bytes of an archive.
 pub fn check_range(file: &File, range: &Range<u64>) -> Result<Bytes> {
-    let (file, length) = (Input { file, start: range.start }, range.end - range.start);
+    let file = Input { file, start: range.start };
+    let length = range.end - range.start;
+
     let header = Header::read(file, 0)?;
     header.check_descriptor_place(length)?;
     let size = check_sparse(file, length)?;
@@ -72,17 +74,18 @@ fn check_sparse(file: Input<'_>, length: u64) -> Result<Bytes> {
     let header = Header::read(file, 0)?;
     // With a zero capacity, QEMU would open the files that an embedded descriptor names.
     header.check(length)?;
-    let used = if header.directory == AT_END { footer(file, length)? } else { header };
-    used.check(length)?;
-    used.check_tables(length)?;
-    if used.data_end(file, length)?.is_none_or(|end| end > length) {
+
+    let effective = if header.directory == AT_END { read_footer(file, length)? } else { header };
+    effective.check(length)?;
+    effective.check_tables(length)?;
+
+    if effective.data_end(file, length)?.is_none_or(|end| end > length) {
         return Err(Error::invalid("spec.source", "the VMDK disk is truncated")
             .hint("compare the file's size with the original, and copy it again"));
     }
-    used.capacity
-        .checked_mul(SECTOR)
-        .map(Bytes)
-        .ok_or_else(|| damaged_header("its size is impossible"))
+
+    let size = effective.capacity.checked_mul(SECTOR);
+    size.map(Bytes).ok_or_else(|| damaged_header("its size is impossible"))
 }
 
 /// The numbers of a sparse extent's header, little-endian, offsets and sizes in sectors.
@@ -105,33 +108,33 @@ const SPARE_DIRECTORY: u32 = 1 << 1;
 /// A compressed grain starts with its address and its size.
 const MARKERS: u32 = 1 << 17;
 const DEFLATE: u16 = 1;
+const GRAIN_MARKER_BYTES: u64 = 12;
 /// The entry of a grain that reads as zeros and is not stored.
 const ZEROED_GRAIN: u64 = 1;
 
 impl Header {
+    /// Parses the header at offset `at`, which is zero except for the copy in a stream's footer.
     fn read(file: Input<'_>, at: u64) -> Result<Self> {
         let mut bytes = [0; 79];
         file.read(&mut bytes, at)?;
         if bytes[..4] != MAGIC {
-            return Err(damaged_header(if at == 0 {
-                "it is not sparse"
-            } else {
-                "it has no footer"
-            }));
+            let what = if at == 0 { "it is not sparse" } else { "it has no footer" };
+            return Err(damaged_header(what));
         }
-        let u32 = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|n| bytes[at + n]));
-        let u64 = |at: usize| u64::from(u32(at)) | u64::from(u32(at + 4)) << 32;
+
+        let u32_at = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|n| bytes[at + n]));
+        let u64_at = |at: usize| little_endian(&bytes[at..at + 8]);
         Ok(Self {
-            version: u32(4),
-            flags: u32(8),
-            capacity: u64(12),
-            grain: u64(20),
-            descriptor: u64(28),
-            descriptor_size: u64(36),
-            entries: u32(44),
-            spare_directory: u64(48),
-            directory: u64(56),
-            overhead: u64(64),
+            version: u32_at(4),
+            flags: u32_at(8),
+            capacity: u64_at(12),
+            grain: u64_at(20),
+            descriptor: u64_at(28),
+            descriptor_size: u64_at(36),
+            entries: u32_at(44),
+            spare_directory: u64_at(48),
+            directory: u64_at(56),
+            overhead: u64_at(64),
             compression: u16::from_le_bytes([bytes[77], bytes[78]]),
         })
     }
@@ -140,14 +143,16 @@ impl Header {
         if self.descriptor == 0 {
             return Err(one_part());
         }
+
         let end = self.descriptor_size.saturating_add(1).saturating_mul(SECTOR);
-        let odd = !(1..=DESCRIPTOR_SECTORS_MAX).contains(&self.descriptor_size) || end > length;
-        if self.descriptor != 1 || odd {
+        let has_valid_size = (1..=DESCRIPTOR_SECTORS_MAX).contains(&self.descriptor_size);
+        if self.descriptor != 1 || !has_valid_size || end > length {
             return Err(damaged_header("its descriptor is not where it should be"));
         }
         Ok(())
     }
 
+    /// Checks that the header's numbers are possible for a file of `length` bytes.
     fn check(&self, length: u64) -> Result<()> {
         if !(1..=3).contains(&self.version) {
             return Err(damaged_header(&format!("version {} is unknown", self.version)));
@@ -155,33 +160,39 @@ impl Header {
         if self.capacity == 0 {
             return Err(damaged_header("the disk is empty"));
         }
+
+        // The sizes of the tables are computed from these two, so they must be in range.
         let grain = self.grain;
         if !grain.is_power_of_two() || !(8..=GRAIN_SECTORS_MAX).contains(&grain) {
             return Err(damaged_header(&format!("grains of {grain} sectors are impossible")));
         }
-        if u64::from(self.entries) != ENTRIES {
-            return Err(damaged_header(&format!(
-                "tables of {} entries are impossible",
-                self.entries
-            )));
+        let entries = self.entries;
+        if u64::from(entries) != ENTRIES {
+            return Err(damaged_header(&format!("tables of {entries} entries are impossible")));
         }
+
         if self.compression > DEFLATE {
             return Err(damaged_header(&format!("compression {} is unknown", self.compression)));
         }
+
+        // The overhead is the number of sectors before the first grain.
         if self.overhead > length / SECTOR {
             return Err(damaged_header("it is truncated"));
         }
         Ok(())
     }
 
+    /// Checks that the grain directory and its spare copy are inside the file.
     fn check_tables(&self, length: u64) -> Result<()> {
         let tables = self.capacity.div_ceil(self.grain * ENTRIES);
-        let spare = (self.flags & SPARE_DIRECTORY != 0).then_some(self.spare_directory);
-        for at in [Some(self.directory), spare].into_iter().flatten() {
-            let end = at.checked_mul(SECTOR).and_then(|at| at.checked_add(tables * 4));
-            if at == 0 || end.is_none_or(|end| end > length) {
-                return Err(damaged_header("its grain directory is not where it should be"));
-            }
+        let is_misplaced = |sector: u64| {
+            let end = sector.checked_mul(SECTOR).and_then(|at| at.checked_add(tables * 4));
+            sector == 0 || end.is_none_or(|end| end > length)
+        };
+
+        let has_spare = self.flags & SPARE_DIRECTORY != 0;
+        if is_misplaced(self.directory) || (has_spare && is_misplaced(self.spare_directory)) {
+            return Err(damaged_header("its grain directory is not where it should be"));
         }
         Ok(())
     }
@@ -196,34 +207,45 @@ impl Header {
             decode: little_endian,
             unit: SECTOR,
         };
+
+        // Grains are stored in any order, so look for the one at the highest sector.
         let mut last = (ZEROED_GRAIN, 0);
         let visit = |grain: u64, sector: u64| last = last.max((sector, grain));
         if !map.walk(length, |bytes, at| file.read(bytes, at), visit)? {
             return Ok(None);
         }
         let (sector, grain) = last;
+
         let size = if sector == ZEROED_GRAIN {
             0
         } else if self.compression == DEFLATE {
             let mut marker = [0; 12];
             file.read(&mut marker, sector * SECTOR)?;
-            12 + if self.flags & MARKERS == 0 { 0 } else { little_endian(&marker[8..]) }
+            let has_markers = self.flags & MARKERS != 0;
+            let compressed_size = if has_markers { little_endian(&marker[8..]) } else { 0 };
+            GRAIN_MARKER_BYTES + compressed_size
         } else {
-            self.grain.min(self.capacity.saturating_sub(grain.saturating_mul(self.grain))) * SECTOR
+            // The disk may end in the middle of its last grain.
+            let sectors_left = self.capacity.saturating_sub(grain.saturating_mul(self.grain));
+            self.grain.min(sectors_left) * SECTOR
         };
         Ok(Some(sector * SECTOR + size))
     }
 }
 
 /// Reads the footer of a stream, which overrides the header at its start.
-fn footer(file: Input<'_>, length: u64) -> Result<Header> {
-    let at = length.checked_sub(FOOTER).filter(|_| length.is_multiple_of(SECTOR));
-    let at = at.ok_or_else(|| damaged_header("it is truncated"))?;
+fn read_footer(file: Input<'_>, length: u64) -> Result<Header> {
+    if length < FOOTER || !length.is_multiple_of(SECTOR) {
+        return Err(damaged_header("it is truncated"));
+    }
+
+    let at = length - FOOTER;
     let mut marker = [0; 16];
     file.read(&mut marker, at)?;
     if marker[8..12] != [0; 4] || marker[12..] != FOOTER_MARKER.to_le_bytes() {
         return Err(damaged_header("its footer is missing; it may be truncated"));
     }
+
     let footer = Header::read(file, at + SECTOR)?;
     if footer.directory == AT_END {
         return Err(damaged_header("its footer points at itself"));
@@ -234,17 +256,17 @@ fn footer(file: Input<'_>, length: u64) -> Result<Header> {
 /// Validates the embedded descriptor, which lists the disk's extents.
 fn check_descriptor(file: Input<'_>, header: &Header) -> Result<()> {
     let declared_size = header.descriptor_size * SECTOR;
-    let mut bytes = vec![
-        0;
-        usize::try_from(declared_size.max(DESCRIPTOR))
-            .map_err(|_| damaged_header("too large"))?
-    ];
+    let size =
+        usize::try_from(declared_size.max(DESCRIPTOR)).map_err(|_| damaged_header("too large"))?;
+    let mut bytes = vec![0; size];
     file.read(&mut bytes, SECTOR)?;
+
     // Search the whole descriptor, as QEMU does; it does not parse lines for this key.
     let lower = bytes.to_ascii_lowercase();
     if lower.windows(PARENT.len()).any(|window| window == PARENT) {
-        return Err(refused("names a parent disk"));
+        return Err(not_standalone("names a parent disk"));
     }
+
     let text = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
     Descriptor::parse(&String::from_utf8_lossy(text)).check(header.capacity)
 }
@@ -255,8 +277,16 @@ const PARENT: &[u8] = b"parentfilenamehint";
 struct Descriptor {
     create_type: String,
     parent: Option<String>,
-    /// Access, sectors, type and the rest of each line.
-    extents: Vec<[String; 4]>,
+    extents: Vec<ExtentLine>,
+}
+
+/// A line such as `RW 2048 SPARSE "disk.vmdk"`, without its access mode.
+#[derive(Debug)]
+struct ExtentLine {
+    sectors: String,
+    kind: String,
+    /// The quoted file name, and anything after it.
+    file: String,
 }
 
 impl Descriptor {
@@ -265,12 +295,12 @@ impl Descriptor {
         for line in text.lines().map(str::trim) {
             let mut fields = line.splitn(4, char::is_whitespace).map(str::to_owned);
             let mut field = || fields.next().unwrap_or_default();
-            let extent = [field(), field(), field(), field()];
-            if ["RW", "RDONLY", "NOACCESS"]
-                .iter()
-                .any(|access| extent[0].eq_ignore_ascii_case(access))
-            {
-                found.extents.push(extent);
+            let access = field();
+            let is_extent =
+                ["RW", "RDONLY", "NOACCESS"].iter().any(|mode| access.eq_ignore_ascii_case(mode));
+
+            if is_extent {
+                found.extents.push(ExtentLine { sectors: field(), kind: field(), file: field() });
             } else if let Some((key, value)) = line.split_once('=') {
                 let value = value.trim().trim_matches('"').to_owned();
                 match key.trim().to_ascii_lowercase().as_str() {
@@ -283,25 +313,29 @@ impl Descriptor {
         found
     }
 
+    /// Checks that the disk is a single sparse extent of `capacity` sectors, without a parent.
     fn check(&self, capacity: u64) -> Result<()> {
         if self.parent.as_deref().is_some_and(|parent| !parent.eq_ignore_ascii_case("ffffffff")) {
-            return Err(refused("names a parent disk"));
+            return Err(not_standalone("names a parent disk"));
         }
+
         if self.create_type.is_empty() && self.extents.is_empty() {
             return Err(one_part());
         }
         if !["monolithicSparse", "streamOptimized"].contains(&self.create_type.as_str()) {
             let kind: String =
                 self.create_type.chars().filter(char::is_ascii_alphanumeric).collect();
-            return Err(refused(&format!("has type \"{kind}\", which keeps data in other files")));
+            let what = format!("has type \"{kind}\", which keeps data in other files");
+            return Err(not_standalone(&what));
         }
+
         let [extent] = self.extents.as_slice() else {
-            return Err(refused("is not a single file"));
+            return Err(not_standalone("is not a single file"));
         };
-        if !extent[2].eq_ignore_ascii_case("SPARSE") || extent[3].contains(['/', '\\']) {
-            return Err(refused("names other files"));
+        if !extent.kind.eq_ignore_ascii_case("SPARSE") || extent.file.contains(['/', '\\']) {
+            return Err(not_standalone("names other files"));
         }
-        if extent[1].parse() != Ok(capacity) {
+        if extent.sectors.parse() != Ok(capacity) {
             return Err(damaged_header("its descriptor has a different size"));
         }
         Ok(())
@@ -313,7 +347,7 @@ fn one_part() -> Error {
         .hint("import the descriptor, which is the small .vmdk file that lists the parts")
 }
 
-fn refused(what: &str) -> Error {
+fn not_standalone(what: &str) -> Error {
     Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(CONVERT_HINT)
 }
 
