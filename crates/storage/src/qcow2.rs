@@ -18,6 +18,29 @@ pub use discard_active::discard_active;
 pub use header::{Extension, Header, MAGIC, check_names};
 pub use snapshot_size::{snapshot_names, snapshot_size};
 
+/// Byte offsets of the header's fields, named as in the specification.
+mod field {
+    pub const VERSION: usize = 4;
+    pub const BACKING_FILE_OFFSET: usize = 8;
+    pub const BACKING_FILE_SIZE: usize = 16;
+    pub const CLUSTER_BITS: usize = 20;
+    pub const SIZE: usize = 24;
+    pub const CRYPT_METHOD: usize = 32;
+    /// The field counts entries.
+    pub const L1_SIZE: usize = 36;
+    pub const L1_TABLE_OFFSET: usize = 40;
+    pub const REFCOUNT_TABLE_OFFSET: usize = 48;
+    pub const REFCOUNT_TABLE_CLUSTERS: usize = 56;
+    pub const NB_SNAPSHOTS: usize = 60;
+    pub const SNAPSHOTS_OFFSET: usize = 64;
+
+    // Only in version 3.
+    pub const INCOMPATIBLE_FEATURES: usize = 72;
+    pub const AUTOCLEAR_FEATURES: usize = 88;
+    pub const REFCOUNT_ORDER: usize = 96;
+    pub const HEADER_LENGTH: usize = 100;
+}
+
 /// Type of a header extension.
 mod extension {
     pub const END: u32 = 0;

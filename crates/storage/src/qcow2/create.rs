@@ -65,35 +65,45 @@ pub fn create_with_key(
     key: Option<&VolumeKey>,
 ) -> Result<()> {
     let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
-    let bad = |message: &str| Error::new(ErrorKind::InvalidInput, message);
+    let invalid = |message: &str| Error::new(ErrorKind::InvalidInput, message);
     if size > SIZE_MAX || !size.0.is_multiple_of(512) {
-        return Err(bad("not a size for a qcow2 disk"));
+        return Err(invalid("not a size for a qcow2 disk"));
     }
     if backing.is_some_and(|(name, _)| name.len() > BACKING_NAME_MAX) {
-        return Err(bad("the backing file's path is longer than qcow2 can hold"));
+        return Err(invalid("the backing file's path is longer than qcow2 can hold"));
     }
 
-    let mut clusters = 3 + (geometry.l1_entries() * 8).div_ceil(cluster);
-    let luks_at = key.map(|_| clusters * cluster);
+    // The header, the refcount table and its one block take a cluster each. The L1 table follows.
+    let l1_clusters = (geometry.l1_entries() * 8).div_ceil(cluster);
+    let mut clusters = 3 + l1_clusters;
+    let tables_end = clusters * cluster;
+    let luks_at = key.map(|_| tables_end);
     if let Some(key) = key {
-        luks::format(file, clusters * cluster, key)?;
+        luks::format(file, tables_end, key)?;
         clusters += luks::LENGTH.div_ceil(cluster);
     }
     debug_assert!(clusters <= cluster / 2, "one block of 16-bit refcounts covers the clusters");
 
-    let counts = 1_u16.to_be_bytes().repeat(usize::try_from(clusters).map_err(Error::other)?);
+    // Each of these clusters is referenced once.
+    let refcounts = 1_u16.to_be_bytes().repeat(usize::try_from(clusters).map_err(Error::other)?);
+    let refcount_table_at = cluster;
+    let refcount_block_at = 2 * cluster;
     file.write_all_at(&header(geometry, backing, luks_at), 0)?;
-    file.write_all_at(&(2 * cluster).to_be_bytes(), cluster)?;
-    file.write_all_at(&counts, 2 * cluster)?;
+    file.write_all_at(&refcount_block_at.to_be_bytes(), refcount_table_at)?;
+    file.write_all_at(&refcounts, refcount_block_at)?;
+
+    // The L1 table of an empty disk is all zeros, so it needs no write.
     file.set_len(clusters * cluster)
 }
 
+/// Encodes a version 3 header, followed by its extensions and the backing file's name.
 fn header(
     geometry: Geometry,
     backing: Option<(&str, DiskFormat)>,
     luks_at: Option<u64>,
 ) -> Vec<u8> {
     let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
+    let crypt_method = if luks_at.is_some() { CRYPT_LUKS } else { 0 };
     let incompatible_features = if geometry.has_subclusters() { EXTENDED_L2 } else { 0 };
     let extensions = extensions(backing.map(|(_, format)| format), luks_at);
     let name = backing.map_or("", |(name, _)| name).as_bytes();
@@ -106,21 +116,25 @@ fn header(
     out.extend(u32::try_from(name.len()).unwrap_or(0).to_be_bytes());
     out.extend(cluster.ilog2().to_be_bytes());
     out.extend(size.0.to_be_bytes());
-    out.extend(luks_at.map_or(0, |_| CRYPT_LUKS).to_be_bytes());
+    out.extend(crypt_method.to_be_bytes());
+
     out.extend(u32::try_from(geometry.l1_entries()).unwrap_or(0).to_be_bytes());
     out.extend((3 * cluster).to_be_bytes()); // L1 table
     out.extend(cluster.to_be_bytes()); // refcount table
     out.extend(1_u32.to_be_bytes()); // its clusters
     out.extend([0; 4 + 8]); // no snapshots
+
     out.extend(incompatible_features.to_be_bytes());
     out.extend([0; 2 * 8]); // no compatible or autoclear features
     out.extend(4_u32.to_be_bytes()); // counts of 2^4 bits
     out.extend(HEADER_LENGTH.to_be_bytes());
+
     out.extend(extensions);
     out.extend(name);
     out
 }
 
+/// Encodes the header extensions. Each has a type, a length, and data padded to eight bytes.
 fn extensions(backing: Option<DiskFormat>, luks_at: Option<u64>) -> Vec<u8> {
     let mut out = Vec::new();
     if let Some(format) = backing {
@@ -130,12 +144,14 @@ fn extensions(backing: Option<DiskFormat>, luks_at: Option<u64>) -> Vec<u8> {
         out.extend(name);
         out.resize(out.len().next_multiple_of(8), 0);
     }
+
     if let Some(offset) = luks_at {
         out.extend(extension::ENCRYPTION.to_be_bytes());
         out.extend(16_u32.to_be_bytes());
         out.extend(offset.to_be_bytes());
         out.extend(luks::LENGTH.to_be_bytes());
     }
+
     out.extend(extension::END.to_be_bytes());
     out.extend(0_u32.to_be_bytes());
     out

@@ -12,7 +12,7 @@ use novacron_model::units::Bytes;
 use rustix::fs::{Advice, MemfdFlags};
 
 use super::snapshot_size::{u32_at, u64_at};
-use super::{Geometry, MAGIC};
+use super::{Geometry, MAGIC, field};
 use crate::dir::blocking;
 use crate::io_error;
 
@@ -78,16 +78,23 @@ pub fn virtual_size(path: &Path) -> Result<Option<Bytes>> {
 pub fn geometry(path: &Path) -> Result<Option<Geometry>> {
     let header = first_sector(&open(path)?)?;
     let is_complete = header[..4] == MAGIC && header[INCOMPLETE_AT] & INCOMPLETE == 0;
-    let cluster_size = Bytes(1 << u32_at(&header, 20).clamp(9, 21));
-    Ok(is_complete.then(|| Geometry { size: Bytes(u64_at(&header, 24)), cluster_size }))
+    if !is_complete {
+        return Ok(None);
+    }
+
+    let size = Bytes(u64_at(&header, field::SIZE));
+    let cluster_size = Bytes(1 << u32_at(&header, field::CLUSTER_BITS).clamp(9, 21));
+    Ok(Some(Geometry { size, cluster_size }))
 }
 
 /// Writes an empty image, which does not count until [`mark_complete`].
 pub fn create_incomplete(path: &Path, geometry: Geometry, key: Option<&VolumeKey>) -> Result<()> {
+    // Build it in memory: `create_with_key` needs an empty file, and a device may hold old data.
     let mut staged = File::from(rustix::fs::memfd_create("qcow2", MemfdFlags::CLOEXEC)?);
     super::create_with_key(&staged, geometry, None, key)?;
     let mut image = Vec::new();
     staged.read_to_end(&mut image)?;
+
     image[INCOMPLETE_AT] |= INCOMPLETE;
     write_durably(path, &image, 0)
 }
@@ -110,29 +117,38 @@ pub fn image_end(path: &Path) -> Result<Bytes> {
     if header[..4] != MAGIC {
         return Ok(Bytes(0));
     }
-    let (cluster_bits, refcount_order) = (u32_at(&header, 20), u32_at(&header, 96));
+
+    let cluster_bits = u32_at(&header, field::CLUSTER_BITS);
+    let refcount_order = u32_at(&header, field::REFCOUNT_ORDER);
     if !(9..=21).contains(&cluster_bits) || refcount_order > 6 {
         return Err(ErrorKind::InvalidData.into());
     }
+
     let read = |offset: u64, length: u64| {
         let mut bytes = vec![0; usize::try_from(length).map_err(std::io::Error::other)?];
         file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     };
     let cluster = 1 << cluster_bits;
-    let table_length = (u64::from(u32_at(&header, 56)) * cluster).min(REFCOUNT_TABLE_MAX);
-    let table = read(u64_at(&header, 48), table_length)?;
+    let table_clusters = u64::from(u32_at(&header, field::REFCOUNT_TABLE_CLUSTERS));
+    let table_length = (table_clusters * cluster).min(REFCOUNT_TABLE_MAX);
+    let table = read(u64_at(&header, field::REFCOUNT_TABLE_OFFSET), table_length)?;
+
+    // The allocated refcount blocks, last first.
     let blocks = table.chunks_exact(8).map(|entry| u64_at(entry, 0)).enumerate();
     let blocks = blocks.rev().filter(|(_, offset)| *offset != 0);
     // Each block has a cluster of its own, which also bounds the work.
     if blocks.clone().count() as u64 > length(&file)? / cluster {
         return Err(ErrorKind::InvalidData.into());
     }
+
     for (index, offset) in blocks {
-        if let Some(last) = read(offset, cluster)?.iter().rposition(|byte| *byte != 0) {
-            let bits = (index as u64 * cluster + last as u64 + 1) * 8;
-            let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster);
-            return Ok(Bytes(end.min(length(&file)?)));
-        }
+        let refcounts = read(offset, cluster)?;
+        let Some(last_byte) = refcounts.iter().rposition(|byte| *byte != 0) else { continue };
+
+        // The blocks form one array, with 2^`refcount_order` bits for each cluster.
+        let bits = (index as u64 * cluster + last_byte as u64 + 1) * 8;
+        let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster);
+        return Ok(Bytes(end.min(length(&file)?)));
     }
     Ok(Bytes(0))
 }

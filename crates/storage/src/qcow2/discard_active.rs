@@ -13,16 +13,8 @@ use novacron_model::Result;
 
 use super::super::io_error;
 use super::snapshot_size::{u32_at, u64_at};
-use super::{Header, extension};
+use super::{Header, extension, field};
 
-/// Offsets in the header.
-const CLUSTER_BITS: usize = 20;
-const L1_ENTRIES: usize = 36;
-const L1_TABLE: usize = 40;
-const REFCOUNT_TABLE: usize = 48;
-const REFCOUNT_CLUSTERS: usize = 56;
-const AUTOCLEAR: usize = 88;
-const HEADER_LENGTH: usize = 100;
 /// The type and the length of a header extension.
 const EXTENSION_PREFIX: usize = 8;
 
@@ -31,20 +23,23 @@ pub fn discard_active(path: &Path) -> Result<()> {
     let file =
         File::options().read(true).write(true).open(path).map_err(io_error::at(path, "open"))?;
     let version = Header::read(&file)?.version;
+
+    tracing::debug!(path = %path.display(), "discarding all of a disk but its snapshots");
     zero_tables(&file, version).map_err(io_error::at(path, "write"))
 }
 
 fn zero_tables(file: &File, version: u32) -> io::Result<()> {
-    let mut header = vec![0; CLUSTER_BITS + 4];
+    let mut header = vec![0; field::CLUSTER_BITS + 4];
     file.read_exact_at(&mut header, 0)?;
-    let cluster_size = 1 << u32_at(&header, CLUSTER_BITS);
+    let cluster_size = 1 << u32_at(&header, field::CLUSTER_BITS);
     header.resize(cluster_size, 0);
     file.read_exact_at(&mut header, 0)?;
 
-    let l1_table = vec![0; u32_at(&header, L1_ENTRIES) as usize * 8];
-    file.write_all_at(&l1_table, u64_at(&header, L1_TABLE))?;
-    let refcount_table = vec![0; u32_at(&header, REFCOUNT_CLUSTERS) as usize * cluster_size];
-    file.write_all_at(&refcount_table, u64_at(&header, REFCOUNT_TABLE))?;
+    let l1_table = vec![0; u32_at(&header, field::L1_SIZE) as usize * 8];
+    file.write_all_at(&l1_table, u64_at(&header, field::L1_TABLE_OFFSET))?;
+    let refcount_table =
+        vec![0; u32_at(&header, field::REFCOUNT_TABLE_CLUSTERS) as usize * cluster_size];
+    file.write_all_at(&refcount_table, u64_at(&header, field::REFCOUNT_TABLE_OFFSET))?;
 
     if version > 2 {
         remove_bitmaps(&mut header)?;
@@ -58,9 +53,9 @@ fn zero_tables(file: &File, version: u32) -> io::Result<()> {
 /// Clearing their autoclear bit is not enough. `qemu-img check -r` would then rewrite the header
 /// before it has read the snapshot table, and so delete every snapshot.
 fn remove_bitmaps(header: &mut [u8]) -> io::Result<()> {
-    header[AUTOCLEAR..AUTOCLEAR + 8].fill(0);
+    header[field::AUTOCLEAR_FEATURES..field::AUTOCLEAR_FEATURES + 8].fill(0);
 
-    let mut read_at = u32_at(header, HEADER_LENGTH) as usize;
+    let mut read_at = u32_at(header, field::HEADER_LENGTH) as usize;
     let mut write_at = read_at;
     while read_at + EXTENSION_PREFIX <= header.len() && u32_at(header, read_at) != extension::END {
         let length = EXTENSION_PREFIX + (u32_at(header, read_at + 4) as usize).next_multiple_of(8);

@@ -10,7 +10,8 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::super::io_error;
-use super::extension;
+use super::snapshot_size::u32_at;
+use super::{extension, field};
 
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
 
@@ -64,8 +65,9 @@ impl Header {
         if read < COMMON || bytes[..4] != MAGIC {
             return Err(damaged_header("it is too short for one"));
         }
+
         let fields = Fields(&bytes);
-        let version = fields.u32(4);
+        let version = fields.u32(field::VERSION);
         if !(2..=3).contains(&version) {
             return Err(damaged_header(&format!("version {version} is unknown")));
         }
@@ -73,30 +75,31 @@ impl Header {
             return Err(damaged_header("it is too short for version 3"));
         }
         fields.check_layout(version, length)?;
-        let incompatible = if version == 3 { fields.u64(72) } else { 0 };
-        let known = DIRTY | CORRUPT | DATA_FILE | COMPRESSION | EXTENDED_L2;
-        if incompatible & !known != 0 {
-            return Err(damaged_header(&format!(
-                "feature bits {:#x} are unknown",
-                incompatible & !known
-            )));
+
+        let incompatible = fields.incompatible_features();
+        let unknown = incompatible & !(DIRTY | CORRUPT | DATA_FILE | COMPRESSION | EXTENDED_L2);
+        if unknown != 0 {
+            return Err(damaged_header(&format!("feature bits {unknown:#x} are unknown")));
         }
-        let mut extensions = fields.extensions(incompatible);
-        let start = if version == 3 { u64::from(fields.u32(100)) } else { COMMON as u64 };
-        scan(file, start, 1 << fields.u32(20), &mut extensions)?;
+
+        // A feature may show in the fixed fields, or in the header extensions that follow them.
+        let cluster_size = 1_u64 << fields.u32(field::CLUSTER_BITS);
+        let header_end =
+            if version == 3 { u64::from(fields.u32(field::HEADER_LENGTH)) } else { COMMON as u64 };
+        let mut extensions = fields.extensions();
+        scan_extensions(file, header_end, cluster_size, &mut extensions)?;
+
         Ok(Self {
             version,
-            virtual_size: Bytes(fields.u64(24)),
-            cluster_size: Bytes(1 << fields.u32(20)),
+            virtual_size: Bytes(fields.u64(field::SIZE)),
+            cluster_size: Bytes(cluster_size),
             dirty: incompatible & DIRTY != 0,
             corrupt: incompatible & CORRUPT != 0,
-            snapshots: fields.u32(60),
+            snapshots: fields.u32(field::NB_SNAPSHOTS),
             extensions,
         })
     }
-}
 
-impl Header {
     /// Whether this is an ordinary disk that can be used without conversion.
     pub fn is_plain(&self) -> bool {
         !self.dirty && !self.corrupt && self.snapshots == 0 && self.extensions.is_empty()
@@ -107,16 +110,20 @@ impl Header {
 /// backing file unless `may_name_image`. An attacker who controls a guest's QEMU can write such a
 /// header. An unreadable file passes; the program that opens it reports the error.
 pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) -> Result<()> {
-    let mut bytes = [0; VERSION_3 as usize];
-    let mut read = || File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0));
-    if format != DiskFormat::Qcow2 || read().is_err() || bytes[..4] != MAGIC {
+    if format != DiskFormat::Qcow2 {
         return Ok(());
     }
-    let fields = Fields(&bytes);
-    let named = fields.extensions(if fields.u32(4) > 2 { fields.u64(72) } else { 0 });
-    if named.contains(&Extension::DataFile)
-        || (named.contains(&Extension::BackingFile) && !may_name_image)
-    {
+
+    let mut bytes = [0; VERSION_3 as usize];
+    let read = File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0));
+    if read.is_err() || bytes[..4] != MAGIC {
+        return Ok(());
+    }
+
+    let extensions = Fields(&bytes).extensions();
+    let names_data_file = extensions.contains(&Extension::DataFile);
+    let names_backing_file = extensions.contains(&Extension::BackingFile);
+    if names_data_file || (names_backing_file && !may_name_image) {
         let message = format!("{} names another file that it was not created with", path.display());
         return Err(Error::conflict(message)
             .hint("its guest may have compromised QEMU; do not use the volume"));
@@ -140,75 +147,108 @@ impl Fields<'_> {
         u64::from_be_bytes(bytes)
     }
 
+    /// Version 2 has no feature bits.
+    fn incompatible_features(&self) -> u64 {
+        if self.u32(field::VERSION) > 2 { self.u64(field::INCOMPATIBLE_FEATURES) } else { 0 }
+    }
+
+    /// Checks that the sizes are possible, and that the tables lie in a file of `length` bytes.
     fn check_layout(&self, version: u32, length: u64) -> Result<()> {
-        let cluster_bits = self.u32(20);
+        let cluster_bits = self.u32(field::CLUSTER_BITS);
         if !(9..=21).contains(&cluster_bits) {
             return Err(damaged_header(&format!(
                 "clusters of 2^{cluster_bits} bytes are impossible"
             )));
         }
         let cluster = 1_u64 << cluster_bits;
-        let header_length = if version == 3 { self.u32(100) } else { VERSION_3 };
+
+        let header_length = if version == 3 { self.u32(field::HEADER_LENGTH) } else { VERSION_3 };
         if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster {
             return Err(damaged_header(&format!("its length of {header_length} is invalid")));
         }
-        if version == 3 && self.u32(96) > 6 {
+        if version == 3 && self.u32(field::REFCOUNT_ORDER) > 6 {
             return Err(damaged_header("its reference counts are too wide"));
         }
-        if self.u64(24) == 0 {
+
+        let virtual_size = self.u64(field::SIZE);
+        if virtual_size == 0 {
             return Err(damaged_header("the disk is empty"));
         }
-        if self.u32(60) > SNAPSHOTS_MAX {
+        if self.u32(field::NB_SNAPSHOTS) > SNAPSHOTS_MAX {
             return Err(damaged_header("it has too many snapshots"));
         }
-        let l1_bytes = u64::from(self.u32(36)) * 8;
-        let extended = version == 3 && self.u64(72) & EXTENDED_L2 != 0;
-        let l2_entries = cluster / if extended { 16 } else { 8 };
-        let covered = (l1_bytes / 8).saturating_mul(l2_entries).saturating_mul(cluster);
-        if covered < self.u64(24) {
+
+        // Each L1 entry maps one cluster of L2 entries, and each of those maps one cluster of data.
+        let l1_entries = u64::from(self.u32(field::L1_SIZE));
+        let has_subclusters = self.incompatible_features() & EXTENDED_L2 != 0;
+        let l2_entry_bytes = if has_subclusters { 16 } else { 8 };
+        let covered = l1_entries.saturating_mul(cluster / l2_entry_bytes).saturating_mul(cluster);
+        if covered < virtual_size {
             return Err(damaged_header("its L1 table is too small for the disk"));
         }
-        let refcount_bytes = u64::from(self.u32(56)) * cluster;
-        table("L1 table", self.u64(40), l1_bytes, L1_BYTES_MAX, cluster, length)?;
-        let at = self.u64(48);
-        table("refcount table", at, refcount_bytes, REFCOUNT_TABLE_BYTES_MAX, cluster, length)
+
+        let at = self.u64(field::L1_TABLE_OFFSET);
+        check_table("L1 table", at, l1_entries * 8, L1_BYTES_MAX, cluster, length)?;
+
+        let at = self.u64(field::REFCOUNT_TABLE_OFFSET);
+        let refcount_bytes = u64::from(self.u32(field::REFCOUNT_TABLE_CLUSTERS)) * cluster;
+        check_table("refcount table", at, refcount_bytes, REFCOUNT_TABLE_BYTES_MAX, cluster, length)
     }
 
-    fn extensions(&self, incompatible: u64) -> Vec<Extension> {
-        let found = [
-            (self.u64(8) != 0 || self.u32(16) != 0, Extension::BackingFile),
-            (incompatible & DATA_FILE != 0, Extension::DataFile),
-            (self.u32(32) != 0, Extension::Encryption),
-        ];
-        found.into_iter().filter(|(is, _)| *is).map(|(_, what)| what).collect()
+    /// The features that the fixed fields show.
+    fn extensions(&self) -> Vec<Extension> {
+        let mut found = Vec::new();
+        if self.u64(field::BACKING_FILE_OFFSET) != 0 || self.u32(field::BACKING_FILE_SIZE) != 0 {
+            found.push(Extension::BackingFile);
+        }
+        if self.incompatible_features() & DATA_FILE != 0 {
+            found.push(Extension::DataFile);
+        }
+        if self.u32(field::CRYPT_METHOD) != 0 {
+            found.push(Extension::Encryption);
+        }
+        found
     }
 }
 
-fn table(name: &str, at: u64, bytes: u64, max: u64, cluster: u64, length: u64) -> Result<()> {
-    let inside = at.checked_add(bytes).is_some_and(|end| end <= length);
-    if bytes == 0 || bytes > max || at == 0 || !at.is_multiple_of(cluster) || !inside {
+fn check_table(name: &str, at: u64, bytes: u64, max: u64, cluster: u64, length: u64) -> Result<()> {
+    let has_valid_size = (1..=max).contains(&bytes);
+    let is_aligned = at != 0 && at.is_multiple_of(cluster);
+    let is_inside_file = at.checked_add(bytes).is_some_and(|end| end <= length);
+    if !has_valid_size || !is_aligned || !is_inside_file {
         return Err(damaged_header(&format!("its {name} is not where it should be")));
     }
     Ok(())
 }
 
 /// Walks the header extensions, which end with a zero or with the first cluster.
-fn scan(file: &File, mut at: u64, cluster: u64, found: &mut Vec<Extension>) -> Result<()> {
+fn scan_extensions(
+    file: &File,
+    mut at: u64,
+    cluster: u64,
+    found: &mut Vec<Extension>,
+) -> Result<()> {
     while at + 8 <= cluster {
         let mut bytes = [0; 8];
         if read_up_to(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))? < 8 {
             break;
         }
-        let both = u64::from_be_bytes(bytes);
-        let length = both & u64::from(u32::MAX);
-        let what = match u32::try_from(both >> 32).unwrap_or(extension::END) {
+
+        let kind = u32_at(&bytes, 0);
+        let length = u64::from(u32_at(&bytes, 4));
+        let feature = match kind {
             extension::END => break,
             extension::DATA_FILE => Some(Extension::DataFile),
             extension::ENCRYPTION => Some(Extension::Encryption),
             extension::BITMAPS => Some(Extension::Bitmaps),
             _ => None,
         };
-        found.extend(what.filter(|what| !found.contains(what)));
+        if let Some(feature) = feature
+            && !found.contains(&feature)
+        {
+            found.push(feature);
+        }
+
         at += 8 + length.next_multiple_of(8);
         if at > cluster {
             return Err(damaged_header("its extensions leave the first cluster"));

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 
 use novacron_model::units::Bytes;
 
+use super::field;
 use super::header::{EXTENDED_L2, L1_BYTES_MAX, MAGIC, SNAPSHOTS_MAX};
 
 /// The bits of an L1 or L2 entry that hold the offset of the table or cluster.
@@ -24,27 +25,28 @@ const NAME_MAX: u16 = 64;
 /// there is no such snapshot.
 pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     let header = read_header(file)?;
-    let bits = u32_at(&header, 20);
+    let cluster_bits = u32_at(&header, field::CLUSTER_BITS);
     let snapshots = read_snapshot_table(file, &header)?;
     let Some(snapshot) = snapshots.iter().find(|snapshot| snapshot.name == name) else {
         return Ok(None);
     };
 
     let l1_table = read_table(file, snapshot.l1_offset, u64::from(snapshot.l1_entries) * 8)?;
-    let tables = numbers(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
+    let tables = table_entries(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
     // Each table has a cluster of its own, which also bounds the work.
-    if tables.clone().count() as u64 > super::device::length(file)? >> bits {
+    if tables.clone().count() as u64 > super::device::length(file)? >> cluster_bits {
         return Err(ErrorKind::InvalidData.into());
     }
 
-    let is_extended = u32_at(&header, 4) > 2 && u64_at(&header, 72) & EXTENDED_L2 != 0;
+    let is_extended = u32_at(&header, field::VERSION) > 2
+        && u64_at(&header, field::INCOMPATIBLE_FEATURES) & EXTENDED_L2 != 0;
     let mut subclusters = 0;
     for table in tables {
-        let table = read_table(file, table, 1 << bits)?;
+        let table = read_table(file, table, 1 << cluster_bits)?;
         let entries = table.chunks_exact(if is_extended { 16 } else { 8 });
         subclusters += entries.map(allocated_subclusters).sum::<u64>();
     }
-    Ok(Some(Bytes(subclusters * ((1 << bits) / SUBCLUSTERS))))
+    Ok(Some(Bytes(subclusters * ((1 << cluster_bits) / SUBCLUSTERS))))
 }
 
 /// The last four bytes of an extended L2 entry have a bit for each allocated subcluster.
@@ -68,8 +70,8 @@ fn read_header(file: &File) -> io::Result<[u8; 80]> {
     let mut header = [0; 80];
     file.read_exact_at(&mut header, 0)?;
     let is_valid = header[..4] == MAGIC
-        && (9..=21).contains(&u32_at(&header, 20))
-        && u32_at(&header, 60) <= SNAPSHOTS_MAX;
+        && (9..=21).contains(&u32_at(&header, field::CLUSTER_BITS))
+        && u32_at(&header, field::NB_SNAPSHOTS) <= SNAPSHOTS_MAX;
     if is_valid { Ok(header) } else { Err(ErrorKind::InvalidData.into()) }
 }
 
@@ -81,14 +83,15 @@ struct SnapshotEntry {
 
 fn read_snapshot_table(file: &File, header: &[u8]) -> io::Result<Vec<SnapshotEntry>> {
     let mut snapshots = Vec::new();
-    let mut at = u64_at(header, 64);
-    for _ in 0..u32_at(header, 60) {
+    let mut at = u64_at(header, field::SNAPSHOTS_OFFSET);
+    for _ in 0..u32_at(header, field::NB_SNAPSHOTS) {
         let mut entry = [0; ENTRY];
         file.read_exact_at(&mut entry, at)?;
 
         // The name follows the extra data and the ID.
-        let name_at =
-            at + ENTRY as u64 + u64::from(u32_at(&entry, 36)) + u64::from(u16_at(&entry, 12));
+        let extra_data_length = u64::from(u32_at(&entry, 36));
+        let id_length = u64::from(u16_at(&entry, 12));
+        let name_at = at + ENTRY as u64 + extra_data_length + id_length;
         let name_length = u16_at(&entry, 14);
         let mut name = vec![0; usize::from(name_length.min(NAME_MAX))];
         file.read_exact_at(&mut name, name_at)?;
@@ -104,16 +107,18 @@ fn read_snapshot_table(file: &File, header: &[u8]) -> io::Result<Vec<SnapshotEnt
 }
 
 fn read_table(file: &File, at: u64, length: u64) -> io::Result<Vec<u8>> {
-    let end = super::device::length(file)?;
-    if length > L1_BYTES_MAX || at.checked_add(length).is_none_or(|behind| behind > end) {
+    let file_length = super::device::length(file)?;
+    let is_inside_file = at.checked_add(length).is_some_and(|end| end <= file_length);
+    if length > L1_BYTES_MAX || !is_inside_file {
         return Err(ErrorKind::InvalidData.into());
     }
+
     let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, at)?;
     Ok(bytes)
 }
 
-fn numbers(table: &[u8]) -> impl Iterator<Item = u64> + Clone {
+fn table_entries(table: &[u8]) -> impl Iterator<Item = u64> + Clone {
     table.chunks_exact(8).map(|entry| u64_at(entry, 0))
 }
 
