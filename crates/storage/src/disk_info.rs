@@ -45,13 +45,16 @@ impl DiskInfo {
         let snapshots = names.iter().filter_map(|name| name.parse().ok()).collect();
 
         let is_encrypted = header.extensions.contains(&Extension::Encryption);
-        let accepts_key = match key.filter(|_| is_encrypted).map(|key| luks::check_key(path, key)) {
-            Some(Ok(())) => true,
-            Some(Err(error)) if error.kind() != ErrorKind::InvalidData => {
-                return Err(io_error::from_io(path, "read", &error));
-            }
+        let accepts_key = match key {
+            Some(key) if is_encrypted => match luks::check_key(path, key) {
+                Ok(()) => true,
+                Err(error) if error.kind() == ErrorKind::InvalidData => false,
+                // A failed read says nothing about the key.
+                Err(error) => return Err(io_error::from_io(path, "read", &error)),
+            },
             _ => false,
         };
+
         Ok(Self { size: header.virtual_size, snapshots, is_encrypted, accepts_key })
     }
 

@@ -25,10 +25,12 @@ pub(crate) fn random<const LENGTH: usize>() -> io::Result<[u8; LENGTH]> {
 
 /// A pipe from which the key can be read once.
 pub fn pipe(key: &VolumeKey) -> Result<OwnedFd> {
-    let filled = io::pipe().and_then(|(reader, mut writer)| {
-        writer.write_all(key.expose().as_bytes()).map(|()| reader.into())
-    });
-    filled.map_err(|error| Error::unavailable(format!("cannot pass a volume's key: {error}")))
+    let failed =
+        |error: io::Error| Error::unavailable(format!("cannot pass a volume's key: {error}"));
+
+    let (reader, mut writer) = io::pipe().map_err(failed)?;
+    writer.write_all(key.expose().as_bytes()).map_err(failed)?;
+    Ok(reader.into())
 }
 
 /// Adds a secret object for each key. Call it after the subcommand, and before the operands.
@@ -38,13 +40,18 @@ pub fn pass<'a>(
 ) -> Result<()> {
     let mut passed = Vec::new();
     for key in keys {
+        // Equal keys have the same ID, and QEMU refuses a second object with it.
         if passed.contains(&key) {
             continue;
         }
         passed.push(key);
+
         let pipe = pipe(key)?;
-        let (id, fd) = (secret_id(key), pipe.as_raw_fd());
+        let id = secret_id(key);
+        let fd = pipe.as_raw_fd();
         command.arg("--object").arg(format!("secret,id={id},file=/proc/self/fd/{fd}"));
+
+        // Close-on-exec is cleared only in the child, so no other program inherits the key.
         let inherit = move || Ok(rustix::io::fcntl_setfd(&pipe, FdFlags::empty())?);
         // SAFETY: the closure only makes a system call, as required between fork and exec.
         unsafe { command.pre_exec(inherit) };
@@ -55,8 +62,8 @@ pub fn pass<'a>(
 /// The suffix of `--image-opts` for a qcow2 disk whose key was [passed](pass). With it, QEMU refuses
 /// a disk that is not encrypted.
 pub fn options(key: Option<&VolumeKey>) -> String {
-    let options = |key| format!(",encrypt.format=luks,encrypt.key-secret={}", secret_id(key));
-    key.map(options).unwrap_or_default()
+    let Some(key) = key else { return String::new() };
+    format!(",encrypt.format=luks,encrypt.key-secret={}", secret_id(key))
 }
 
 fn secret_id(key: &VolumeKey) -> String {

@@ -18,7 +18,9 @@ const NBD_RECONNECT_SECONDS: u32 = 60;
 pub fn options(disk: (&Path, DiskFormat), image: Option<(&Path, DiskFormat)>) -> String {
     let own = own_options(disk);
     let Some((image, format)) = image else { return own };
-    let (format, image) = (format.as_str(), doubled_commas(image));
+
+    let format = format.as_str();
+    let image = escape_commas(image);
     format!("{own},backing.driver={format},backing.file.driver=file,backing.file.filename={image}")
 }
 
@@ -29,7 +31,9 @@ pub fn own_options((path, format): (&Path, DiskFormat)) -> String {
 
 /// Like [`file_options`], for these bytes of the file. Their number is a multiple of 512.
 pub fn range_options(path: &Path, range: &std::ops::Range<u64>, driver: &str) -> String {
-    let (offset, size, path) = (range.start, range.end - range.start, doubled_commas(path));
+    let offset = range.start;
+    let size = range.end - range.start;
+    let path = escape_commas(path);
     format!(
         "driver={driver},file.driver=raw,file.offset={offset},file.size={size},\
          file.file.driver=file,file.file.filename={path}"
@@ -40,7 +44,7 @@ pub fn range_options(path: &Path, range: &std::ops::Range<u64>, driver: &str) ->
 pub fn file_options(path: &Path, driver: &str) -> String {
     let is_device = path.metadata().is_ok_and(|metadata| metadata.file_type().is_block_device());
     let protocol = if is_device { "host_device" } else { "file" };
-    format!("driver={driver},file.driver={protocol},file.filename={}", doubled_commas(path))
+    format!("driver={driver},file.driver={protocol},file.filename={}", escape_commas(path))
 }
 
 /// The options of QEMU's protocol node for a source.
@@ -82,12 +86,15 @@ pub fn checked_options(disk: &DiskLayers) -> Result<String> {
     if let Some(path) = disk.source.path() {
         qcow2::check_names((path, disk.format), disk.backing.is_some())?;
     }
+
     let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
     Ok(source_options((&disk.source, disk.format), backing)? + &keys::options(disk.key.as_ref()))
 }
 
+/// Appends the fields of a JSON object as options with dotted names, such as `file.driver=rbd`.
 fn flatten(prefix: &str, node: &Value, options: &mut Vec<String>) {
-    for (key, value) in node.as_object().into_iter().flatten() {
+    let Some(fields) = node.as_object() else { return };
+    for (key, value) in fields {
         match value {
             Value::Object(_) => flatten(&format!("{prefix}{key}."), value, options),
             Value::String(text) => {
@@ -104,7 +111,7 @@ fn utf8(path: &Path) -> Result<&str> {
     })
 }
 
-fn doubled_commas(path: &Path) -> String {
+fn escape_commas(path: &Path) -> String {
     path.to_string_lossy().replace(',', ",,")
 }
 

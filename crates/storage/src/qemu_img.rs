@@ -114,15 +114,18 @@ pub struct Copy<'a> {
 impl Copy<'_> {
     fn arguments(&self) -> Vec<OsString> {
         let image = self.image.map(|image| (image.path.as_path(), image.format));
-        let mut args = vec!["convert", "-p", "-n", "--image-opts", "--target-image-opts"];
-        args.extend(self.snapshot.map(|_| "-U"));
-        let mut args: Vec<OsString> = args.into_iter().map(OsString::from).collect();
+
+        let mut args = Vec::from(
+            ["convert", "-p", "-n", "--image-opts", "--target-image-opts"].map(OsString::from),
+        );
         if let Some(tag) = self.snapshot {
-            args.extend(["-l".into(), format!("snapshot.name={tag}").into()]);
+            args.extend(["-U".into(), "-l".into(), format!("snapshot.name={tag}").into()]);
         }
         args.extend(empty_target_arguments(image).into_iter().map(OsString::from));
+
         for (path, key) in [self.from, self.to].into_iter().zip(self.keys) {
-            args.push((layers::options((path, self.format), image) + &keys::options(key)).into());
+            let options = layers::options((path, self.format), image) + &keys::options(key);
+            args.push(options.into());
         }
         args
     }
@@ -159,17 +162,20 @@ impl QemuImg {
     pub async fn version(&self) -> Result<String> {
         let result = self.run(&[OsStr::new("--version")], Limits::small(), &mut |_| ()).await?;
         let line = result.stdout.lines().next().unwrap_or_default().to_owned();
-        result.succeeded(&line).map(|()| line)
+        result.succeeded(&line)?;
+        Ok(line)
     }
 
     /// Verifies the tables of a qcow2 disk.
     pub async fn check(&self, path: &Path) -> Result<Check> {
         let size = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
-        let limits = Limits { output: 0, time: time_for(size) };
+        let limits = Limits { output: 0, time: time_limit(size) };
+
         let args = ["check", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str()]].concat();
         let result = self.run(&args, limits, &mut |_| ()).await?;
-        // exit codes as in qemu-img's manual
+
+        // The exit codes are those of qemu-img's manual.
         match result.status.code() {
             Some(0) => Ok(Check::Clean),
             Some(3) => Ok(Check::Leaks),
@@ -182,35 +188,38 @@ impl QemuImg {
     /// Converts `from` into a new file, without syncing. `progress` receives percentages.
     pub async fn convert(
         &self,
-        from: (&Path, Format),
+        (path, format): (&Path, Format),
         to: (&Path, Format),
         size: Bytes,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
-        let mut options = layers::file_options(from.0, from.1.as_str());
-        if from.1 == Format::Vhd {
+        let mut options = layers::file_options(path, format.as_str());
+        if format == Format::Vhd {
             // For some producers QEMU derives the size from the CHS geometry, which loses the end.
             options.push_str(",force_size_calc=current_size");
         }
-        self.convert_options((&options, from.1), to, size, progress).await
+
+        self.convert_options((&options, format), to, size, progress).await
     }
 
     /// Like [`Self::convert`], for a source that QEMU opens with these options.
     pub async fn convert_options(
         &self,
-        from: (&str, Format),
-        to: (&Path, Format),
+        (options, source_format): (&str, Format),
+        (target, target_format): (&Path, Format),
         size: Bytes,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
-        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
-        let args = ["convert", "-p", "-O", to.1.as_str(), "--image-opts", from.0].map(OsStr::new);
-        let args = [args.as_slice(), &[to.0.as_os_str()]].concat();
+        let limits = Limits { output: max_file_size(size), time: time_limit(size.0) };
+        let args = ["convert", "-p", "-O", target_format.as_str(), "--image-opts", options]
+            .map(OsStr::new);
+        let args = [args.as_slice(), &[target.as_os_str()]].concat();
         let result = self.run(&args, limits, progress).await?;
+
         if io_error::is_no_space(&result.stderr) {
-            return Err(io_error::full(to.0));
+            return Err(io_error::full(target));
         }
-        if !result.status.success() && from.1.is_unchecked() {
+        if !result.status.success() && source_format.is_unchecked() {
             let message = format!("the image's disk cannot be read: {}", result.error_line());
             return Err(Error::invalid("spec.source", message)
                 .hint("the file is damaged or truncated; compare it with the original"));
@@ -222,10 +231,12 @@ impl QemuImg {
     /// without syncing. `progress` receives percentages.
     pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
         check_names((copy.from, copy.format), copy.image.is_some())?;
-        let limits = Limits { output: max_file_size(copy.size), time: time_for(copy.size.0) };
+
+        let limits = Limits { output: max_file_size(copy.size), time: time_limit(copy.size.0) };
         let args = copy.arguments();
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
         let result = self.run_with_keys(&args, &copy.keys, limits, progress).await?;
+
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(copy.to));
         }
@@ -235,16 +246,22 @@ impl QemuImg {
     /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
     /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
-        check_names((path, DiskFormat::Qcow2), true)?;
+        let may_name_image = true;
+        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+
+        // QEMU refuses to resize a disk that has an inconsistent bitmap.
         self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
-        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
+
+        let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         // Allow for the tables of the new part; snapshots keep their own tables as well.
-        let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
+        let output = length.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: TIMEOUT };
+
         let bytes = size.0.to_string();
         let disk = top_layer(path, key);
         let args = ["resize", "-q", "--image-opts", &disk, &bytes].map(OsStr::new);
         let result = self.run_with_keys(&args, &[key], limits, &mut |_| ()).await?;
+
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(path));
         }
@@ -256,13 +273,16 @@ impl QemuImg {
     pub async fn rebase(
         &self,
         path: &Path,
-        base: (&str, DiskFormat),
+        (name, format): (&str, DiskFormat),
         key: Option<&VolumeKey>,
     ) -> Result<()> {
-        check_names((path, DiskFormat::Qcow2), true)?;
-        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
-        let limits = Limits { output: now.saturating_add(64 << 20), time: TIMEOUT };
-        let (name, format) = (base.0, base.1.as_str());
+        let may_name_image = true;
+        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+
+        let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: length.saturating_add(64 << 20), time: TIMEOUT };
+
+        let format = format.as_str();
         let disk = top_layer(path, key);
         let args = ["rebase", "-q", "-u", "-F", format, "-b", name, "--image-opts", &disk];
         self.run_with_keys(&args.map(OsStr::new), &[key], limits, &mut |_| ())
@@ -278,8 +298,10 @@ impl QemuImg {
         key: Option<&VolumeKey>,
     ) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), image.is_some())?;
-        let now = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
-        let limits = Limits { output: max_file_size(Bytes(now)), time: time_for(now) };
+
+        let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: max_file_size(Bytes(length)), time: time_limit(length) };
+
         let image = image.map(|image| (image.path.as_path(), image.format));
         let layers = layers::options((path, DiskFormat::Qcow2), image) + &keys::options(key);
         let args = ["check", "-q", "-r", "all", "--image-opts", &layers].map(OsStr::new);
@@ -295,7 +317,8 @@ impl QemuImg {
         self.run_with_keys(args, &[], limits, progress).await
     }
 
-    /// The first of `args` is the subcommand.
+    /// Runs `qemu-img` within `limits`, and returns its output whatever its exit status. The first
+    /// of `args` is the subcommand.
     async fn run_with_keys(
         &self,
         args: &[&OsStr],
@@ -303,24 +326,32 @@ impl QemuImg {
         limits: Limits,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<ProcessOutput> {
+        // The keys' options belong between the subcommand and its operands.
         let mut command = Command::new(&self.program);
-        keys::pass(command.args(args.first()), keys.iter().flatten().copied())?;
+        command.args(args.first());
+        keys::pass(&mut command, keys.iter().flatten().copied())?;
         command.args(args.iter().skip(1)).envs(TOOL_ENVIRONMENT).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with_parent(&mut command);
+
         let _logged = LoggedRun::start(command.as_std(), Limit::After(limits.time));
         let mut child = command.spawn().map_err(|error| self.spawn_error(error))?;
         limits.apply_to(&child)?;
-        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+
+        // Both pipes are read at once, because the child blocks when either is full.
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let mut ignore_progress = |_| ();
-        let all = async {
+        let completion = async {
             let (stdout, stderr) = tokio::join!(
                 read_output(stdout, progress),
                 read_output(stderr, &mut ignore_progress)
             );
             child.wait().await.map(|status| ProcessOutput { status, stdout, stderr })
         };
-        match timeout(limits.time, all).await {
+
+        // After a timeout, dropping the child kills it.
+        match timeout(limits.time, completion).await {
             Ok(Ok(result)) => Ok(result),
             Ok(Err(error)) => Err(Error::internal(format!("cannot wait for qemu-img: {error}"))),
             Err(_) => Err(Error::new(
@@ -355,7 +386,7 @@ fn max_file_size(size: Bytes) -> u64 {
     size.0.saturating_add(size.0 / 1000).saturating_add(64 << 20)
 }
 
-fn time_for(bytes: u64) -> Duration {
+fn time_limit(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / RATE_MIN)
 }
 
@@ -406,6 +437,7 @@ impl Limits {
     fn apply_to(&self, child: &Child) -> Result<()> {
         let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let Some(pid) = pid else { return Ok(()) };
+
         let limits = [
             (Resource::As, MEMORY_MAX),
             (Resource::Fsize, self.output),
@@ -415,7 +447,7 @@ impl Limits {
         for (resource, value) in limits {
             let limit = Rlimit { current: Some(value), maximum: Some(value) };
             match prlimit(Some(pid), resource, limit) {
-                // the child has already exited
+                // `SRCH` means that the child has already exited.
                 Ok(_) | Err(Errno::SRCH) => (),
                 Err(error) => {
                     return Err(Error::internal(format!("qemu-img cannot be limited: {error}")));
@@ -432,20 +464,24 @@ async fn read_output(
     progress: &mut (dyn FnMut(u64) + Send),
 ) -> String {
     let Some(mut from) = from else { return String::new() };
+
     let mut kept = Vec::new();
     let mut buffer = [0; 1024];
-    while let Ok(n @ 1..) = from.read(&mut buffer).await {
-        let chunk = String::from_utf8_lossy(&buffer[..n]);
-        if let Some(percent) = chunk.rsplit('(').next().and_then(percent) {
+    while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        let chunk = String::from_utf8_lossy(&buffer[..count]);
+        if let Some(percent) = chunk.rsplit('(').next().and_then(parse_percent) {
             progress(percent);
         }
+
         if (kept.len() as u64) < OUTPUT_MAX {
-            kept.extend_from_slice(&buffer[..n]);
+            kept.extend_from_slice(&buffer[..count]);
         }
     }
     String::from_utf8_lossy(&kept).into_owned()
 }
 
-fn percent(text: &str) -> Option<u64> {
-    text.split_once("/100%")?.0.split('.').next()?.trim().parse().ok()
+fn parse_percent(text: &str) -> Option<u64> {
+    let (number, _) = text.split_once("/100%")?;
+    let integer_part = number.split('.').next()?;
+    integer_part.trim().parse().ok()
 }

@@ -23,7 +23,8 @@ impl Staging {
         blocking(move || {
             remove_any(&path)?;
             let made = fs::DirBuilder::new().mode(0o700).recursive(true).create(&path);
-            made.map_err(io_error::at(&path, "create")).map(|()| Self(path))
+            made.map_err(io_error::at(&path, "create"))?;
+            Ok(Self(path))
         })
         .await
     }
@@ -41,10 +42,13 @@ impl Staging {
     ) -> Result<Exported> {
         let size = device::required_size(&path).await?;
         let top = BackingImage { path, format: Qcow2 };
+
         let work_dir = self.work_dir()?;
         let path = work_dir.file();
         let from = Layers { top: &top, backing: None, snapshot: wanted.snapshot };
         qemu_img.flatten(from, (&path, wanted.into.into()), size).await?;
+
+        // The open file outlives the work directory, which is removed on return.
         let file = File::open(&path).map_err(io_error::at(&path, "read"))?;
         let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
         Ok(Exported { file, size: Bytes(size) })

@@ -26,14 +26,21 @@ impl QemuImg {
         if !header.extensions.contains(&Extension::Bitmaps) {
             return Ok(Vec::new());
         }
+
         let output = self.run_on_top_layer(&["info", "--output=json"], path, None, None).await?;
         let info: Value = serde_json::from_slice(&output).unwrap_or_default();
-        let bitmap = |entry: &Value| {
-            let consistent = entry["flags"] == serde_json::json!(["auto"]);
-            Some(StoredBitmap { name: entry["name"].as_str()?.to_owned(), consistent })
+        let Some(entries) = info["format-specific"]["data"]["bitmaps"].as_array() else {
+            return Ok(Vec::new());
         };
-        let entries = info["format-specific"]["data"]["bitmaps"].as_array();
-        Ok(entries.into_iter().flatten().filter_map(bitmap).collect())
+
+        let mut bitmaps = Vec::new();
+        for entry in entries {
+            let Some(name) = entry["name"].as_str() else { continue };
+            // `auto` means enabled. A bitmap that was not saved also has the flag `in-use`.
+            let consistent = entry["flags"] == serde_json::json!(["auto"]);
+            bitmaps.push(StoredBitmap { name: name.to_owned(), consistent });
+        }
+        Ok(bitmaps)
     }
 
     pub async fn add_bitmap(&self, path: &Path, key: Option<&VolumeKey>, name: &str) -> Result<()> {
@@ -59,6 +66,7 @@ impl QemuImg {
     ) -> Result<()> {
         for bitmap in self.bitmaps(path).await? {
             if select(&bitmap) {
+                tracing::debug!(path = %path.display(), ?bitmap, "removing a dirty bitmap");
                 self.remove_bitmap(path, key, &bitmap.name).await?;
             }
         }
@@ -71,26 +79,28 @@ impl QemuImg {
         args: &[&str],
         path: &Path,
         key: Option<&VolumeKey>,
-        name: Option<&str>,
+        bitmap_name: Option<&str>,
     ) -> Result<Vec<u8>> {
-        check_names((path, DiskFormat::Qcow2), true)?;
+        let may_name_image = true;
+        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+
         let mut command = Command::new(&self.program);
-        keys::pass(command.args(args), key)?;
-        command.args(["--image-opts", "--"]).arg(top_layer(path, key)).args(name);
+        command.args(args);
+        keys::pass(&mut command, key)?;
+        command.args(["--image-opts", "--"]).arg(top_layer(path, key)).args(bitmap_name);
         command.env("LC_ALL", "C");
-        let output = tool::run(
-            command,
-            Kill::OnDropOrParentExit,
-            Limit::Never("a kill leaves the bitmaps of the disk inconsistent"),
-        )
-        .await;
+
+        let limit = Limit::Never("a kill leaves the bitmaps of the disk inconsistent");
+        let output = tool::run(command, Kill::OnDropOrParentExit, limit).await;
         let output = output.map_err(|error| self.spawn_error(error))?;
+
         if output.status.success() {
             Ok(output.stdout)
         } else if io_error::is_no_space(&output.stderr) {
             Err(io_error::full(path))
         } else {
-            let (path, reason) = (path.display(), output.stderr.trim());
+            let path = path.display();
+            let reason = output.stderr.trim();
             Err(Error::unavailable(format!("cannot access the dirty bitmaps of {path}: {reason}")))
         }
     }

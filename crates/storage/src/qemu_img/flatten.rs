@@ -7,7 +7,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::{Format, Limits, QemuImg, max_file_size, time_for};
+use super::{Format, Limits, QemuImg, max_file_size, time_limit};
 use crate::{BackingImage, io_error, layers, qcow2};
 
 /// A disk and its backing image.
@@ -24,12 +24,15 @@ impl QemuImg {
     /// written meanwhile, unless a snapshot is read: its clusters do not change, so a guest may be
     /// running.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
+        let (target, target_format) = to;
         qcow2::check_names((&from.top.path, from.top.format), from.backing.is_some())?;
-        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
+
         // Skip locking (`-U`): a guest may hold the file while its snapshot is read, and a killed
         // `qemu-img` would briefly keep its lock and prevent a guest from starting.
         let mut args: Vec<OsString> =
-            ["convert", "-U", "--image-opts", "-O", to.1.as_str()].map(OsString::from).into();
+            ["convert", "-U", "--image-opts", "-O", target_format.as_str()]
+                .map(OsString::from)
+                .into();
         if let Some(tag) = from.snapshot {
             args.extend(["-l".into(), format!("snapshot.name={tag}").into()]);
         }
@@ -37,11 +40,14 @@ impl QemuImg {
             (from.top.path.as_path(), from.top.format),
             from.backing.map(|disk| (disk.path.as_path(), disk.format)),
         );
-        args.extend([layers.into(), to.0.into()]);
+        args.extend([layers.into(), target.into()]);
+
+        let limits = Limits { output: max_file_size(size), time: time_limit(size.0) };
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
         let result = self.run(&args, limits, &mut |_| ()).await?;
+
         if io_error::is_no_space(&result.stderr) {
-            return Err(io_error::full(to.0));
+            return Err(io_error::full(target));
         }
         if from.snapshot.is_some() && result.is_missing_snapshot() {
             return Err(Error::conflict("the snapshot is not in this disk")

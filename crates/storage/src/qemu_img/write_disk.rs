@@ -7,7 +7,7 @@ use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 
-use super::{Limits, QemuImg, time_for};
+use super::{Limits, QemuImg, time_limit};
 use crate::{Percent, io_error, layers};
 
 /// The parameters of [`QemuImg::write_disk`].
@@ -25,19 +25,25 @@ pub struct DiskCopy<'a> {
 }
 
 impl QemuImg {
-    /// Returns once the data is durable. A thin target stays thin.
+    /// Copies a disk, and returns once the data is durable. A thin target stays thin.
     pub async fn write_disk(&self, copy: DiskCopy<'_>, progress: Percent<'_>) -> Result<()> {
-        let (from, to) = (layers::checked_options(copy.from)?, layers::checked_options(copy.to)?);
+        let from = layers::checked_options(copy.from)?;
+        let to = layers::checked_options(copy.to)?;
+
         // The default cache mode never flushes. A block device reports a full thin pool at once
         // only without the page cache.
-        let cache =
-            if matches!(copy.to.source, DiskSource::File(_)) { "writeback" } else { "none" };
-        let mut args = vec!["convert", "-p", "-n", "-t", cache];
-        if cache == "none" {
-            args.push("-W");
+        let mut args = vec!["convert", "-p", "-n"];
+        if matches!(copy.to.source, DiskSource::File(_)) {
+            args.extend(["-t", "writeback"]);
+        } else {
+            // `-W` lets writes complete out of order.
+            args.extend(["-t", "none", "-W"]);
         }
+
         let rate = copy.bandwidth.map(|limit| limit.0.to_string());
-        args.extend(rate.iter().flat_map(|rate| ["-r", rate.as_str()]));
+        if let Some(rate) = &rate {
+            args.extend(["-r", rate.as_str()]);
+        }
         if copy.bitmaps {
             args.extend(["--bitmaps", "--skip-broken-bitmaps"]);
         }
@@ -50,11 +56,13 @@ impl QemuImg {
         args.extend(super::empty_target_arguments(backing));
         args.extend(["--image-opts", "--target-image-opts", &from, &to].map(OsStr::new));
 
-        let throttled = copy.bandwidth.map_or(0, |limit| copy.size.0 / limit.0.max(1));
-        let time = time_for(copy.size.0) + Duration::from_secs(throttled);
+        // A bandwidth limit must not make the copy time out.
+        let throttled_seconds = copy.bandwidth.map_or(0, |limit| copy.size.0 / limit.0.max(1));
+        let time = time_limit(copy.size.0) + Duration::from_secs(throttled_seconds);
         let keys = [copy.from.key.as_ref(), copy.to.key.as_ref()];
         let result =
             self.run_with_keys(&args, &keys, Limits { output: u64::MAX, time }, progress).await?;
+
         if io_error::is_no_space(&result.stderr) {
             let message = format!("the pool of {} is full", copy.to.source);
             return Err(Error::new(Code::StorageFull, message).hint("free space in the pool"));
@@ -62,6 +70,7 @@ impl QemuImg {
         if !result.status.success() {
             return Err(Error::unavailable(result.failure("convert").message));
         }
+
         // `qemu-img` ignores errors of its final flush. Ceph has acknowledged each write.
         let Some(path) = copy.to.source.path() else { return Ok(()) };
         let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
