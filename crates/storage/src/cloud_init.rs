@@ -40,17 +40,22 @@ pub fn build(
     let meta_data = meta_data(vm, name, settings)?;
     // NoCloud requires the file, and accepts an empty one.
     let user_data = settings.user_data.as_deref().unwrap_or_default();
-    let vendor_data = vendor_data(password, !settings.ssh_keys.is_empty())?;
+    let has_key = !settings.ssh_keys.is_empty();
+    let vendor_data = vendor_data(password, has_key)?;
     let vendor_data = crate::guest_agent::vendor_data(vendor_data, settings.guest_agent);
+
     let mut files = vec![("meta-data", meta_data.as_bytes()), ("user-data", user_data.as_bytes())];
     if let Some(vendor_data) = &vendor_data {
         files.push(("vendor-data", vendor_data.as_bytes()));
     }
     if let Some(network) = &settings.network_config {
-        mapping("network_config", network)?;
+        // It is parsed only to validate it. The guest gets the user's own text.
+        parse_mapping("network_config", network)?;
         files.push(("network-config", network.as_bytes()));
     }
-    if files.iter().map(|(_, text)| text.len()).sum::<usize>() > TEXT_MAX {
+
+    let total_size: usize = files.iter().map(|(_, text)| text.len()).sum();
+    if total_size > TEXT_MAX {
         return Err(invalid("user_data", "the cloud-init data is larger than 4 MiB"));
     }
     Ok(iso::image(LABEL, &files))
@@ -65,17 +70,21 @@ fn meta_data(vm: Uuid, name: &str, settings: &CloudInit) -> Result<String> {
     let hostname = settings.hostname.as_deref().unwrap_or(name);
     check_hostname(hostname)?;
     settings.ssh_keys.iter().try_for_each(|key| check_key(key))?;
-    let mut all = Map::new();
-    all.insert("instance-id".into(), json!(vm));
-    all.insert("local-hostname".into(), json!(hostname));
+
+    let mut document = Map::new();
+    document.insert("instance-id".into(), json!(vm));
+    document.insert("local-hostname".into(), json!(hostname));
     if !settings.ssh_keys.is_empty() {
         let keys: Vec<_> = settings.ssh_keys.iter().map(|key| key.trim()).collect();
-        all.insert("public-keys".into(), json!(keys));
+        document.insert("public-keys".into(), json!(keys));
     }
-    if let Some(more) = &settings.meta_data {
-        all.extend(mapping("meta_data", more)?);
+
+    // The user's meta-data comes last, so that it overrides ours.
+    if let Some(overrides) = &settings.meta_data {
+        document.extend(parse_mapping("meta_data", overrides)?);
     }
-    Ok(yaml(&Value::Object(all))?.lines().map(unquote_standard_key).collect())
+
+    Ok(yaml(&Value::Object(document))?.lines().map(unquote_standard_key).collect())
 }
 
 /// Removes the quotes from a standard meta-data key at the start of `line`, and ends the line.
@@ -95,11 +104,12 @@ fn vendor_data(password: Option<&str>, has_key: bool) -> Result<Option<String>> 
     if password.is_empty() || password.contains(['\n', '\r', '\0']) {
         return Err(invalid("password", "the password is empty or not one line"));
     }
-    let mut all = json!({"password": password, "chpasswd": {"expire": false}});
+
+    let mut document = json!({"password": password, "chpasswd": {"expire": false}});
     if !has_key {
-        all["ssh_pwauth"] = json!(true);
+        document["ssh_pwauth"] = json!(true);
     }
-    Ok(Some(format!("#cloud-config\n{}", yaml(&all)?)))
+    Ok(Some(format!("#cloud-config\n{}", yaml(&document)?)))
 }
 
 /// Serializes with every string quoted. Escapes can multiply a document's size.
@@ -111,23 +121,24 @@ fn yaml(value: &Value) -> Result<String> {
     Ok(text)
 }
 
-fn mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
+fn parse_mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
     // Admission checks this too, but an older version may have stored the VM.
     novacron_model::yaml::parse_mapping(text)
         .map_err(|error| invalid(field, &format!("spec.cloud_init.{field} {error}")))
 }
 
 fn check_hostname(name: &str) -> Result<()> {
-    let label = |label: &str| {
-        let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         (1..=63).contains(&label.len())
-            && label.bytes().all(inner)
+            && label.bytes().all(is_allowed)
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    if name.len() <= 253 && name.split('.').all(label) {
+    if name.len() <= 253 && name.split('.').all(is_label) {
         return Ok(());
     }
+
     let shown = name.escape_default().take(80).collect::<String>();
     Err(invalid("hostname", &format!("\"{shown}\" is not a host name")))
 }
@@ -135,10 +146,11 @@ fn check_hostname(name: &str) -> Result<()> {
 fn check_key(key: &str) -> Result<()> {
     let key = key.trim();
     let fields = key.split_ascii_whitespace().count();
-    if fields >= 2 && !key.contains(|c: char| c.is_control() && c != '\t') && !key.starts_with('#')
-    {
+    let has_control = key.contains(|c: char| c.is_control() && c != '\t');
+    if fields >= 2 && !has_control && !key.starts_with('#') {
         return Ok(());
     }
+
     let shown = key.escape_default().take(40).collect::<String>();
     Err(invalid("ssh_keys", &format!("\"{shown}\" is not an ssh public key"))
         .hint("a key is one line such as `ssh-ed25519 AAAA… name`"))

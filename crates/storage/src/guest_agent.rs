@@ -21,16 +21,18 @@ pub fn vendor_data(config: Option<String>, setup: Option<GuestAgentSetup>) -> Op
         Some(GuestAgentSetup::Install) => INSTALL.replace(UNBLOCK_MARKER, ""),
         Some(GuestAgentSetup::Unrestricted) => INSTALL.replace(UNBLOCK_MARKER, UNBLOCK),
     };
+
     let Some(config) = config else { return Some(script) };
     Some(format!(
         "Content-Type: multipart/mixed; boundary=\"{BOUNDARY}\"\nMIME-Version: 1.0\n\n\
          {}{}--{BOUNDARY}--\n",
-        part("cloud-config", &config),
-        part("x-shellscript", &script),
+        mime_part("cloud-config", &config),
+        mime_part("x-shellscript", &script),
     ))
 }
 
-fn part(subtype: &str, text: &str) -> String {
+fn mime_part(subtype: &str, text: &str) -> String {
+    // 57 bytes become 76 characters, the longest line that MIME allows.
     let lines: Vec<_> = text.as_bytes().chunks(57).map(|line| STANDARD.encode(line)).collect();
     format!(
         "--{BOUNDARY}\nContent-Type: text/{subtype}; charset=\"utf-8\"\n\

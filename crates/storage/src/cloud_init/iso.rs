@@ -16,7 +16,7 @@ const JOLIET_TABLES: u32 = 21;
 const PLAIN_ROOT: u32 = 23;
 const JOLIET_ROOT: u32 = 24;
 const FILES: u32 = 25;
-const FOLDER: u8 = 2;
+const DIRECTORY: u8 = 2;
 
 /// One directory sector holds at most seven names of 64 bytes. We use four.
 const FILES_MAX: usize = 7;
@@ -24,27 +24,34 @@ const FILES_MAX: usize = 7;
 /// Builds the image. `files` holds pairs of a plain ASCII name and the file's content.
 pub fn image(volume: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
     debug_assert!(files.len() <= FILES_MAX);
+
     let mut placed = Vec::new();
-    let mut next = FILES;
+    let mut next_sector = FILES;
     for (name, content) in files {
-        placed.push(Placed { name, sector: next, size: int(content.len()) });
-        next += int(content.len().div_ceil(SECTOR));
+        placed.push(Placed { name, sector: next_sector, size: to_u32(content.len()) });
+        next_sector += to_u32(content.len().div_ceil(SECTOR));
     }
+    let total_sectors = next_sector;
+    // The standard requires sorted directory records. The contents stay in the given order.
     placed.sort_by_key(|file| file.name);
 
+    // The unused system area, the two volume descriptors, and their terminator.
     let mut out = vec![0; 16 * SECTOR];
-    sector(&mut out, &descriptor(&Names::Plain, volume, next));
-    sector(&mut out, &descriptor(&Names::Joliet, volume, next));
-    sector(&mut out, b"\xffCD001\x01");
+    append_sectors(&mut out, &descriptor(&Names::Plain, volume, total_sectors));
+    append_sectors(&mut out, &descriptor(&Names::Joliet, volume, total_sectors));
+    append_sectors(&mut out, b"\xffCD001\x01");
+
+    // Each path table is stored in both byte orders.
     for root in [PLAIN_ROOT, JOLIET_ROOT] {
-        sector(&mut out, &path_table(root.to_le_bytes(), 1_u16.to_le_bytes()));
-        sector(&mut out, &path_table(root.to_be_bytes(), 1_u16.to_be_bytes()));
+        append_sectors(&mut out, &path_table(root.to_le_bytes(), 1_u16.to_le_bytes()));
+        append_sectors(&mut out, &path_table(root.to_be_bytes(), 1_u16.to_be_bytes()));
     }
-    sector(&mut out, &folder(&Names::Plain, &placed));
-    sector(&mut out, &folder(&Names::Joliet, &placed));
+    append_sectors(&mut out, &root_directory(&Names::Plain, &placed));
+    append_sectors(&mut out, &root_directory(&Names::Joliet, &placed));
+
     for (_, content) in files {
         if !content.is_empty() {
-            sector(&mut out, content);
+            append_sectors(&mut out, content);
         }
     }
     out
@@ -95,34 +102,38 @@ impl Names {
     }
 }
 
-/// ECMA-119, 8.4 and 8.5.
+/// The primary volume descriptor, or the supplementary one for Joliet (ECMA-119, 8.4 and 8.5).
 fn descriptor(names: &Names, volume: &str, sectors: u32) -> Vec<u8> {
     let (kind, escape): (u8, &[u8]) = match names {
         Names::Plain => (1, b""),
         Names::Joliet => (2, b"%/E"), // UCS-2, level 3
     };
+
     let mut out = vec![kind];
-    out.extend(b"CD001\x01\0");
+    out.extend(b"CD001\x01\0"); // magic, version and flags
     out.extend(names.padded("", 32)); // system
     out.extend(names.padded(volume, 32));
-    out.extend([0; 8]);
-    out.extend(both32(sectors));
+    out.extend([0; 8]); // unused
+    out.extend(both_endian_u32(sectors));
     out.extend(escape);
-    out.resize(120, 0);
-    out.extend(both16(1)); // volumes in the set
-    out.extend(both16(1)); // number of this one
-    out.extend(both16(2048));
-    out.extend(both32(10)); // bytes of a path table
+    out.resize(120, 0); // the rest of the escape sequences
+
+    out.extend(both_endian_u16(1)); // volumes in the set
+    out.extend(both_endian_u16(1)); // number of this one
+    out.extend(both_endian_u16(2048)); // block size
+
+    out.extend(both_endian_u32(10)); // bytes of a path table
     out.extend(names.tables().to_le_bytes());
-    out.extend([0; 4]);
+    out.extend([0; 4]); // no second little-endian table
     out.extend((names.tables() + 1).to_be_bytes());
-    out.extend([0; 4]);
-    out.extend(record(names.root(), int(SECTOR), FOLDER, &[0]));
+    out.extend([0; 4]); // no second big-endian table
+    out.extend(record(names.root(), to_u32(SECTOR), DIRECTORY, &[0]));
+
     out.extend(names.padded("", 4 * 128 + 3 * 37)); // publisher and others
     for _ in 0..4 {
         out.extend(b"0000000000000000\0"); // no timestamp
     }
-    out.extend([1, 0]);
+    out.extend([1, 0]); // file structure version
     out
 }
 
@@ -135,10 +146,12 @@ fn path_table(root: [u8; 4], parent: [u8; 2]) -> Vec<u8> {
     out
 }
 
-fn folder(names: &Names, files: &[Placed]) -> Vec<u8> {
-    let size = int(SECTOR);
-    let mut out = record(names.root(), size, FOLDER, &[0]);
-    out.extend(record(names.root(), size, FOLDER, &[1]));
+fn root_directory(names: &Names, files: &[Placed]) -> Vec<u8> {
+    let size = to_u32(SECTOR);
+    // The names 0 and 1 stand for `.` and `..`.
+    let mut out = record(names.root(), size, DIRECTORY, &[0]);
+    out.extend(record(names.root(), size, DIRECTORY, &[1]));
+
     for file in files {
         let name = names.encode(&format!("{};1", file.name));
         out.extend(record(file.sector, file.size, 0, &name));
@@ -149,14 +162,16 @@ fn folder(names: &Names, files: &[Placed]) -> Vec<u8> {
 /// A directory record (ECMA-119, 9.1).
 fn record(sector: u32, size: u32, flags: u8, name: &[u8]) -> Vec<u8> {
     let mut out = vec![0, 0];
-    out.extend(both32(sector));
-    out.extend(both32(size));
+    out.extend(both_endian_u32(sector));
+    out.extend(both_endian_u32(size));
     out.extend([0; 7]); // no timestamp
     out.push(flags);
     out.extend([0, 0]); // not interleaved
-    out.extend(both16(1));
+    out.extend(both_endian_u16(1));
     out.push(u8::try_from(name.len()).unwrap_or(0));
     out.extend(name);
+
+    // A record has an even length, which is its first byte.
     if out.len() % 2 == 1 {
         out.push(0);
     }
@@ -164,21 +179,22 @@ fn record(sector: u32, size: u32, flags: u8, name: &[u8]) -> Vec<u8> {
     out
 }
 
-fn sector(out: &mut Vec<u8>, content: &[u8]) {
+/// Appends `content`, padded to whole sectors.
+fn append_sectors(out: &mut Vec<u8>, content: &[u8]) {
     out.extend(content);
     out.resize(out.len().next_multiple_of(SECTOR), 0);
 }
 
-fn both16(value: u16) -> [u8; 4] {
-    let ([a, b], [c, d]) = (value.to_le_bytes(), value.to_be_bytes());
-    [a, b, c, d]
+fn both_endian_u16(value: u16) -> [u8; 4] {
+    let [low, high] = value.to_le_bytes();
+    [low, high, high, low]
 }
 
-fn both32(value: u32) -> Vec<u8> {
+fn both_endian_u32(value: u32) -> Vec<u8> {
     [value.to_le_bytes(), value.to_be_bytes()].concat()
 }
 
 /// Contents are far below 4 GiB; `cloud_init` bounds them.
-fn int(value: usize) -> u32 {
+fn to_u32(value: usize) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
