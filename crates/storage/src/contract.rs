@@ -65,6 +65,7 @@ pub async fn ensure_volume_is_idempotent(fixture: &dyn Fixture) {
         let wanted = empty(format);
         let path = ensure(&pool, &wanted).await;
         overwrite(&path, b"precious");
+
         let larger = VolumeRequest { size: Bytes::mib(9), ..wanted };
         assert_eq!(ensure(&pool, &larger).await, path);
         assert!(read(&path).starts_with(b"precious"));
@@ -79,24 +80,27 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
             pool.grow_volume(wanted.uid, format, Bytes::mib(8), None).await.is_err(),
             "the volume does not exist"
         );
+
         let path = ensure(&pool, &wanted).await;
         if format == Raw {
             overwrite(&path, b"precious");
         }
+
         // 64 GiB needs more than one L1 entry, so the tables of a qcow2 disk grow too.
         for size in [Bytes::mib(8), Bytes::gib(64), Bytes::gib(64)] {
             assert_eq!(pool.grow_volume(wanted.uid, format, size, None).await, Ok(size));
         }
-        assert_eq!(
-            pool.grow_volume(wanted.uid, format, Bytes::mib(1), None).await,
-            Ok(Bytes::gib(64))
-        );
+
+        let after_shrink = pool.grow_volume(wanted.uid, format, Bytes::mib(1), None).await;
+        assert_eq!(after_shrink, Ok(Bytes::gib(64)));
+
         if format == Raw {
             let mut head = [0; 8];
             let mut file = fs::File::open(&path).expect("a readable file");
-            std::io::Read::read_exact(&mut file, &mut head).expect("the first bytes");
+            file.read_exact(&mut head).expect("the first bytes");
             assert_eq!(&head, b"precious");
         }
+
         let refused = pool.grow_volume(wanted.uid, format, Bytes(1 << 60), None).await;
         let error = refused.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
@@ -107,6 +111,7 @@ pub async fn a_volume_outlives_the_daemon(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let wanted = empty(Qcow2);
     let path = ensure(&pool, &wanted).await;
+
     drop(pool);
     let pool = fixture.open().await;
     assert_eq!(pool.volume(wanted.uid, Qcow2).await, Ok(path));
@@ -116,6 +121,7 @@ pub async fn missing_volume_is_reported_and_not_recreated(fixture: &dyn Fixture)
     let pool = fixture.open().await;
     let error = pool.volume(Uuid::now_v7(), Qcow2).await.expect_err("the volume does not exist");
     assert_eq!(error.code, Code::Unavailable);
+
     let wanted = empty(Raw);
     ensure(&pool, &wanted).await;
     assert!(pool.volume(wanted.uid, Qcow2).await.is_err(), "it has another format");
@@ -123,19 +129,24 @@ pub async fn missing_volume_is_reported_and_not_recreated(fixture: &dyn Fixture)
 
 pub async fn delete_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (kept, deleted) = (empty(Qcow2), empty(Qcow2));
+    let kept = empty(Qcow2);
+    let deleted = empty(Qcow2);
     ensure(&pool, &kept).await;
     ensure(&pool, &deleted).await;
-    let (kept_image, deleted_image) = (image(&pool).await.0, image(&pool).await.0);
+    let (kept_image, _) = image(&pool).await;
+    let (deleted_image, _) = image(&pool).await;
+
     for _ in 0..2 {
         assert_eq!(pool.delete_volume(deleted.uid).await, Ok(()));
         assert_eq!(pool.delete_image(deleted_image).await, Ok(()));
     }
+
     assert!(pool.volume(deleted.uid, Qcow2).await.is_err());
     assert_eq!(pool.image(deleted_image), None);
     assert!(pool.volume(kept.uid, Qcow2).await.is_ok());
     assert!(pool.image(kept_image).is_some());
-    // the name is free again
+
+    // The UID can be used again.
     ensure(&pool, &deleted).await;
 }
 
@@ -150,15 +161,9 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
         (Qcow2, Bytes(u64::MAX), None),
         (Raw, Bytes(1 << 60), None),
     ];
+
     for (format, size, base) in cases {
-        let wanted = VolumeRequest {
-            uid: Uuid::now_v7(),
-            format,
-            size,
-            base,
-            key: None,
-            cluster_size: None,
-        };
+        let wanted = VolumeRequest { size, base, ..empty(format) };
         let error = pool.ensure_volume(&wanted).await.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
         assert!(pool.volume(wanted.uid, format).await.is_err());
@@ -170,8 +175,10 @@ pub async fn image_is_published_atomically_and_read_only(fixture: &dyn Fixture) 
     let id = Uuid::now_v7();
     let work = stage(&pool, id, b"half");
     assert_eq!(pool.image(id), None);
+
     assert_eq!(pool.publish_image(id, &work).await, Ok(()));
     assert!(!pool.staging(id).exists());
+
     drop(pool);
     let pool = fixture.open().await;
     let dir = pool.image(id).expect("the image");
@@ -195,15 +202,9 @@ pub async fn publishing_twice_keeps_the_first(fixture: &dyn Fixture) {
 pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&pool).await;
+
     for (size, expected) in [(Bytes(0), IMAGE_SIZE), (Bytes(IMAGE_SIZE.0 + 1), Bytes(5 << 9))] {
-        let wanted = VolumeRequest {
-            uid: Uuid::now_v7(),
-            format: Raw,
-            size,
-            base: Some(base.clone()),
-            key: None,
-            cluster_size: None,
-        };
+        let wanted = VolumeRequest { size, base: Some(base.clone()), ..empty(Raw) };
         let content = read(&ensure(&pool, &wanted).await);
         assert_eq!(content.len() as u64, expected.0);
         assert!(content.starts_with(b"image"));
@@ -213,15 +214,9 @@ pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
 pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (id, base) = image(&pool).await;
-    let wanted = VolumeRequest {
-        uid: Uuid::now_v7(),
-        format: Raw,
-        size: Bytes(0),
-        base: Some(base),
-        key: None,
-        cluster_size: None,
-    };
+    let wanted = VolumeRequest { size: Bytes(0), base: Some(base), ..empty(Raw) };
     let path = ensure(&pool, &wanted).await;
+
     assert_eq!(pool.delete_image(id).await, Ok(()));
     assert!(read(&path).starts_with(b"image"));
 }
@@ -229,22 +224,18 @@ pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
 pub async fn export_is_standalone(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&pool).await;
+
     for format in [Qcow2, Raw] {
-        let wanted = VolumeRequest {
-            uid: Uuid::now_v7(),
-            format,
-            size: Bytes(0),
-            base: Some(base.clone()),
-            key: None,
-            cluster_size: None,
-        };
+        let wanted = VolumeRequest { size: Bytes(0), base: Some(base.clone()), ..empty(format) };
         let volume = wanted.uid;
         let backing = (format == Qcow2).then(|| base.clone());
         let export = ExportRequest { volume, format, backing, snapshot: None, into: Raw };
         assert!(pool.export_volume(&export).await.is_err(), "there is no such volume yet");
+
         let path = ensure(&pool, &wanted).await;
         let mut exported = pool.export_volume(&export).await.expect("an export");
         assert_eq!(pool.delete_volume(volume).await, Ok(()));
+
         let mut content = Vec::new();
         exported.file.read_to_end(&mut content).expect("a readable file");
         assert_eq!(content.len() as u64, exported.size.0);
@@ -257,12 +248,14 @@ pub async fn usage_is_reported(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let usage = pool.usage().await.expect("a readable pool");
     assert!(usage.total > Bytes(0) && usage.free <= usage.total, "{usage:?}");
+
     let wanted = empty(Raw);
     let path = ensure(&pool, &wanted).await;
     let before = pool.volume_usage(wanted.uid).await.expect("a volume");
     overwrite(&path, &vec![7; 64 << 10]);
     let after = pool.volume_usage(wanted.uid).await.expect("a volume");
     assert!(before.0 + (60 << 10) <= after.0, "{before} {after}");
+
     assert_eq!(pool.volume_usage(Uuid::now_v7()).await, Ok(Bytes(0)));
 }
 

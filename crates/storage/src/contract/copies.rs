@@ -12,19 +12,22 @@ use super::{Fixture, empty, ensure, overwrite, read};
 pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
-        let (original, copy) = (empty(format), empty(format));
+        let original = empty(format);
+        let copy = empty(format);
         let from = ensure(&pool, &original).await;
         if format == Raw {
             overwrite(&from, b"precious");
         }
+
         let before = read(&from);
-        let to = copied(&pool, &copy, original.uid).await;
+        let to = ensure_copy(&pool, &copy, original.uid).await;
         assert!(read(&from) == before, "the original has changed");
         if format == Raw {
             assert!(read(&to) == before);
             overwrite(&to, b"mine");
             assert!(read(&from) == before, "a write to the copy changed the original");
         }
+
         assert_eq!(pool.delete_volume(original.uid).await, Ok(()));
         assert_eq!(pool.volume(copy.uid, format).await, Ok(to));
     }
@@ -32,14 +35,16 @@ pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
 
 pub async fn ensure_copy_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (original, copy) = (empty(Raw), empty(Raw));
+    let original = empty(Raw);
+    let copy = empty(Raw);
     let from = ensure(&pool, &original).await;
-    let to = copied(&pool, &copy, original.uid).await;
+    let to = ensure_copy(&pool, &copy, original.uid).await;
     overwrite(&to, b"mine");
     overwrite(&from, b"later");
+
     drop(pool);
     let pool = fixture.open().await;
-    assert_eq!(copied(&pool, &copy, original.uid).await, to);
+    assert_eq!(ensure_copy(&pool, &copy, original.uid).await, to);
     assert!(read(&to).starts_with(b"mine"));
 }
 
@@ -48,9 +53,10 @@ pub async fn a_copy_may_be_larger_and_is_never_smaller(fixture: &dyn Fixture) {
     for format in [Qcow2, Raw] {
         let original = VolumeRequest { size: Bytes::mib(8), ..empty(format) };
         ensure(&pool, &original).await;
+
         for (requested, expected) in [(1, 8), (8, 8), (20, 20)] {
             let copy = VolumeRequest { size: Bytes::mib(requested), ..empty(format) };
-            copied(&pool, &copy, original.uid).await;
+            ensure_copy(&pool, &copy, original.uid).await;
             let size = pool.grow_volume(copy.uid, format, Bytes(0), None).await;
             assert_eq!(size, Ok(Bytes::mib(expected)), "{requested} MiB of {format:?}");
         }
@@ -69,7 +75,7 @@ pub async fn copy_of_missing_volume_fails_cleanly(fixture: &dyn Fixture) {
     }
 }
 
-async fn copied(pool: &DirPool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
+async fn ensure_copy(pool: &DirPool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
     let original = CopySource { uid: of, snapshot: None, key: None };
     pool.ensure_copy(copy, &original, &mut |_| ()).await.expect("a copy")
 }
