@@ -25,9 +25,7 @@ mod next;
 
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
 use novacron_model::compute::vm::platform::ZSTD;
-use novacron_model::compute::vm::{
-    Migration, MigrationMethod, MigrationSide, MigrationStep, Placement, SideState,
-};
+use novacron_model::compute::vm::{Migration, MigrationSide, MigrationStep, Placement, SideState};
 use novacron_model::task::{MigrationReport, Outcome, TaskState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
 use novacron_store::{CommitError, Key, Snapshot, Txn, object};
@@ -50,6 +48,7 @@ pub(crate) use self::method::{channels, hypervisor_has};
 pub(crate) const MIGRATION: &str = "migration";
 const SECTIONS: [&str; 4] = [MIGRATION, DEPARTURE, ARRIVAL, SWITCH];
 
+/// Plans the next step of a VM's migration, and wakes the planner again at its deadline.
 pub(crate) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -58,7 +57,8 @@ pub(crate) fn plan(
     now: Time,
 ) -> Result<Plan> {
     let project = ProjectRef::of(state, vm)?;
-    let observed = MigrationState::of(state, &project, vm, migration, now)?;
+    let observed = MigrationState::read(state, &project, vm, migration, now)?;
+
     let is_copying = matches!(migration.step, MigrationStep::Copy | MigrationStep::PostCopy);
     let txn = match next(&observed) {
         Next::Wait if is_copying && !migration.still => prepare_switch(state, vm_key, &observed)?,
@@ -72,6 +72,8 @@ pub(crate) fn plan(
         }
         Next::Undo(error) => undo(state, vm_key, &project, migration, error)?,
         next @ (Next::StartPostCopy | Next::Switch) => {
+            // A post-copy halts the source guest for good, so it starts only if a switch is
+            // possible.
             let switch = switch_txn(state, vm_key, &project, &observed)?;
             // A failure here is permanent: a group conflict, or no capacity on the target.
             match state.after(&switch) {
@@ -87,6 +89,7 @@ pub(crate) fn plan(
         }
         Next::Finish => finish_migration(state, vm_key, &project, &observed)?,
     };
+
     let due = migration.began.plus(migration.deadline);
     let wake = (due > now).then_some(due);
     Ok(Plan { wake, ..Plan::commit(txn) })
@@ -109,8 +112,9 @@ fn undo(
     migration: &Migration,
     reason: Error,
 ) -> Result<Txn> {
-    let (step, failure) = (MigrationStep::Undo, Some(reason));
-    put_migration(state, vm_key, project, &Migration { step, failure, ..migration.clone() })
+    let undoing =
+        Migration { step: MigrationStep::Undo, failure: Some(reason), ..migration.clone() };
+    put_migration(state, vm_key, project, &undoing)
 }
 
 /// Enters the copy step and records the forecast in the task.
@@ -120,15 +124,17 @@ fn start_copy(
     project: &ProjectRef,
     observed: &MigrationState<'_>,
 ) -> Result<Txn> {
-    let pace = observed.source.and_then(|side| side.pace);
+    let rates = observed.source.and_then(|side| side.pace);
     let nodes = [&observed.migration.from, &observed.migration.to];
-    let zstd = nodes.iter().all(|node| hypervisor_has(state, node.as_str(), ZSTD));
-    let planned = method::choose_method(observed.migration, pace, zstd, observed.now);
+    let can_compress = nodes.iter().all(|node| hypervisor_has(state, node.as_str(), ZSTD));
+    let planned = method::choose_method(observed.migration, rates, can_compress, observed.now);
+
     let mut txn = put_migration(state, vm_key, project, &planned)?;
     if planned.forecast.is_some() {
         let mut report = migration_summary(&planned);
         if !planned.still {
-            report.forecast = report.forecast.map(|it| learned_model::correct_migration(state, it));
+            report.forecast =
+                report.forecast.map(|formula| learned_model::correct_migration(state, formula));
         }
         task::note_migration(&mut txn, state, project, planned.task, &report)?;
     }
@@ -145,9 +151,12 @@ fn enter_post_copy(
 ) -> Result<Txn> {
     let split = Migration { step: MigrationStep::PostCopy, split: true, ..migration.clone() };
     let mut txn = put_migration(state, vm_key, project, &split)?;
+
     // A concurrent cancellation either commits first or is rejected.
     let task = key::object::<Task>(Some(project.uid), &migration.task.to_string());
     require_unchanged_record(&mut txn, state, &task);
+
+    // The new step invalidates the prepared switch. Without one, the planner prepares another.
     Ok(txn.delete(key::section(vm_key, SWITCH)))
 }
 
@@ -188,9 +197,11 @@ fn rows(project: &ProjectRef, migration: &Migration) -> Vec<Row> {
         [&migration.from, &migration.to].map(|node| key::object::<Node>(None, node.as_str()));
     let mut rows = vec![row(index::NODE, &migration.to), row(index::WAITS_ON, &task)];
     rows.extend(nodes.iter().map(|node| row(index::WAITS_ON, node)));
+
     let disks = &migration.disks;
     rows.extend(disks.iter().filter_map(|disk| Some(row(index::IMAGE, disk.image.as_ref()?))));
     rows.extend(disks.iter().map(|disk| row(index::POOL, migration.pool_of(disk))));
+
     rows.sort();
     rows.dedup();
     rows
@@ -202,6 +213,7 @@ fn prepare_switch(state: &Snapshot, vm_key: &str, observed: &MigrationState<'_>)
     if state.get(&key::section(vm_key, SWITCH)).is_some() {
         return Ok(txn);
     }
+
     let switch = switch_txn(state, vm_key, &ProjectRef::of(state, observed.vm)?, observed)?;
     require_unchanged_record(&mut txn, state, &key::section(vm_key, MIGRATION));
     object::put_section(&mut txn, state, vm_key, SWITCH, &switch, Vec::new())?;
@@ -225,10 +237,15 @@ fn switch_txn(
     if txn.is_empty() {
         return Err(Error::unavailable(format!("node \"{}\" has not reported yet", migration.to)));
     }
+
+    // Release the reservation first, or the VM would count twice against the target's capacity.
     txn.counters.splice(0..0, release_reservation(migration));
+
     let resuming = Migration { step: MigrationStep::Resume, ..migration.clone() };
     txn.merge(put_migration(state, vm_key, project, &resuming)?);
     request_cleanup(&mut txn, state, vm_key, &migration.from, migration.files())?;
+
+    // The migration's event replaces the scheduler's.
     txn.appends.clear();
     note_arrival(&mut txn, vm, &migration_summary(migration), now)?;
     Ok(txn)
@@ -241,17 +258,25 @@ fn release_reservation(migration: &Migration) -> Vec<novacron_store::CounterAdd>
     capacity::release(&placement)
 }
 
+/// Records the event that a VM has migrated.
 pub(crate) fn note_arrival(
     txn: &mut Txn,
     vm: &Object<Vm>,
     migrated: &MigrationReport,
     now: Time,
 ) -> Result<()> {
-    let (reference, MigrationReport { from, to, .. }) = (vm.reference(), migrated);
+    let MigrationReport { from, to, .. } = migrated;
+    let reference = vm.reference();
     let text =
         format!("{} migrated from node \"{from}\" to node \"{to}\"", display_ref(&reference));
-    let (level, kind, object) = (Level::Info, "vm.migrated", Some(reference));
-    events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
+    let event = EventDraft {
+        actor: CONTROL,
+        level: Level::Info,
+        kind: "vm.migrated",
+        object: Some(reference),
+        text,
+    };
+    events::note(txn, now, event)
 }
 
 fn migration_summary(migration: &Migration) -> MigrationReport {
@@ -277,42 +302,72 @@ fn finish_migration(
     let mut txn = Txn { frees: true, ..Txn::new() };
     require_unchanged_record(&mut txn, snapshot, &key::section(vm_key, MIGRATION));
     clear(&mut txn, snapshot, vm_key);
+
+    // A migration that was rolled back still has its reservation, and may have left files on the
+    // target.
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
-        let cleaned = |side: &MigrationSide| side.state == SideState::Back && side.error.is_none();
-        let cleaned = observed.target.is_some_and(cleaned);
-        if !cleaned && !is_removed(snapshot, &migration.to) {
+        let is_target_clean = observed
+            .target
+            .is_some_and(|side| side.state == SideState::Back && side.error.is_none());
+        if !is_target_clean && !is_removed(snapshot, &migration.to) {
             request_cleanup(&mut txn, snapshot, vm_key, &migration.to, migration.target_files())?;
         }
     }
-    let mut error = observed.failure();
-    if let Some(reason) = error.as_mut().filter(|_| observed.lost_guest()) {
+
+    let mut failure = observed.failure();
+    if let Some(reason) = &mut failure
+        && observed.lost_guest()
+    {
         reason.message.push_str("; the guest's memory is lost, and it restarts from its disks");
         restart_guest(&mut txn, snapshot, vm_key, observed)?;
     }
-    let state = match &error {
-        None => TaskState::Succeeded,
-        Some(_) if observed.cancelled => TaskState::Cancelled,
-        Some(_) => TaskState::Failed,
+
+    finish_task(&mut txn, snapshot, project, observed, failure)?;
+    Ok(txn)
+}
+
+/// Ends the migration's task with its outcome, forecast and statistics.
+fn finish_task(
+    txn: &mut Txn,
+    snapshot: &Snapshot,
+    project: &ProjectRef,
+    observed: &MigrationState<'_>,
+    failure: Option<Error>,
+) -> Result<()> {
+    let migration = observed.migration;
+    let (state, error) = match failure {
+        None => (TaskState::Succeeded, None),
+        Some(_) if observed.cancelled => (TaskState::Cancelled, None),
+        Some(error) => (TaskState::Failed, Some(error)),
     };
-    let error = error.filter(|_| state == TaskState::Failed);
-    let statistics = |side: Option<&MigrationSide>| side.and_then(|side| side.passage);
-    let measured = statistics(observed.target).or(statistics(observed.source));
-    let measured = measured.filter(|_| state == TaskState::Succeeded);
-    let mut migrated = MigrationReport { measured, ..migration_summary(migration) };
-    // The task has the corrected forecast; the migration has the formula's.
+
+    let mut report = migration_summary(migration);
+    if state == TaskState::Succeeded {
+        let statistics = |side: Option<&MigrationSide>| side.and_then(|side| side.passage);
+        report.measured = statistics(observed.target).or(statistics(observed.source));
+    }
+    if let Some(method) = &mut report.method {
+        // The migration may have finished before it switched to post-copy.
+        method.post_copy = migration.split;
+    }
+
+    // The task has the corrected forecast, which the user saw.
     let task_key = key::object::<Task>(Some(project.uid), &migration.task.to_string());
     let announced = object::section::<MigrationReport>(snapshot, &task_key, "migration")?;
-    migrated.forecast = announced.and_then(|report| report.forecast).or(migrated.forecast);
-    if let (Some(formula), Some(result), false) = (migration.forecast, measured, migration.still) {
-        learned_model::note_migration(&mut txn, snapshot, formula, result, observed.now)?;
+    report.forecast = announced.and_then(|announced| announced.forecast).or(report.forecast);
+
+    // The migration has the formula's forecast, whose error the model learns to correct.
+    if !migration.still
+        && let Some(formula) = migration.forecast
+        && let Some(measured) = report.measured
+    {
+        learned_model::note_migration(txn, snapshot, formula, measured, observed.now)?;
     }
-    // The migration may have finished before it switched to post-copy.
-    migrated.method =
-        migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });
+
     let outcome = Outcome { state, finished: observed.now, error };
-    txn.merge(task::finish_migration(snapshot, project, migration.task, &outcome, &migrated)?);
-    Ok(txn)
+    txn.merge(task::finish_migration(snapshot, project, migration.task, &outcome, &report)?);
+    Ok(())
 }
 
 /// Increments the epoch, which invalidates any remaining guest process. The VM's node then starts a
@@ -325,20 +380,22 @@ fn restart_guest(
 ) -> Result<()> {
     let mut placement = observed.vm.status.placement.clone().unwrap_or_default();
     placement.epoch += 1;
+
     require_unchanged_record(txn, state, &key::section(vm_key, PLACEMENT));
-    object::put_section(
-        txn,
-        state,
-        vm_key,
-        PLACEMENT,
-        &placement,
-        scheduler::placement_rows(state, vm_key),
-    )?;
+    let rows = scheduler::placement_rows(state, vm_key);
+    object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)?;
+
     let reference = observed.vm.reference();
     let text =
         format!("{} lost its memory in a post-copy and is restarting", display_ref(&reference));
-    let (level, kind, object) = (Level::Warning, "vm.torn", Some(reference));
-    events::note(txn, observed.now, EventDraft { actor: CONTROL, level, kind, object, text })
+    let event = EventDraft {
+        actor: CONTROL,
+        level: Level::Warning,
+        kind: "vm.torn",
+        object: Some(reference),
+        text,
+    };
+    events::note(txn, observed.now, event)
 }
 
 /// Deletes all migration sections, including any written after an earlier migration ended.
@@ -356,27 +413,26 @@ pub(crate) fn abort_after_recovery(
     vm: &Object<Vm>,
     now: Time,
 ) {
-    let left = vm.status.left.iter().map(|left| format!("{LEFT}/{}", left.node));
-    txn.deletes.extend(left.map(|section| Key::from(key::section(vm_key, &section))));
+    for cleanup in &vm.status.left {
+        let section = key::section(vm_key, &format!("{LEFT}/{}", cleanup.node));
+        txn.deletes.push(Key::from(section));
+    }
+
     let Some(migration) = &vm.status.migration else { return };
     require_unchanged_record(txn, state, &key::section(vm_key, MIGRATION));
     clear(txn, state, vm_key);
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
     }
+
     let error = Some(Error::conflict("the cluster was recovered from an earlier state"));
     let outcome = Outcome { state: TaskState::Failed, finished: now, error };
-    let concluded = ProjectRef::of(state, vm).and_then(|project| {
-        task::finish_migration(
-            state,
-            &project,
-            migration.task,
-            &outcome,
-            &migration_summary(migration),
-        )
+    let report = migration_summary(migration);
+    let finished = ProjectRef::of(state, vm).and_then(|project| {
+        task::finish_migration(state, &project, migration.task, &outcome, &report)
     });
     // An unreadable task must not block the recovery.
-    txn.merge(concluded.unwrap_or_default());
+    txn.merge(finished.unwrap_or_default());
 }
 
 /// Allows cancellation while the migration can still be rolled back. The planner then rolls it
@@ -391,6 +447,8 @@ pub(crate) fn check_cancellable(
     let Some(vm) = cancellable else {
         return Err(Error::conflict("the migration cannot be cancelled any more"));
     };
+
+    // The migration must not pass the point of no return before the cancellation commits.
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     require_unchanged_record(txn, request.state, &key::section(&vm_key, MIGRATION));
     Ok(())

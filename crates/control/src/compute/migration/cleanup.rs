@@ -52,13 +52,14 @@ pub(crate) fn cleanup_deadline(
 pub(crate) fn drop_lost_cleanup(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Option<Txn> {
     let mut txn = Txn::new();
     for MigrationCleanup { node, files } in &vm.status.left {
-        let is_fenced = files.is_empty() && fence::is_fenced(state, node);
-        if is_fenced || is_removed(state, node) {
+        let is_fenced_without_files = files.is_empty() && fence::is_fenced(state, node);
+        if is_fenced_without_files || is_removed(state, node) {
             txn.deletes.push(Key::from(key::section(vm_key, &format!("{LEFT}/{node}"))));
         }
-        if is_fenced {
+        if is_fenced_without_files {
             fence::require_still_lost(&mut txn, state, node.as_str());
         }
     }
-    (!txn.is_empty()).then_some(txn)
+
+    if txn.is_empty() { None } else { Some(txn) }
 }

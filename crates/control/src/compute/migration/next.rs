@@ -46,7 +46,8 @@ pub(super) enum Next {
 }
 
 impl<'a> MigrationState<'a> {
-    pub fn of(
+    /// Reads the reports and the health of both nodes. Reports of earlier migrations are ignored.
+    pub fn read(
         state: &Snapshot,
         project: &ProjectRef,
         vm: &'a Object<Vm>,
@@ -55,18 +56,17 @@ impl<'a> MigrationState<'a> {
     ) -> Result<Self> {
         let is_current = |side: &&MigrationSide| side.task == migration.task;
         let task = object::get::<Task>(state, Some(project.uid), &migration.task.to_string())?;
+
+        let Migration { from, to, .. } = migration;
         Ok(Self {
             vm,
             migration,
             source: vm.status.departure.as_ref().filter(is_current),
             target: vm.status.arrival.as_ref().filter(is_current),
-            source_lost: is_lost(state, &migration.from),
-            target_lost: is_lost(state, &migration.to),
-            target_fenced: fence::is_fenced(state, &migration.to)
-                || is_removed(state, &migration.to),
-            stopping_guests: [&migration.from, &migration.to]
-                .into_iter()
-                .find(|node| is_stopping_guests(state, node)),
+            source_lost: is_lost(state, from),
+            target_lost: is_lost(state, to),
+            target_fenced: fence::is_fenced(state, to) || is_removed(state, to),
+            stopping_guests: [from, to].into_iter().find(|node| is_stopping_guests(state, node)),
             replica_error: replica_error(state, vm, migration)?,
             cancelled: task.is_none_or(|task| task.spec.cancel),
             now,
@@ -79,9 +79,14 @@ impl<'a> MigrationState<'a> {
         if !split || *step != MigrationStep::Resume {
             return failure.clone();
         }
+
+        // A post-copy can still fail after the switch, until the target has all memory.
+        if let Some(reported) = reported_error(self.target) {
+            return Some(reported);
+        }
         let has_all_memory =
             has_state(self.source, SideState::Whole) || has_state(self.target, SideState::Whole);
-        error(self.target).or_else(|| (!has_all_memory).then(|| node_lost_error(to)))
+        if has_all_memory { None } else { Some(node_lost_error(to)) }
     }
 
     /// For a finished migration: whether the VM's node reports that a failed post-copy destroyed
@@ -91,10 +96,10 @@ impl<'a> MigrationState<'a> {
             MigrationStep::Resume => self.target,
             _ => self.source.filter(|side| side.state == SideState::Back),
         };
-        self.migration.split && error(side).is_some()
+        self.migration.split && reported_error(side).is_some()
     }
 
-    fn both(&self, state: SideState) -> bool {
+    fn both_report(&self, state: SideState) -> bool {
         has_state(self.source, state) && has_state(self.target, state)
     }
 
@@ -103,18 +108,26 @@ impl<'a> MigrationState<'a> {
     }
 }
 
+/// Decides what the migration does next.
 pub(super) fn next(observed: &MigrationState<'_>) -> Next {
     let Migration { step, split, .. } = *observed.migration;
     match step {
         MigrationStep::Prepare | MigrationStep::Snapshots | MigrationStep::Copy => {
-            abort_reason(observed).map_or_else(|| advance(observed), Next::Undo)
+            match abort_reason(observed) {
+                Some(reason) => Next::Undo(reason),
+                None => advance(observed),
+            }
         }
-        MigrationStep::PostCopy => {
-            post_copy_abort_reason(observed).map_or_else(|| advance(observed), Next::Undo)
-        }
+        MigrationStep::PostCopy => match post_copy_abort_reason(observed) {
+            Some(reason) => Next::Undo(reason),
+            None => advance(observed),
+        },
+
+        // After the switch there is no rollback.
         MigrationStep::Resume if split && needs_source(observed) => Next::Wait,
         MigrationStep::Resume if observed.target_lost || observed.lost_guest() => Next::Finish,
         MigrationStep::Resume if has_arrived(observed.vm) => await_cleanup(observed),
+
         // The source may resume only when the target's process is confirmed gone or can never run.
         // Running it needs the switch transaction, which this step invalidated.
         MigrationStep::Undo
@@ -122,21 +135,24 @@ pub(super) fn next(observed: &MigrationState<'_>) -> Next {
         {
             Next::Step(MigrationStep::Release)
         }
+
         // A source that returns later finds that it still owns the guest.
         MigrationStep::Release
             if observed.source_lost || has_state(observed.source, SideState::Back) =>
         {
             Next::Finish
         }
+
         _ => Next::Wait,
     }
 }
 
+/// The next step towards the switch, once the nodes have finished the current one.
 fn advance(observed: &MigrationState<'_>) -> Next {
     let Migration { step, still, method, .. } = *observed.migration;
     match step {
-        MigrationStep::Prepare if observed.both(SideState::Ready) => Next::StartCopy,
-        MigrationStep::Snapshots if observed.both(SideState::Seeded) => {
+        MigrationStep::Prepare if observed.both_report(SideState::Ready) => Next::StartCopy,
+        MigrationStep::Snapshots if observed.both_report(SideState::Seeded) => {
             Next::Step(MigrationStep::Copy)
         }
         MigrationStep::Copy
@@ -144,7 +160,7 @@ fn advance(observed: &MigrationState<'_>) -> Next {
         {
             Next::StartPostCopy
         }
-        _ if observed.both(SideState::Done) => Next::Switch,
+        _ if observed.both_report(SideState::Done) => Next::Switch,
         _ if still && has_state(observed.source, SideState::Done) => Next::Switch,
         _ => Next::Wait,
     }
@@ -156,40 +172,62 @@ fn abort_reason(observed: &MigrationState<'_>) -> Option<Error> {
     if observed.cancelled {
         return Some(Error::conflict("the migration was cancelled"));
     }
-    if observed.source_lost || observed.target_lost {
-        return Some(node_lost_error(if observed.source_lost { from } else { to }));
+    if observed.source_lost {
+        return Some(node_lost_error(from));
+    }
+    if observed.target_lost {
+        return Some(node_lost_error(to));
     }
     if let Some(node) = observed.stopping_guests {
         return Some(Error::conflict(format!("node \"{node}\" is shutting its guests down")));
     }
-    let reported = error(observed.source).or_else(|| error(observed.target));
-    reported.or_else(|| observed.replica_error.clone()).or_else(|| {
+
+    let reported = reported_error(observed.source)
+        .or_else(|| reported_error(observed.target))
+        .or_else(|| observed.replica_error.clone());
+    if reported.is_some() {
+        return reported;
+    }
+
+    if observed.is_past_deadline() {
         let message = format!("the guest did not arrive on node \"{to}\" within {} s", deadline.0);
         let hint = "increase --deadline or --max-downtime";
-        observed.is_past_deadline().then(|| Error::new(Code::Timeout, message).hint(hint))
-    })
+        return Some(Error::new(Code::Timeout, message).hint(hint));
+    }
+    None
 }
 
 /// A reason to abort a post-copy, even though that may destroy the guest. Once the source has
 /// halted permanently, only the target's errors count, because it may already have all memory.
 fn post_copy_abort_reason(observed: &MigrationState<'_>) -> Option<Error> {
-    let target_error = error(observed.target)
-        .or_else(|| observed.replica_error.clone())
-        .or_else(|| observed.target_lost.then(|| node_lost_error(&observed.migration.to)));
-    let source_error = error(observed.source)
-        .or_else(|| observed.source_lost.then(|| node_lost_error(&observed.migration.from)));
-    target_error.or(source_error.filter(|_| !has_state(observed.source, SideState::Done)))
+    let target_error = reported_error(observed.target).or_else(|| observed.replica_error.clone());
+    if target_error.is_some() {
+        return target_error;
+    }
+    if observed.target_lost {
+        return Some(node_lost_error(&observed.migration.to));
+    }
+
+    if has_state(observed.source, SideState::Done) {
+        return None;
+    }
+    if let Some(source_error) = reported_error(observed.source) {
+        return Some(source_error);
+    }
+    observed.source_lost.then(|| node_lost_error(&observed.migration.from))
 }
 
 /// Whether the target may still need memory from the source. On a lost target, a guest that no
 /// lease expiry kills may keep running, so wait for as long as the source serves pages.
 fn needs_source(observed: &MigrationState<'_>) -> bool {
-    if has_state(observed.target, SideState::Whole) || error(observed.target).is_some() {
+    if has_state(observed.target, SideState::Whole) || reported_error(observed.target).is_some() {
         return false;
     }
-    let serves = !has_state(observed.source, SideState::Whole) && error(observed.source).is_none();
-    let may_live = observed.vm.spec.ha != Ha::Restart && !observed.target_fenced;
-    !observed.target_lost || (serves && may_live)
+
+    let source_serves_pages =
+        !has_state(observed.source, SideState::Whole) && reported_error(observed.source).is_none();
+    let guest_may_run = observed.vm.spec.ha != Ha::Restart && !observed.target_fenced;
+    !observed.target_lost || (source_serves_pages && guest_may_run)
 }
 
 /// Waits for the source's cleanup, for at most [`CLEANUP_WAIT`].
@@ -198,6 +236,8 @@ fn await_cleanup(observed: &MigrationState<'_>) -> Next {
     if !has_leftovers(observed.vm, from) || observed.source_lost || observed.is_past_deadline() {
         return Next::Finish;
     }
+
+    // The deadline times this wait too. It counts from the start of the migration.
     let limit = Seconds(observed.now.since(*began) / 1000 + CLEANUP_WAIT.0);
     if limit < *deadline { Next::SetDeadline(limit) } else { Next::Wait }
 }
@@ -214,10 +254,11 @@ fn has_state(side: Option<&MigrationSide>, state: SideState) -> bool {
     side.is_some_and(|side| side.state == state)
 }
 
-fn error(side: Option<&MigrationSide>) -> Option<Error> {
+fn reported_error(side: Option<&MigrationSide>) -> Option<Error> {
     side?.error.clone()
 }
 
+/// The error for a replicated volume that has no current copy on the target.
 fn replica_error(
     state: &Snapshot,
     vm: &Object<Vm>,
@@ -225,11 +266,18 @@ fn replica_error(
 ) -> Result<Option<Error>> {
     let to = &migration.to;
     let volumes = ReplicatedVolume::of_vm(state, vm)?;
-    let behind = volumes.iter().find(|replicated| !replicated.set.contains(to));
-    Ok(behind.filter(|_| !super::is_preparing(migration)).map(|behind| {
-        let name = behind.volume.name();
-        Error::unavailable(format!("the copy of volume \"{name}\" on node \"{to}\" became stale"))
-    }))
+
+    // The target gets its copies while the migration is being prepared.
+    if super::is_preparing(migration) {
+        return Ok(None);
+    }
+    let Some(behind) = volumes.iter().find(|replicated| !replicated.set.contains(to)) else {
+        return Ok(None);
+    };
+
+    let name = behind.volume.name();
+    let message = format!("the copy of volume \"{name}\" on node \"{to}\" became stale");
+    Ok(Some(Error::unavailable(message)))
 }
 
 fn node_lost_error(node: &Name) -> Error {
