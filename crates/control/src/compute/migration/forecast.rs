@@ -34,90 +34,106 @@ const SUGGESTED_DOWNTIMES_MS: [u64; 11] =
     [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
 
 /// Predicts the statistics of a migration. An offline migration has no downtime.
-pub(super) fn of(migration: &Migration, pace: &MigrationRates) -> Option<MigrationStats> {
-    let memory = memory_pace(migration, pace);
+pub(super) fn predict(migration: &Migration, rates: &MigrationRates) -> Option<MigrationStats> {
+    let memory = memory_rates(migration, rates);
     let predicted = if migration.still {
         MigrationStats { passes: 1, ..MigrationStats::default() }
     } else if migration.method.post_copy {
         post_copy(&memory, migration.mode)
     } else {
-        forecast(&memory, migration.max_downtime_ms)?
+        pre_copy(&memory, migration.max_downtime_ms)?
     };
-    let (total_ms, bytes) = (transfer_ms(pace, pace.disks.0), pace.disks);
-    Some(predicted.after(MigrationStats { total_ms, bytes, ..MigrationStats::default() }))
+
+    let disk_copy = MigrationStats {
+        total_ms: transfer_ms(rates, rates.disks.0),
+        bytes: rates.disks,
+        ..MigrationStats::default()
+    };
+    Some(predicted.after(disk_copy))
 }
 
 /// Caps the measured bandwidth at the migration's limit for memory.
-pub(super) fn memory_pace(migration: &Migration, pace: &MigrationRates) -> MigrationRates {
+pub(super) fn memory_rates(migration: &Migration, rates: &MigrationRates) -> MigrationRates {
     MigrationRates {
-        line: migration.bandwidth.map_or(pace.line, |limit| limit.min(pace.line)),
-        ..*pace
+        line: migration.bandwidth.map_or(rates.line, |limit| limit.min(rates.line)),
+        ..*rates
     }
 }
 
-fn post_copy(pace: &MigrationRates, mode: MigrationMode) -> MigrationStats {
-    let dirtied = pace.changes.0.saturating_mul(transfer_ms(pace, pace.memory.0)) / 1000;
+/// Predicts a post-copy of memory. Unless `mode` demands it at once, one pre-copy pass comes first.
+fn post_copy(rates: &MigrationRates, mode: MigrationMode) -> MigrationStats {
+    let dirtied = rates.changes.0.saturating_mul(transfer_ms(rates, rates.memory.0)) / 1000;
     let (resent, passes) =
-        if mode == MigrationMode::PostCopy { (0, 1) } else { (dirtied.min(pace.memory.0), 2) };
-    let (bytes, downtime_ms) =
-        (Bytes(pace.memory.0.saturating_add(resent)), POST_COPY_SWITCH_MS + SWITCHOVER_MS);
+        if mode == MigrationMode::PostCopy { (0, 1) } else { (dirtied.min(rates.memory.0), 2) };
+
+    let bytes = Bytes(rates.memory.0.saturating_add(resent));
+    let downtime_ms = POST_COPY_SWITCH_MS + SWITCHOVER_MS;
     MigrationStats {
-        total_ms: transfer_ms(pace, bytes.0).saturating_add(downtime_ms),
+        total_ms: transfer_ms(rates, bytes.0).saturating_add(downtime_ms),
         downtime_ms,
         bytes,
         passes,
     }
 }
 
-fn transfer_ms(pace: &MigrationRates, bytes: u64) -> u64 {
-    bytes.saturating_mul(1000) / pace.line.0.max(1)
+fn transfer_ms(rates: &MigrationRates, bytes: u64) -> u64 {
+    bytes.saturating_mul(1000) / rates.line.0.max(1)
 }
 
 /// Predicts the pre-copy of memory; `None` if it does not converge.
-fn forecast(pace: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationStats> {
-    let downtime = target_downtime_ms(pace, max_downtime_ms);
-    let (mut remaining, mut speed) = (pace.memory.0, 100);
+fn pre_copy(rates: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationStats> {
+    let downtime_ms = target_downtime_ms(rates, max_downtime_ms);
+    let mut remaining = rates.memory.0;
+    let mut speed_percent = 100;
     let mut predicted = MigrationStats::default();
+
     while predicted.passes < PASSES_MAX {
-        let pass = transfer_ms(pace, remaining);
+        let pass_ms = transfer_ms(rates, remaining);
         predicted.passes += 1;
-        predicted.total_ms = predicted.total_ms.saturating_add(pass);
+        predicted.total_ms = predicted.total_ms.saturating_add(pass_ms);
         predicted.bytes.0 = predicted.bytes.0.saturating_add(remaining);
-        if pass <= downtime {
+
+        // A pass that is short enough to run with the guest paused is the last.
+        if pass_ms <= downtime_ms {
             predicted.total_ms += SWITCHOVER_MS;
-            predicted.downtime_ms = pass + SWITCHOVER_MS;
+            predicted.downtime_ms = pass_ms + SWITCHOVER_MS;
             return Some(predicted);
         }
-        let dirtied = pace.changes.0.saturating_mul(pass) / 1000 * speed / 100;
+
+        let dirtied = rates.changes.0.saturating_mul(pass_ms) / 1000 * speed_percent / 100;
         if dirtied > remaining / 2 {
-            speed = speed.saturating_sub(10).max(SPEED_MIN);
+            // Auto-converge throttles the guest by another step.
+            speed_percent = speed_percent.saturating_sub(10).max(SPEED_MIN);
         }
-        remaining = dirtied.min(pace.memory.0);
+        remaining = dirtied.min(rates.memory.0);
     }
     None
 }
 
 /// Whether one second of dirtied memory can be sent within the downtime limit. If so, the guest
 /// needs no throttling, whichever pages it dirties.
-pub(super) fn needs_no_throttling(pace: &MigrationRates, max_downtime_ms: u64) -> bool {
-    transfer_ms(pace, pace.changes.0) <= downtime_budget_ms(max_downtime_ms)
+pub(super) fn needs_no_throttling(rates: &MigrationRates, max_downtime_ms: u64) -> bool {
+    transfer_ms(rates, rates.changes.0) <= downtime_budget_ms(max_downtime_ms)
 }
 
 /// The target downtime for the last pass, as short as possible. The copy converges as long as this
 /// is enough to send one second of dirtied memory.
-pub(super) fn target_downtime_ms(pace: &MigrationRates, max_downtime_ms: u64) -> u64 {
-    transfer_ms(pace, pace.changes.0).max(DOWNTIME_MIN_MS).min(downtime_budget_ms(max_downtime_ms))
+pub(super) fn target_downtime_ms(rates: &MigrationRates, max_downtime_ms: u64) -> u64 {
+    transfer_ms(rates, rates.changes.0)
+        .max(DOWNTIME_MIN_MS)
+        .min(downtime_budget_ms(max_downtime_ms))
 }
 
 /// The error for a migration that cannot meet its limits, with a hint at limits it could meet.
 pub(super) fn limit_error(
     migration: &Migration,
-    pace: &MigrationRates,
+    rates: &MigrationRates,
     forecast: Option<MigrationStats>,
     now: Time,
 ) -> Option<Error> {
     let Migration { to, max_downtime_ms, .. } = migration;
     let remaining = migration.began.plus(migration.deadline).since(now);
+
     let reason = match forecast {
         None => "it would not converge".to_owned(),
         Some(predicted) if predicted.downtime_ms > *max_downtime_ms => {
@@ -132,38 +148,46 @@ pub(super) fn limit_error(
         }
         Some(_) => return None,
     };
+
     let message = format!(
         "the guest cannot migrate to node \"{to}\" within its limits: {reason} \
          ({}, bandwidth {}/s)",
-        describe_data(migration, pace),
-        rounded(memory_pace(migration, pace).line)
+        describe_data(migration, rates),
+        rounded(memory_rates(migration, rates).line)
     );
-    Some(Error::conflict(message).hint(limits_hint(migration, pace, remaining, forecast)))
+    Some(Error::conflict(message).hint(limits_hint(migration, rates, remaining, forecast)))
 }
 
 /// Describes the data to transfer.
-fn describe_data(migration: &Migration, pace: &MigrationRates) -> String {
-    let disks = rounded(pace.disks);
+fn describe_data(migration: &Migration, rates: &MigrationRates) -> String {
+    let disks = rounded(rates.disks);
     if migration.still {
         return format!("disks {disks}");
     }
-    let (memory, changes) = (rounded(pace.memory), rounded(pace.changes));
-    let text = format!("memory {memory}, dirty rate {changes}/s");
-    if pace.disks == Bytes(0) { text } else { format!("{text}, disks {disks}") }
+
+    let memory = rounded(rates.memory);
+    let dirty_rate = rounded(rates.changes);
+    let text = format!("memory {memory}, dirty rate {dirty_rate}/s");
+    if rates.disks == Bytes(0) { text } else { format!("{text}, disks {disks}") }
 }
 
+/// Suggests a downtime limit or a deadline that the migration could meet. `remaining` is the time
+/// until its deadline, in milliseconds.
 fn limits_hint(
     migration: &Migration,
-    pace: &MigrationRates,
+    rates: &MigrationRates,
     remaining: u64,
     expected: Option<MigrationStats>,
 ) -> String {
     let current_limit = migration.max_downtime_ms;
     let is_enough = |downtime: &u64| {
-        let predicted = of(&Migration { max_downtime_ms: *downtime, ..migration.clone() }, pace);
+        let predicted =
+            predict(&Migration { max_downtime_ms: *downtime, ..migration.clone() }, rates);
         *downtime > current_limit
-            && predicted.is_some_and(|it| it.downtime_ms <= *downtime && it.total_ms <= remaining)
+            && predicted
+                .is_some_and(|stats| stats.downtime_ms <= *downtime && stats.total_ms <= remaining)
     };
+
     match (SUGGESTED_DOWNTIMES_MS.into_iter().find(is_enough), expected) {
         (Some(downtime), _) if downtime < 1000 => format!("try `--max-downtime {downtime}ms`"),
         (Some(downtime), _) => format!("try `--max-downtime {}s`", downtime / 1000),
@@ -195,7 +219,7 @@ mod tests {
 
     use super::*;
 
-    fn pace(memory: u64, changes: u64, line: u64) -> MigrationRates {
+    fn rates(memory: u64, changes: u64, line: u64) -> MigrationRates {
         let [memory, changes, line] = [memory, changes, line].map(Bytes::mib);
         MigrationRates { memory, changes, line, disks: Bytes(0) }
     }
@@ -212,14 +236,14 @@ mod tests {
     fn bandwidth_limit_applies_to_memory_but_not_disks() {
         let limited = Migration { bandwidth: Some(Bytes::mib(10)), ..migration() };
         let predicted =
-            of(&limited, &MigrationRates { disks: Bytes::mib(5000), ..pace(1000, 0, 100) })
+            predict(&limited, &MigrationRates { disks: Bytes::mib(5000), ..rates(1000, 0, 100) })
                 .unwrap();
         assert_eq!(predicted.total_ms, 50_000 + 100_000 + SWITCHOVER_MS);
     }
 
     #[test]
     fn a_post_copy_sends_no_page_more_than_twice() {
-        let sent = |changes, mode| post_copy(&pace(1000, changes, 100), mode).bytes;
+        let sent = |changes, mode| post_copy(&rates(1000, changes, 100), mode).bytes;
         assert_eq!(sent(10, MigrationMode::Auto), Bytes::mib(1100));
         assert_eq!(sent(100_000, MigrationMode::Auto), Bytes::mib(2000));
         assert_eq!(sent(100_000, MigrationMode::PostCopy), Bytes::mib(1000));
@@ -228,7 +252,8 @@ mod tests {
     #[test]
     fn disks_are_copied_first() {
         let disks = Bytes::mib(5000);
-        let predicted = of(&migration(), &MigrationRates { disks, ..pace(1000, 10, 100) }).unwrap();
+        let predicted =
+            predict(&migration(), &MigrationRates { disks, ..rates(1000, 10, 100) }).unwrap();
         assert_eq!(predicted.total_ms, 50_000 + 11_100 + SWITCHOVER_MS);
         assert_eq!((predicted.bytes, predicted.passes), (Bytes::mib(6110), 3));
     }
@@ -236,7 +261,7 @@ mod tests {
     #[test]
     fn passes_are_a_geometric_series() {
         // 10 s, 1 s, 100 ms: 1000, 100 and 10 MiB.
-        let predicted = forecast(&pace(1000, 10, 100), 300).unwrap();
+        let predicted = pre_copy(&rates(1000, 10, 100), 300).unwrap();
         let wanted = MigrationStats {
             total_ms: 11_100 + SWITCHOVER_MS,
             downtime_ms: 100 + SWITCHOVER_MS,
@@ -244,39 +269,39 @@ mod tests {
             passes: 3,
         };
         assert_eq!(predicted, wanted);
-        let idle = forecast(&pace(1000, 0, 100), 300).unwrap();
+        let idle = pre_copy(&rates(1000, 0, 100), 300).unwrap();
         assert_eq!((idle.passes, idle.downtime_ms), (2, SWITCHOVER_MS));
     }
 
     #[test]
     fn target_downtime_is_as_short_as_possible() {
         let downtimes =
-            [0, 5, 10, 100].map(|changes| target_downtime_ms(&pace(1000, changes, 100), 300));
+            [0, 5, 10, 100].map(|changes| target_downtime_ms(&rates(1000, changes, 100), 300));
         assert_eq!(downtimes, [DOWNTIME_MIN_MS, 50, 100, 300 - SWITCHOVER_MS]);
     }
 
     #[test]
     fn busy_guest_is_throttled_until_it_converges() {
-        let busy = forecast(&pace(1000, 200, 100), 300).unwrap();
+        let busy = pre_copy(&rates(1000, 200, 100), 300).unwrap();
         assert!(busy.passes > 8 && busy.downtime_ms <= 300, "{busy:?}");
         assert!(
-            !needs_no_throttling(&pace(1000, 200, 100), 300)
-                && needs_no_throttling(&pace(1000, 20, 100), 300)
+            !needs_no_throttling(&rates(1000, 200, 100), 300)
+                && needs_no_throttling(&rates(1000, 20, 100), 300)
         );
-        assert_eq!(forecast(&pace(1000, 100_000, 100), 300), None, "does not converge");
+        assert_eq!(pre_copy(&rates(1000, 100_000, 100), 300), None, "does not converge");
     }
 
     #[test]
     fn unreachable_limits_are_rejected_with_measurements_and_a_hint() {
-        let limit_error = |pace: MigrationRates, max_downtime_ms, seconds| {
+        let limit_error = |rates: MigrationRates, max_downtime_ms, seconds| {
             let migration =
                 Migration { deadline: Seconds(seconds), max_downtime_ms, ..migration() };
-            let forecast = forecast(&pace, max_downtime_ms);
-            let error = super::limit_error(&migration, &pace, forecast, Time::default())?;
+            let forecast = pre_copy(&rates, max_downtime_ms);
+            let error = super::limit_error(&migration, &rates, forecast, Time::default())?;
             Some(format!("{}; {}", error.message, error.hint.unwrap()))
         };
         let measurements = "(memory 1000 MiB, dirty rate 50 MiB/s, bandwidth 100 MiB/s)";
-        let calm = pace(1000, 50, 100);
+        let calm = rates(1000, 50, 100);
         assert_eq!(limit_error(calm, 300, 60), None);
         let prefix = "the guest cannot migrate to node \"b\" within its limits:";
         assert_eq!(

@@ -29,27 +29,32 @@ pub(crate) fn hypervisor_has(state: &Snapshot, node: &str, feature: &str) -> boo
     report.iter().flat_map(|report| &report.hypervisors).all(|driver| driver.has(feature))
 }
 
-/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met. `zstd`
-/// means that both nodes support compression.
+/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
+/// `can_compress` means that both nodes support compression.
 pub(super) fn choose_method(
     migration: &Migration,
-    pace: Option<MigrationRates>,
-    zstd: bool,
+    rates: Option<MigrationRates>,
+    can_compress: bool,
     now: Time,
 ) -> Migration {
-    let planned = |post_copy| plan(migration, post_copy, pace, zstd, now);
-    let preferred = planned(migration.mode == MigrationMode::PostCopy);
+    let post_copy = migration.mode == MigrationMode::PostCopy;
+    let preferred = plan_transfer(migration, post_copy, rates, can_compress, now);
     if preferred.failure.is_none() || migration.mode != MigrationMode::Auto {
         return preferred;
     }
-    Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(preferred)
+
+    // If a post-copy misses the limits too, the user gets the error of the pre-copy.
+    let post_copy = true;
+    let fallback = plan_transfer(migration, post_copy, rates, can_compress, now);
+    if fallback.failure.is_none() { fallback } else { preferred }
 }
 
-fn plan(
+/// Returns the migration with the settings, forecast and next step of a pre-copy or a post-copy.
+fn plan_transfer(
     migration: &Migration,
     post_copy: bool,
-    pace: Option<MigrationRates>,
-    zstd: bool,
+    rates: Option<MigrationRates>,
+    can_compress: bool,
     now: Time,
 ) -> Migration {
     // QEMU supports multifd together with post-copy only since 10.1.
@@ -58,14 +63,17 @@ fn plan(
     let step =
         if migration.has_snapshots() { MigrationStep::Snapshots } else { MigrationStep::Copy };
     let mut planned = Migration { step, method, ..migration.clone() };
-    let Some(pace) = pace else { return planned };
-    let memory_pace = forecast::memory_pace(migration, &pace);
-    planned.method.compressed =
-        zstd && memory_pace.line.0 < COMPRESSION_RATE.0 * u64::from(channels);
-    planned.calm = forecast::needs_no_throttling(&memory_pace, migration.max_downtime_ms);
-    planned.pause_ms = Some(forecast::target_downtime_ms(&memory_pace, migration.max_downtime_ms));
-    planned.forecast = forecast::of(&planned, &pace);
-    planned.failure = forecast::limit_error(&planned, &pace, planned.forecast, now);
+
+    // Without measurements there is no forecast to check against the limits.
+    let Some(rates) = rates else { return planned };
+    let memory_rates = forecast::memory_rates(migration, &rates);
+    let compression_rate = COMPRESSION_RATE.0 * u64::from(channels);
+    planned.method.compressed = can_compress && memory_rates.line.0 < compression_rate;
+    planned.calm = forecast::needs_no_throttling(&memory_rates, migration.max_downtime_ms);
+    planned.pause_ms = Some(forecast::target_downtime_ms(&memory_rates, migration.max_downtime_ms));
+
+    planned.forecast = forecast::predict(&planned, &rates);
+    planned.failure = forecast::limit_error(&planned, &rates, planned.forecast, now);
     if planned.failure.is_some() {
         planned.step = MigrationStep::Undo;
     }
